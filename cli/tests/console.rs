@@ -144,6 +144,14 @@ fn assert_shows(page: &str, expected: &[&str]) {
     }
 }
 
+/// Asserts that `symbolon` accepts the arguments of each command on a page. With `--help`, it does nothing else.
+fn assert_commands_are_valid(world: &World, html: &str) {
+    for rest in html.split("type=\"button\"><code>").skip(1) {
+        let command = visible_text(rest.split("</code>").next().unwrap());
+        world.expect_output(0, &format!("{command} --help"), "Usage:");
+    }
+}
+
 /// Starts a cluster with a secret and the agent `report-bot`, which has no permission.
 async fn set_up() -> World {
     let world = World::with_a_bot().await;
@@ -162,8 +170,12 @@ fn register(world: &World, name: &str, options: &str) {
     );
 }
 
-fn audit_sizes(world: &World) -> String {
-    text(&world.run(&["status", "--field", "audit_size"]).stdout)
+async fn audit_sizes(world: &World) -> Vec<u64> {
+    let answers = world.cluster.operator().await.unwrap().status().await;
+    answers
+        .into_iter()
+        .map(|(_, status)| status.unwrap().audit_size)
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -245,6 +257,8 @@ async fn pages_answer_questions_without_reading_a_value() {
         "symbolon allow report-bot --read prod/db --expires 1d
          symbolon rotation add prod/door --program door --every 30d
          symbolon metadata set prod/db/password leaked=1
+         symbolon agent suspend report-bot finance --for 1h
+         symbolon agent change report-bot --expires 3d
          for purpose in nightly nightly '<b>bold</b>'; do symbolon --identity report-bot get prod/db/password --reveal --purpose $purpose; done
          ! symbolon --identity bot get prod/db/password --reveal",
     );
@@ -257,6 +271,7 @@ async fn pages_answer_questions_without_reading_a_value() {
             html.contains("<h1>") && !html.contains(SECRET_VALUE) && !html.contains("<b>bold"),
             "{page}: {html}"
         );
+        assert_commands_are_valid(&world, &html);
         assert!(!html.contains("Cannot show"), "{page}: {}", visible_text(&html));
     }
     world.expect_output(0, "symbolon rotation list", "prod/door");
@@ -298,6 +313,10 @@ async fn pages_answer_questions_without_reading_a_value() {
         ),
         ("decision=refused&node=1", "--decision refused --node 1"),
         ("purpose=night", "--purpose night"),
+        (
+            "path=/Prod/DB/&agent=acme/agent/report-bot",
+            "prod/db --agent spiffe://acme/agent/report-bot",
+        ),
     ] {
         let printed = world
             .line(&format!("symbolon audit search {options} -o jsonl"))
@@ -323,12 +342,12 @@ async fn pages_answer_questions_without_reading_a_value() {
 
     // An operator's open pages add nothing to the logs. What the last page has requested may still be arriving.
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let sizes = audit_sizes(&world);
+    let sizes = audit_sizes(&world).await;
     for _ in 0..12 {
         PAGES.into_iter().for_each(|page| drop(console.update(page)));
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    assert_eq!(audit_sizes(&world), sizes);
+    assert_eq!(audit_sizes(&world).await, sizes);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -441,6 +460,6 @@ async fn the_link_reaches_only_the_users_browser() {
     let mut console = Console::start(&world, "");
     assert_shows(&console.open("/").await, &["Overview"]);
     std::io::Write::write_all(console.process.0.stdin.as_mut().unwrap(), b"\n").unwrap();
-    assert!(console.process.read_line().starts_with(&console.origin));
-    assert_shows(&console.open("/").await, &["This browser is not logged in."]);
+    assert!(console.process.read_line().contains("/enter?once="));
+    assert_shows(&console.open("/").await, &["Open the newest link"]);
 }

@@ -29,10 +29,9 @@ addEventListener("keydown", (event) => {
   document.getElementById("find").focus();
 });
 
-pauseButton.hidden = false;
-pauseButton.addEventListener("click", () => {
-  pauseButton.ariaPressed = String(pauseButton.ariaPressed !== "true");
-});
+const isPaused = () => pauseButton?.ariaPressed === "true";
+pauseButton?.removeAttribute("hidden");
+pauseButton?.addEventListener("click", () => (pauseButton.ariaPressed = String(!isPaused())));
 
 // A part does not change while the user selects text in it, has the keyboard focus in it, or is about to click in it.
 // While the user works in another window, it always changes.
@@ -66,7 +65,7 @@ function stop(reason) {
 
 // Requests the live parts. Returns whether the console still answers.
 async function update() {
-  const part = document.querySelector("[data-searching]") ? "search" : "live";
+  const part = !isPaused() && document.querySelector("[data-searching]") ? "search" : "live";
   let response, html;
   try {
     response = await fetch(location.href, { headers: { "Symbolon-Part": part }, redirect: "manual" });
@@ -75,7 +74,7 @@ async function update() {
     response = null;
   }
   if (response?.headers.get("Symbolon-Instance") === document.documentElement.dataset.instance) {
-    if (pauseButton.ariaPressed !== "true") replaceParts(html);
+    if (!isPaused()) replaceParts(html);
     return true;
   }
   stop(
@@ -87,8 +86,8 @@ async function update() {
 }
 
 async function updateRegularly() {
-  const isWanted = !document.hidden && pauseButton.ariaPressed !== "true";
-  if (isWanted && !(await update())) return;
+  // A paused page keeps asking, so that it notices when the console ends.
+  if (!document.hidden && !(await update())) return;
   setTimeout(updateRegularly, UPDATE_INTERVAL_MS);
 }
 

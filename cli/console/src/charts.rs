@@ -42,7 +42,7 @@ pub(crate) fn bars(class: &str, label: &str, counts: &[Counts]) -> Markup {
 }
 
 /// Draws a ring with one segment for each node. `shares` tells how complete each node is, from 0 to 1.
-pub(crate) fn ring(shares: &[f64], threshold: usize) -> Markup {
+pub(crate) fn ring(shares: &[f64], serving_count: usize) -> Markup {
     const GAP_DEGREES: f64 = 8.0;
     let step = 360.0 / shares.len().max(1) as f64;
     let segment = |class: &str, position: usize, share: f64| {
@@ -50,9 +50,9 @@ pub(crate) fn ring(shares: &[f64], threshold: usize) -> Markup {
         let rotation = format!("rotate({:.1} 52 52)", position as f64 * step - 90.0 + GAP_DEGREES / 2.0);
         html! { circle class=(class) cx="52" cy="52" r="47" pathLength="360" stroke-dasharray=(length) transform=(rotation) {} }
     };
-    let quorum = format!("{threshold} of {}", shares.len());
+    let serving = format!("{serving_count} of {}", shares.len());
     html! {
-        svg.ring viewBox="0 0 104 104" role="img" aria-label={ "A read needs " (quorum) " nodes" } {
+        svg.ring viewBox="0 0 104 104" role="img" aria-label={ (serving) " nodes are serving" } {
             @for (position, share) in shares.iter().enumerate() {
                 @if *share >= 1.0 {
                     (segment("whole", position, 1.0))
@@ -61,8 +61,8 @@ pub(crate) fn ring(shares: &[f64], threshold: usize) -> Markup {
                     (segment("part", position, *share))
                 }
             }
-            text x="52" y="52" { (quorum) }
-            text x="52" y="68" { "needed" }
+            text x="52" y="52" { (serving) }
+            text x="52" y="68" { "serving" }
         }
     }
 }

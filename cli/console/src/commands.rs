@@ -27,7 +27,13 @@ pub(crate) fn command_line(command: Command, options: &[(&'static str, String)])
 /// Renders a button that copies exactly the command that it shows.
 pub(crate) fn copy_button(command: Command, options: &[(&'static str, String)]) -> Markup {
     match command_line(command, options) {
-        Some(line) => html! { button.command type="button" { code { (line) } (icon("copy")) } },
+        Some(line) => html! {
+            button.command type="button" {
+                // A line breaks between words if it can, and not after the hyphens of an option.
+                code { @for (position, word) in line.split(' ').enumerate() { @if position > 0 { " " } span { (word) } } }
+                (icon("copy"))
+            }
+        },
         None => {
             html! { small { "No command is offered, because a name in it is too long or has unusual characters." } }
         }

@@ -60,6 +60,10 @@ fn random_hex<const BYTES: usize>() -> io::Result<String> {
     Ok(hex::encode(bytes))
 }
 
+fn random_host() -> io::Result<String> {
+    Ok(format!("{}.localhost", random_hex::<8>()?))
+}
+
 /// A login link that has not been used.
 struct Link {
     token: Token,
@@ -71,6 +75,7 @@ struct Link {
 /// The state of the console's only login.
 pub(crate) struct Guard {
     /// A random host name. Cookies ignore ports, so under `localhost` every local server would receive the cookie.
+    /// Each link has a new name, because whoever knows it can send the browser to that name on another port.
     host: String,
     instance: String,
     link: Option<Link>,
@@ -81,7 +86,7 @@ pub(crate) struct Guard {
 impl Guard {
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {
-            host: format!("{}.localhost", random_hex::<8>()?),
+            host: random_host()?,
             instance: random_hex::<16>()?,
             link: None,
             cookie: None,
@@ -100,6 +105,7 @@ impl Guard {
             cookie: Token::generate()?,
             expires: Instant::now() + LINK_LIFETIME,
         };
+        self.host = random_host()?;
         let url = format!("http://{}:{port}{LOGIN_PATH}?once={}", self.host, link.token.0);
         self.link = Some(link);
         self.last_used = Instant::now();
@@ -125,7 +131,7 @@ impl Guard {
         let mut response = if !self.has_own_host(request) {
             refusal(
                 StatusCode::FORBIDDEN,
-                "Open the link that symbolon console has printed.",
+                "Open the newest link that symbolon console has printed.",
             )
         } else if !is_read_only(&request.method) {
             let mut response = refusal(StatusCode::METHOD_NOT_ALLOWED, "The console changes nothing.");

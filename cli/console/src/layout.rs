@@ -7,10 +7,14 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use symbolon_monitor::attention::{self, Kind};
 use symbolon_monitor::nodes::{identity_rejection, serving_count};
 use symbolon_monitor::text::format_count;
+use symbolon_monitor::{Error, Snapshot, Source};
 
 use crate::text;
 use crate::view::View;
 use crate::widgets::{Tone, icon, live, notice, number};
+
+/// Pages warn if the audit logs have not been read for this long, in milliseconds.
+const STALE_AFTER_MS: u64 = 30_000;
 
 /// The entries of the navigation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +47,8 @@ pub(crate) struct Page {
     pub(crate) status: StatusCode,
     /// Says which parts of the page update themselves.
     pub(crate) freshness: &'static str,
+    /// Whether enough of the page updates itself for a Pause button.
+    pub(crate) is_pausable: bool,
 }
 
 impl Page {
@@ -55,6 +61,7 @@ impl Page {
             body,
             status: StatusCode::OK,
             freshness: "This page updates itself.",
+            is_pausable: true,
         }
     }
 
@@ -62,6 +69,7 @@ impl Page {
     pub(crate) fn without_updates(self) -> Self {
         Self {
             freshness: "Reload this page to see later changes.",
+            is_pausable: false,
             ..self
         }
     }
@@ -111,12 +119,17 @@ pub(crate) fn render(view: &View<'_>, page: &Page, instance: &str) -> Markup {
                             input #find name="q" type="search" size="28" aria-label="Find an agent, a secret or a folder"
                                 placeholder="Find an agent or secret (Ctrl K)" spellcheck="false";
                         }
-                        button #pause type="button" aria-pressed="false" hidden { "Pause" }
+                        @if page.is_pausable { button #pause type="button" aria-pressed="false" hidden { "Pause" } }
                     }
                     div #ended role="alert" {}
                     (banner(view))
                     (page.body)
-                    p { small { "Times are UTC. " (page.freshness) } }
+                    p { small {
+                        "Times are UTC. " (page.freshness)
+                        @if view.snapshot.activity.is_denied() && !view.snapshot.is_operator {
+                            " Without access to the audit logs, it learns of changes to agents only when you reload it."
+                        }
+                    } }
                     div #toast role="status" {}
                 }
             }
@@ -179,8 +192,29 @@ fn banner(view: &View<'_>) -> Markup {
             snapshot.topology.threshold,
         );
         notice(Tone::Bad, "No quorum.", explanation)
+    } else if let Some(error) = refresh_error(snapshot) {
+        notice(Tone::Warning, "Not up to date.", text::error(error))
+    } else if let Some(activity) = snapshot.activity.value()
+        && activity.updated_ms.saturating_add(STALE_AFTER_MS) < snapshot.now_ms
+    {
+        notice(
+            Tone::Warning,
+            "Not up to date.",
+            html! { "The audit logs were last read at " (view.time(activity.updated_ms)) "." },
+        )
     } else {
         html! {}
     };
     live("banner", content)
+}
+
+/// Returns the error of a request whose earlier result the pages still show.
+fn refresh_error(snapshot: &Snapshot) -> Option<&Error> {
+    fn error_beside_value<T>(source: &Source<T>) -> Option<&Error> {
+        source.value().and(source.error())
+    }
+    error_beside_value(&snapshot.activity)
+        .or(error_beside_value(&snapshot.principals))
+        .or(error_beside_value(&snapshot.policies))
+        .or(error_beside_value(&snapshot.certificates))
 }

@@ -189,11 +189,19 @@ async fn a_new_link_ends_the_earlier_login() {
     with_server(async |server, link| {
         let stolen_cookie = link.log_in().await;
         let unused_link = Link::new(server);
-        assert!(link.request("GET /", &stolen_cookie).await.is_refusal());
-        let link = Link::new(server);
-        assert!(unused_link.open().await.is_refusal());
-        assert!(link.request("GET /", &link.log_in().await).await.shows_page());
-        assert!(link.request("GET /", &stolen_cookie).await.is_refusal());
+        assert!(unused_link.request("GET /", &stolen_cookie).await.is_refusal());
+        let newest_link = Link::new(server);
+        assert!(
+            newest_link
+                .request(&format!("GET {}", unused_link.target), "")
+                .await
+                .is_refusal()
+        );
+        let cookie = newest_link.log_in().await;
+        assert!(newest_link.request("GET /", &cookie).await.shows_page());
+        assert!(newest_link.request("GET /", &stolen_cookie).await.is_refusal());
+        // The thief knows the old host name, so the new cookie must not be sent to it.
+        assert_ne!(newest_link.host, link.host);
     })
     .await;
 }

@@ -36,8 +36,15 @@ pub(crate) fn message(text: &str) -> String {
     clip(&text.replace('\n', " "), MESSAGE_CHARACTERS_MAX)
 }
 
-/// Returns `text` with a capital first letter.
+/// Returns `text` with a capital first letter, unless it begins with a name or a path.
 pub(crate) fn capitalized(text: &str) -> String {
+    if text
+        .split(' ')
+        .next()
+        .is_some_and(|word| word.contains(['/', '-', '_']))
+    {
+        return text.to_owned();
+    }
     let mut characters = text.chars();
     let first = characters.next().into_iter().flat_map(char::to_uppercase);
     first.chain(characters).collect()

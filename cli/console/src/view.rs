@@ -125,8 +125,10 @@ pub(crate) fn unavailable(what: &str, permission: &str, error: &Error) -> Markup
         "Cannot show " (what) ". "
         @if error.code == Code::Denied {
             "Your identity lacks the permission " code { (permission) } ", which an operator can grant. "
+            small { "The nodes say: " (text::message(&error.message)) " (" (error.code) ")." }
+        } @else {
+            (text::error(error))
         }
-        (text::error(error))
     }
 }
 

@@ -219,6 +219,10 @@ pub struct Activity {
 
     /// If requests of the window were skipped because there were too many, the time from which all are counted.
     pub counted_since_ms: Option<u64>,
+    /// When each principal that may read the audit logs last did, in Unix milliseconds.
+    pub(crate) auditors: BTreeMap<String, u64>,
+    /// When the last successful read of the logs began, in Unix milliseconds.
+    pub updated_ms: u64,
     /// The nodes whose logs could not be read in the last attempt.
     pub unread_logs: Vec<(u16, Error)>,
 }
@@ -245,6 +249,13 @@ impl Activity {
         Arc::make_mut(self.principals.entry(request.principal.clone()).or_default()).add(&request);
     }
 
+    /// Records that a principal was allowed to read an audit log.
+    pub(crate) fn note_auditor(&mut self, name: &str, time_ms: u64) {
+        if self.auditors.len() < PRINCIPALS_MAX || self.auditors.contains_key(name) {
+            self.auditors.insert(name.to_owned(), time_ms);
+        }
+    }
+
     /// Records that requests up to `time_ms` are missing.
     pub(crate) fn note_skipped(&mut self, time_ms: u64) {
         self.counted_since_ms = self.counted_since_ms.max(Some(time_ms));
@@ -258,6 +269,7 @@ impl Activity {
             Arc::make_mut(activity).expire(since_ms);
         }
 
+        self.auditors.retain(|_, time_ms| *time_ms >= since_ms);
         self.counted_since_ms = self.counted_since_ms.filter(|time_ms| *time_ms > since_ms);
     }
 }

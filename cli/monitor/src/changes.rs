@@ -1,10 +1,11 @@
 //! The approvals and suspensions that the audit logs record. Nodes report an approval only to those who could give it,
 //! and a suspension only while it lasts, so the logs supply the rest.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
+use symbolon_audit::follow::Entry;
 use symbolon_cli_common::times::ms;
 use symbolon_wire::rights::MINUTES_MAX;
 use symbolon_wire::v1::{Approval, Approved, AuditLeaf, Suspension};
@@ -15,6 +16,8 @@ use crate::request::LoggedRequest;
 pub(crate) const HISTORY_MS: u64 = MINUTES_MAX * 60_000;
 /// The maximum number of changes that are kept for one principal.
 const CHANGES_PER_PRINCIPAL_MAX: usize = 200;
+/// The maximum number of changes that are kept for one log while too few other logs confirm them.
+const UNCONFIRMED_MAX: usize = 2_000;
 /// The maximum number of principals for which changes are kept.
 const PRINCIPALS_MAX: usize = 10_000;
 /// The actions whose audit entries describe approvals and suspensions.
@@ -34,22 +37,41 @@ enum Change {
     Resumption,
 }
 
+/// What nodes must agree on about a change. The order is that of the replicated log.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct ChangeKey {
+    state_index: u64,
+    request_hash: Bytes,
+    /// The author, the action, the changed principal and the description.
+    content: [String; 4],
+}
+
 #[derive(Debug, Clone)]
 struct LoggedChange {
     change: Change,
-    time_ms: u64,
-    /// The nodes whose logs have the change.
-    nodes: BTreeSet<u16>,
+    /// When each node has logged the change, in Unix milliseconds.
+    times_by_node: BTreeMap<u16, u64>,
 }
 
-/// The changes of one principal, by their index in the replicated log and the hash of their command.
-type Timeline = BTreeMap<(u64, Bytes), LoggedChange>;
+impl LoggedChange {
+    /// Returns the median of the nodes' times.
+    fn time_ms(&self) -> u64 {
+        let mut times: Vec<u64> = self.times_by_node.values().copied().collect();
+        times.sort_unstable();
+        times.get(times.len() / 2).copied().unwrap_or_default()
+    }
+}
+
+/// The confirmed changes of one principal.
+type Timeline = BTreeMap<ChangeKey, LoggedChange>;
 
 /// The recent approvals and suspensions of all principals. A change counts only if t logs have it, so that one node
 /// can neither invent an approval nor explain denials away.
 #[derive(Debug, Clone, Default)]
 pub struct Changes {
     timelines: BTreeMap<String, Timeline>,
+    /// The changes that fewer than t logs have, with their times. Each node can displace only its own.
+    unconfirmed: BTreeMap<u16, VecDeque<(ChangeKey, u64)>>,
     threshold: usize,
     /// The time from which all changes are known, once the search through the earlier logs has finished.
     pub complete_since_ms: Option<u64>,
@@ -63,32 +85,55 @@ impl Changes {
         }
     }
 
-    /// Returns whether an audit entry may describe a change.
-    pub(crate) fn is_relevant(leaf: &AuditLeaf) -> bool {
-        leaf.allowed && leaf.source.is_empty() && ACTIONS.contains(&leaf.action.as_str())
-    }
-
-    /// Returns whether [`Self::add`] would do anything with a request.
-    pub(crate) fn is_change(request: &LoggedRequest) -> bool {
-        parse_change(request).is_some()
+    /// Returns the entries that may describe changes, each as a request of its own.
+    pub(crate) fn select(entries: &[Entry]) -> Vec<LoggedRequest> {
+        let is_relevant = |leaf: &AuditLeaf| leaf.source.is_empty() && ACTIONS.contains(&leaf.action.as_str());
+        let relevant = entries.iter().filter(|entry| is_relevant(&entry.leaf));
+        relevant
+            .filter_map(|entry| LoggedRequest::from_entries(std::slice::from_ref(entry)))
+            .collect()
     }
 
     /// Adds a request if it is a change. The same change may be added several times, and in any order.
     pub(crate) fn add(&mut self, request: &LoggedRequest) {
         let Some(change) = parse_change(request) else { return };
-        if self.timelines.len() >= PRINCIPALS_MAX && !self.timelines.contains_key(&request.resource) {
-            return;
+        let key = ChangeKey {
+            state_index: request.state_index,
+            request_hash: request.request_hash.clone(),
+            content: [&request.principal, &request.action, &request.resource, &request.purpose].map(String::clone),
+        };
+        let mut times_by_node: BTreeMap<u16, u64> = request
+            .nodes()
+            .into_iter()
+            .map(|node| (node, request.time_ms))
+            .collect();
+        if let Some(logged) = self
+            .timelines
+            .get_mut(&request.resource)
+            .and_then(|timeline| timeline.get_mut(&key))
+        {
+            return logged.times_by_node.extend(times_by_node);
         }
-        let timeline = self.timelines.entry(request.resource.clone()).or_default();
-        let key = (request.state_index, request.request_hash.clone());
-        let logged = timeline.entry(key).or_insert_with(|| LoggedChange {
-            change,
-            time_ms: request.time_ms,
-            nodes: BTreeSet::new(),
-        });
-        logged.nodes.extend(request.nodes());
-        if timeline.len() > CHANGES_PER_PRINCIPAL_MAX {
-            timeline.pop_first();
+        for (node, reports) in &mut self.unconfirmed {
+            let position = reports.iter().position(|(other, _)| *other == key);
+            times_by_node.extend(
+                position
+                    .and_then(|position| reports.remove(position))
+                    .map(|(_, time_ms)| (*node, time_ms)),
+            );
+        }
+        if times_by_node.len() < self.threshold {
+            for (node, time_ms) in times_by_node {
+                let reports = self.unconfirmed.entry(node).or_default();
+                reports.push_front((key.clone(), time_ms));
+                reports.truncate(UNCONFIRMED_MAX);
+            }
+        } else if self.timelines.len() < PRINCIPALS_MAX || self.timelines.contains_key(&request.resource) {
+            let timeline = self.timelines.entry(request.resource.clone()).or_default();
+            timeline.insert(key, LoggedChange { change, times_by_node });
+            if timeline.len() > CHANGES_PER_PRINCIPAL_MAX {
+                timeline.pop_first();
+            }
         }
     }
 
@@ -99,8 +144,7 @@ impl Changes {
 
     fn confirmed(&self, principal: &str) -> impl Iterator<Item = (u64, &LoggedChange)> {
         let timeline = self.timelines.get(principal).into_iter().flatten();
-        let changes = timeline.map(|((index, _), logged)| (*index, logged));
-        changes.filter(|(_, logged)| logged.nodes.len() >= self.threshold)
+        timeline.map(|(key, logged)| (key.state_index, logged))
     }
 
     /// Returns the approvals and refusals of a principal that have neither expired nor been withdrawn.
@@ -149,10 +193,10 @@ impl Changes {
         let mut suspensions: Vec<(u64, Suspension)> = Vec::new();
         for (_, logged) in self.confirmed(principal) {
             match &logged.change {
-                Change::Suspension(suspension) => suspensions.push((logged.time_ms, suspension.clone())),
+                Change::Suspension(suspension) => suspensions.push((logged.time_ms(), suspension.clone())),
                 Change::Resumption => {
-                    for (_, suspension) in suspensions.iter_mut().filter(|(_, old)| old.lasts(logged.time_ms)) {
-                        suspension.until_ms = logged.time_ms;
+                    for (_, suspension) in suspensions.iter_mut().filter(|(_, old)| old.lasts(logged.time_ms())) {
+                        suspension.until_ms = logged.time_ms();
                     }
                 }
                 Change::Decision(_) | Change::Withdrawal { .. } => {}
@@ -267,5 +311,22 @@ mod tests {
         assert_eq!(approved(&changes, NOW_MS), [""; 0]);
         changes.add(&in_log(1));
         assert_eq!(approved(&changes, NOW_MS), ["read prod/key"]);
+    }
+
+    #[test]
+    fn one_node_can_neither_alter_nor_displace_a_change() {
+        let in_log = |node, state_index, path: &str| LoggedRequest {
+            entries: vec![(node, 9)],
+            ..change(state_index, "approve", &format!("read {path}; until {IN_AN_HOUR}"))
+        };
+        let mut changes = Changes::new(2);
+        changes.add(&in_log(1, 5, "prod/"));
+        changes.add(&in_log(2, 5, "prod/key"));
+        for state_index in 6..=6 + UNCONFIRMED_MAX as u64 {
+            changes.add(&in_log(1, state_index, "prod/"));
+        }
+        changes.add(&in_log(3, 5, "prod/key"));
+        assert_eq!(approved(&changes, NOW_MS), ["read prod/key"]);
+        assert_eq!(changes.unconfirmed[&1].len(), UNCONFIRMED_MAX);
     }
 }

@@ -22,8 +22,12 @@ pub struct PendingApproval {
     pub action: String,
     /// The requested paths.
     pub paths: BTreeSet<String>,
-    /// The purpose that the principal stated.
+    /// The path that it asked for first.
+    pub first_path: String,
+    /// The purpose that it stated for that path.
     pub purpose: String,
+    /// Whether it stated a different purpose for another path.
+    pub has_other_purposes: bool,
     /// When the principal first asked, in Unix milliseconds.
     pub since_ms: u64,
     /// The node whose log is the only evidence of the request, if that is so.
@@ -69,7 +73,11 @@ impl Snapshot {
         let mut add = |pending: PendingApproval| {
             let known = by_id.entry((pending.id.clone(), pending.principal.clone()));
             let known = known.or_insert_with(|| pending.clone());
-            known.since_ms = known.since_ms.min(pending.since_ms);
+            known.has_other_purposes |= known.first_path != pending.first_path && known.purpose != pending.purpose;
+            if pending.since_ms < known.since_ms {
+                (known.since_ms, known.first_path, known.purpose) =
+                    (pending.since_ms, pending.first_path, pending.purpose);
+            }
             known.paths.extend(pending.paths);
             known.only_node = known.only_node.and(pending.only_node);
         };
@@ -79,7 +87,9 @@ impl Snapshot {
                 principal: attempt.holder_name.clone(),
                 action: attempt.action.clone(),
                 paths: [attempt.path.clone()].into(),
+                first_path: attempt.path.clone(),
                 purpose: attempt.purpose.clone(),
+                has_other_purposes: false,
                 since_ms: attempt.first_ms,
                 only_node: None,
             });
@@ -97,7 +107,9 @@ impl Snapshot {
                     principal: request.principal.clone(),
                     action: request.action.clone(),
                     paths: [request.resource.clone()].into(),
+                    first_path: request.resource.clone(),
                     purpose: request.purpose.clone(),
+                    has_other_purposes: false,
                     since_ms: series.first_ms,
                     only_node: request.only_node(),
                 });
@@ -195,7 +207,11 @@ impl Snapshot {
     /// Returns the time from which suspensions are known.
     fn history_since_ms(&self) -> u64 {
         let window_start_ms = self.now_ms.saturating_sub(crate::activity::WINDOW_MS);
-        self.changes.complete_since_ms.unwrap_or(window_start_ms)
+        let counted_since_ms = self.activity.value().and_then(|activity| activity.counted_since_ms);
+        self.changes
+            .complete_since_ms
+            .or(counted_since_ms)
+            .unwrap_or(window_start_ms)
     }
 
     /// Explains a denied request. An audit entry does not mention a suspension, so this compares their times.

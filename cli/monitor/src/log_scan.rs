@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -11,6 +12,7 @@ use symbolon_audit::requests::{group_by_request, window_ms};
 use symbolon_audit::scan::CLOCK_SKEW_MAX_MS;
 use symbolon_client::{AuditRange, Code, Error};
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
+use tokio::time::timeout;
 
 use crate::nodes::Topology;
 use crate::read_only::ReadOnly;
@@ -18,6 +20,8 @@ use crate::request::LoggedRequest;
 
 /// The size of the first page. Many searches end within it, and so do most updates of the live view.
 const FIRST_PAGE_ENTRIES: u64 = 250;
+/// The time limit for one page. Without it, a node that sends one entry per reply would stall the other logs too.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// With more ungrouped entries than this, a scan reads only the log that holds up the others.
 const BACKLOG_SMALL: usize = 4_000;
 /// With more ungrouped entries than this, they are grouped although some requests may be incomplete. Otherwise a node
@@ -78,7 +82,14 @@ impl LogCursor {
     /// Reads the newest unread page. After a failure, it records the gap and returns nothing.
     async fn read_page(&mut self, cluster: &ReadOnly, since_ms: u64) -> Vec<Entry> {
         let start = self.unread.end.saturating_sub(self.page_entries).max(self.unread.start);
-        let entries = match read_range(cluster, self.node, start..self.unread.end).await {
+        let reading = timeout(PAGE_TIMEOUT, read_range(cluster, self.node, start..self.unread.end));
+        let too_slow = |_| {
+            Err(Error::new(
+                Code::Timeout,
+                format!("node {} sends its audit log too slowly", self.node),
+            ))
+        };
+        let entries = match reading.await.unwrap_or_else(too_slow) {
             Ok(entries) => entries,
             Err(error) => {
                 self.gap = Some(Gap::Failed(error));

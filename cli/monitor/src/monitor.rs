@@ -3,6 +3,7 @@
 //! Each kind of data has its own loop, so a node that does not answer delays only the status.
 
 use std::convert::Infallible;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ const CHECK_ENTRIES_MAX: u64 = 1_250;
 const HISTORY_ENTRIES_MAX: u64 = 200_000;
 /// The pause between the pages of that search, so that it does not slow down anything else.
 const HISTORY_PAUSE: Duration = Duration::from_millis(200);
+/// The minimum pause between two such searches.
+const HISTORY_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// Fetches the state of a cluster, and follows its audit logs.
 #[derive(Debug)]
@@ -90,7 +93,7 @@ impl Monitor {
             self.repeat(Topic::Overdue, || self.fetch_overdue()),
             self.repeat(Topic::Tokens, || self.fetch_token_warnings()),
             self.follow_logs(),
-            self.search_history(),
+            self.follow_history(),
         );
         never
     }
@@ -287,29 +290,54 @@ impl Monitor {
                 for (action, resource) in &update.writes {
                     state.note_write(action, resource);
                 }
+                if update.has_skipped {
+                    state.is_history_outdated = true;
+                    Arc::make_mut(&mut state.snapshot.changes).complete_since_ms = None;
+                }
             }
             state.snapshot.activity.update(update.map(|update| update.activity));
         });
     }
 
-    /// Searches the logs of the last day for approvals and suspensions, once.
-    async fn search_history(&self) {
-        let can_read_logs = |state: &State| state.snapshot.activity.value().is_some();
-        drop(self.state.subscribe().wait_for(can_read_logs).await);
-        let snapshot = self.current();
-        let (sizes, _) = log_sizes(&self.cluster, &snapshot).await;
+    /// Searches the logs for the approvals and suspensions that following them has missed: those of the day before the
+    /// start, of a long pause, or of a burst of requests.
+    async fn follow_history(&self) -> Infallible {
+        // The period in which all changes are known.
+        let mut known: Option<Range<u64>> = None;
+        let is_due = |state: &State| state.is_history_outdated && state.snapshot.activity.error().is_none();
+        loop {
+            // This cannot fail, because `self` holds the sender.
+            drop(self.state.subscribe().wait_for(is_due).await);
+            self.state.send_modify(|state| state.is_history_outdated = false);
+            let snapshot = self.current();
+            let since_ms = snapshot.now_ms.saturating_sub(HISTORY_MS);
+            let since_ms = since_ms.max(known.as_ref().map_or(0, |known| known.end));
+            known = self.search_history(&snapshot, since_ms).await.map(|reached_ms| {
+                let adjoining = known.filter(|known| reached_ms <= known.end);
+                adjoining.map_or(reached_ms, |known| known.start.min(reached_ms))..snapshot.now_ms
+            });
+            self.state.send_modify(|state| {
+                state.is_history_outdated |= known.is_none();
+                let known = known.as_ref().filter(|_| !state.is_history_outdated);
+                Arc::make_mut(&mut state.snapshot.changes).complete_since_ms = known.map(|known| known.start);
+            });
+            sleep(HISTORY_INTERVAL_MIN).await;
+            self.wait_until_active().await;
+        }
+    }
+
+    /// Adds the changes since `since_ms`. Returns the time back to which t logs were read, if so many were.
+    async fn search_history(&self, snapshot: &Snapshot, since_ms: u64) -> Option<u64> {
+        let (sizes, _) = log_sizes(&self.cluster, snapshot).await;
         let cursors = sizes
             .into_iter()
             .map(|(node, size)| LogCursor::new(node, size.saturating_sub(HISTORY_ENTRIES_MAX)..size));
         let mut scan = LogScan {
             cursors: cursors.collect(),
-            since_ms: snapshot.now_ms.saturating_sub(HISTORY_MS),
+            since_ms,
         };
-        let mut backlog = Backlog::default();
-        while let Some(entries) = scan.next_entries(&self.cluster, &backlog).await {
-            backlog.extend(entries.into_iter().filter(|entry| Changes::is_relevant(&entry.leaf)));
-            // `Changes` combines the nodes' entries itself, so incomplete requests need not wait.
-            for change in backlog.take_complete(&snapshot.topology, None, u64::MAX) {
+        while let Some(entries) = scan.next_entries(&self.cluster, &Backlog::default()).await {
+            for change in Changes::select(&entries) {
                 self.state
                     .send_modify(|state| Arc::make_mut(&mut state.snapshot.changes).add(&change));
             }
@@ -319,16 +347,13 @@ impl Monitor {
             }
         }
         let known_since = |cursor: &LogCursor| match cursor.unread.end {
-            0 => 0,
+            0 if cursor.gap.is_none() => 0,
             _ => cursor.reached_ms,
         };
         let mut times: Vec<u64> = scan.cursors.iter().map(known_since).collect();
         times.sort_unstable();
-        let complete_since_ms = times.get(snapshot.topology.threshold.saturating_sub(1)).copied();
-        self.state.send_modify(|state| {
-            Arc::make_mut(&mut state.snapshot.changes).complete_since_ms =
-                complete_since_ms.filter(|time_ms| *time_ms != u64::MAX);
-        });
+        let reached_ms = times.get(snapshot.topology.threshold.saturating_sub(1)).copied();
+        reached_ms.filter(|time_ms| *time_ms != u64::MAX)
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use symbolon_audit::requests::REQUEST_WINDOW_MS;
 use symbolon_client::{Code, Error};
+use symbolon_gateway::overdue;
 use tokio::time::timeout;
 
 use crate::activity::{Activity, INTERVAL_MS, WINDOW_MS};
@@ -20,17 +21,19 @@ const SIZE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A request is final after this long. Until then, a slower node may add its entry.
 const SETTLE_MS: u64 = 2 * REQUEST_WINDOW_MS;
 /// The actions with which auditors and consoles watch the cluster.
-const AUDITING_ACTIONS: [&str; 2] = ["readAudit", "readPolicy"];
+pub(crate) const AUDITING_ACTIONS: [&str; 2] = ["readAudit", "readPolicy"];
 /// The actions with which a console shows secrets and rotations.
-const BROWSING_ACTIONS: [&str; 2] = ["list", "readMetadata"];
+pub(crate) const BROWSING_ACTIONS: [&str; 2] = ["list", "readMetadata"];
 
 /// The result of an update.
 pub(crate) struct Update {
     pub(crate) activity: Activity,
-    /// The new approvals and suspensions. Some may have been in the previous update too.
+    /// The new entries about approvals and suspensions.
     pub(crate) changes: Vec<LoggedRequest>,
     /// The action and resource of each new entry that records a change of the cluster's state, or a certificate.
     pub(crate) writes: Vec<(String, String)>,
+    /// Whether entries between the previous update and this one were not read.
+    pub(crate) has_skipped: bool,
 }
 
 /// The read positions in all logs, and the requests that were read so far.
@@ -72,6 +75,7 @@ impl RecentLogs {
         let settled_before_ms = now_ms.saturating_sub(SETTLE_MS);
         let mut requests = Vec::new();
         let mut writes = Vec::new();
+        let mut changes = Vec::new();
         while let Some(mut entries) = scan.next_entries(cluster, &self.backlog).await {
             entries.retain(|entry| entry.leaf.local_time_ms >= since_ms);
             for entry in &mut entries {
@@ -82,6 +86,7 @@ impl RecentLogs {
                     writes.push((leaf.action.clone(), leaf.resource.clone()));
                 }
             }
+            changes.extend(Changes::select(&entries));
             self.backlog.extend(entries);
             if let Some(horizon_ms) = scan.horizon_ms() {
                 requests.extend(
@@ -93,6 +98,7 @@ impl RecentLogs {
         requests.extend(self.backlog.take_complete(topology, None, settled_before_ms));
 
         let mut has_read_a_log = false;
+        let mut has_skipped = self.settled.updated_ms < since_ms;
         for ((cursor, (node, size)), first_unread) in scan.cursors.into_iter().zip(sizes).zip(first_unread) {
             let is_complete = cursor.has_passed_start() || cursor.unread.end == first_unread;
             let has_progressed = cursor.unread.end < size;
@@ -100,6 +106,7 @@ impl RecentLogs {
                 self.next_index.insert(node, size);
             }
             if has_progressed && !is_complete {
+                has_skipped = true;
                 self.settled.note_skipped(cursor.reached_ms.min(now_ms));
             }
             match cursor.gap {
@@ -107,63 +114,50 @@ impl RecentLogs {
                 Some(Gap::Archived) | None => has_read_a_log = true,
             }
         }
-        let changes = self.settle(requests, snapshot);
+        self.settle(requests, snapshot);
         let denial = unread_logs.iter().find(|(_, error)| error.code == Code::Denied);
         if let Some((_, error)) = denial.or(unread_logs.first()).filter(|_| !has_read_a_log) {
             return Err(error.clone());
         }
-        Ok(self.preview(snapshot, changes, writes, unread_logs))
+        self.settled.updated_ms = now_ms;
+        // The newest requests are shown although they are not final yet.
+        let mut activity = self.settled.clone();
+        activity.unread_logs = unread_logs;
+        add_requests(&mut activity, self.backlog.preview(topology), &snapshot.viewer);
+        Ok(Update {
+            activity,
+            changes,
+            writes,
+            has_skipped,
+        })
     }
 
-    /// Adds final requests to the activity, and returns those that are approvals or suspensions.
-    fn settle(&mut self, mut requests: Vec<LoggedRequest>, snapshot: &Snapshot) -> Vec<LoggedRequest> {
+    /// Adds final requests to the activity.
+    fn settle(&mut self, mut requests: Vec<LoggedRequest>, snapshot: &Snapshot) {
         requests.sort_by_key(|request| request.time_ms);
-        let changes = add_requests(&mut self.settled, requests, &snapshot.viewer);
+        add_requests(&mut self.settled, requests, &snapshot.viewer);
         let interval = snapshot.now_ms / INTERVAL_MS;
         if std::mem::replace(&mut self.expired_at_interval, interval) != interval {
             self.settled.expire(snapshot.now_ms);
         }
-        changes
-    }
-
-    /// Returns the activity together with the newest requests, which are not final yet.
-    fn preview(
-        &self,
-        snapshot: &Snapshot,
-        mut changes: Vec<LoggedRequest>,
-        writes: Vec<(String, String)>,
-        unread_logs: Vec<(u16, Error)>,
-    ) -> Update {
-        let mut activity = self.settled.clone();
-        activity.unread_logs = unread_logs;
-        let newest = self.backlog.preview(&snapshot.topology);
-        changes.extend(add_requests(&mut activity, newest, &snapshot.viewer));
-        Update {
-            activity,
-            changes,
-            writes,
-        }
     }
 }
 
-/// Adds requests to `activity`, and returns those that are approvals or suspensions. It leaves out the requests of
-/// consoles, which would otherwise mostly show each other.
-fn add_requests(activity: &mut Activity, requests: Vec<LoggedRequest>, viewer: &str) -> Vec<LoggedRequest> {
-    let changes = requests
-        .iter()
-        .filter(|request| Changes::is_change(request))
-        .cloned()
-        .collect();
+/// Adds requests to `activity`. It leaves out the requests of consoles, which would otherwise mostly show each other.
+fn add_requests(activity: &mut Activity, requests: Vec<LoggedRequest>, viewer: &str) {
     for request in requests {
         let action = request.action.as_str();
         let is_own = request.principal == viewer;
         let is_watching = AUDITING_ACTIONS.contains(&action) && (is_own || request.is_allowed)
-            || BROWSING_ACTIONS.contains(&action) && is_own;
+            || BROWSING_ACTIONS.contains(&action) && is_own
+            || action == "readMetadata" && request.resource == overdue::PATH;
+        if action == "readAudit" && request.is_allowed {
+            activity.note_auditor(&request.principal, request.time_ms);
+        }
         if !is_watching || request.alerts().next().is_some() {
             activity.add(request);
         }
     }
-    changes
 }
 
 /// Asks each node for the size of its log. Returns the sizes, and the errors of the other nodes. It does not wait again

@@ -11,6 +11,7 @@ use symbolon_wire::certificates::CERTS_FOLDER;
 use symbolon_wire::signing::TOKENS_FOLDER;
 use tokio::time::Instant;
 
+use crate::activity::WINDOW_MS;
 use crate::nodes::{self, Answer};
 use crate::snapshot::Snapshot;
 
@@ -72,6 +73,8 @@ pub(crate) struct State {
     pub(crate) active_since: Instant,
     /// When the user last opened a page.
     pub(crate) last_page: Instant,
+    /// Whether the logs may have approvals or suspensions that were not read.
+    pub(crate) is_history_outdated: bool,
     /// When the viewer's permissions may last have changed.
     permissions_changed: Option<Instant>,
 }
@@ -86,6 +89,7 @@ impl State {
             last_demand: now,
             active_since: now,
             last_page: now,
+            is_history_outdated: false,
             permissions_changed: None,
         }
     }
@@ -145,7 +149,16 @@ impl State {
                     || needs_retry(snapshot.certificates.error())
             }
             Topic::Overdue => {
-                schedule.is_outdated || was_opened_after(FRESH_FOR) || needs_retry(snapshot.overdue.error())
+                // The nodes log this request for operators too, so rely on the logs to show a change, if they can.
+                let follows_logs = snapshot
+                    .activity
+                    .value()
+                    .is_some_and(|activity| activity.counted_since_ms.is_none());
+                let has_paused_long = self.active_since > started + Duration::from_millis(WINDOW_MS / 2);
+                schedule.is_outdated
+                    || has_paused_long
+                    || !follows_logs && was_opened_after(FRESH_FOR)
+                    || needs_retry(snapshot.overdue.error())
             }
             Topic::Tokens => {
                 schedule.is_outdated || age >= TOKENS_INTERVAL || needs_retry(snapshot.token_warnings.error())

@@ -214,7 +214,11 @@ impl Snapshot {
             ("the keys for tokens", self.token_warnings.error()),
             ("the certificates", self.certificates.error()),
             ("suspensions and expiring identities", self.principals.error()),
-            ("pending approvals", self.attempts.error()),
+            // The logs show pending approvals too.
+            (
+                "pending approvals",
+                self.attempts.error().filter(|_| self.activity.value().is_none()),
+            ),
             ("denials and alerts", self.activity.error()),
         ];
         let failures = sources.into_iter().filter_map(|(topic, error)| Some((topic, error?)));

@@ -6,7 +6,7 @@ use symbolon_cli_common::output::{Record, printable, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{now_ms, timestamp_json};
+use symbolon_cli_common::times::{format_short_time, now_ms, timestamp_json};
 use symbolon_client::{Client, Code};
 use symbolon_monitor::nodes::{Answer, identity_rejection, lost_nodes, serving_count};
 use symbolon_monitor::{Monitor, ReadOnly, Snapshot, attention, unseal_keys};
@@ -46,6 +46,23 @@ fn print_attention(snapshot: &Snapshot) {
     }
     for item in attention::services::items(snapshot) {
         print_warning(&item.to_string());
+    }
+    if let Some(activity) = snapshot.activity.value() {
+        if let Some(since_ms) = activity.counted_since_ms {
+            let since = format_short_time(since_ms, snapshot.now_ms);
+            say(&format!(
+                "note: denials and alerts were checked only since {since} UTC; symbolon console covers 15 minutes"
+            ));
+        }
+        let has_answered = |node: &u16| {
+            snapshot
+                .answers()
+                .iter()
+                .any(|(other, answer)| other == node && answer.is_ok())
+        };
+        for (node, error) in activity.unread_logs.iter().filter(|(node, _)| has_answered(node)) {
+            print_warning(&format!("cannot check the audit log of node {node}: {}", error.message));
+        }
     }
     let (shown, omitted) = attention::shortlist(attention::agents::items(snapshot));
     for item in shown {

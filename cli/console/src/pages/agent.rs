@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use symbolon_monitor::Error;
 use symbolon_monitor::access::applicable_rules;
 use symbolon_monitor::attention;
-use symbolon_monitor::attention::agents::describe_suspension;
+use symbolon_monitor::attention::agents::{EXPIRES_SOON_MS, describe_suspension};
 use symbolon_monitor::command::Command;
 use symbolon_monitor::search::{Filter, Query};
 use symbolon_policy::{Action, Effect, PolicySet, Rule};
@@ -50,7 +50,7 @@ pub(crate) async fn page(view: &View<'_>) -> Page {
             @if !items.is_empty() { (card("Needs attention", "", attention_list::list(view, &items))) }
         }))
         div.halves {
-            (live("registration", card("Registration", pill(row.state), registration(view, &row))))
+            (live("registration", card("Status and registration", pill(row.state), registration(view, &row))))
             (live("commands", card("Commands", html! { small { "Click a command to copy it" } }, commands(view, &row))))
         }
         (live("permissions", card("Permissions", "", permissions(view, &row))))
@@ -108,20 +108,23 @@ fn registration(view: &View<'_>, row: &Row<'_>) -> Markup {
 
 fn commands(view: &View<'_>, row: &Row<'_>) -> Markup {
     let name = view.snapshot.name_for_commands(row.name);
+    let is_restricted = !view.snapshot.suspensions(row.name).is_empty();
     let mut commands = Vec::new();
     if row.registration.is_some() && row.kind() != Some(PrincipalKind::Operator) {
         if !view.snapshot.is_suspended(row.name) {
             commands.push(Command::new("agent suspend").operand(name).option("--for", "4h"));
         }
-        commands.extend(view.snapshot.suspensions(row.name).into_iter().map(|suspension| {
-            let resume = Command::new("agent resume").operand(name);
-            if suspension.path.is_empty() {
-                resume
-            } else {
-                resume.operand(suspension.path)
-            }
-        }));
-        commands.push(Command::new("agent change").operand(name).option("--expires", "90d"));
+        if is_restricted {
+            commands.push(Command::new("agent resume").operand(name));
+        }
+        // The command sets the expiry, so it would shorten a long registration.
+        let soon_ms = view.snapshot.now_ms.saturating_add(EXPIRES_SOON_MS);
+        if row
+            .registration
+            .is_some_and(|principal| (1..soon_ms).contains(&principal.expires_ms))
+        {
+            commands.push(Command::new("agent change").operand(name).option("--expires", "90d"));
+        }
     }
     if row.registration.is_some() {
         commands.push(Command::new("access").operand(name));
@@ -131,7 +134,10 @@ fn commands(view: &View<'_>, row: &Row<'_>) -> Markup {
             .option("--agent", name)
             .option("--since", "7d"),
     );
-    inner(html! { @for command in commands { (view.command(command)) } })
+    inner(html! {
+        @for command in commands { (view.command(command)) }
+        @if is_restricted { small { "Resuming ends all of its suspensions." } }
+    })
 }
 
 /// Returns each policy that applies to a principal, with the actions for which it does.

@@ -47,7 +47,7 @@ impl<'a> Row<'a> {
             (Some(principal), _) if is_expired(principal, snapshot.now_ms) => ("Expired", Tone::Warning),
             (Some(principal), _) if principal.invited_until_ms != 0 => ("Invited", Tone::Info),
             _ if is_pending => ("Pending", Tone::Info),
-            (_, Some(activity)) if activity.last.outcome() == Outcome::Denied => ("Denied", Tone::Bad),
+            (_, Some(activity)) if activity.last.outcome() == Outcome::Denied => ("Was denied", Tone::Bad),
             (_, Some(activity)) if activity.is_running(snapshot.now_ms) => ("Running", Tone::Good),
             (_, Some(_)) => ("Active", Tone::Good),
             _ if snapshot.activity.value().is_some() => ("Idle", Tone::Quiet),
@@ -135,7 +135,13 @@ pub(crate) fn page(view: &View<'_>) -> Page {
             (notice(Tone::Warning, "Incomplete.", missing("their requests", "readAudit", &snapshot.activity)))
         }
         (card("Agents and other identities", next_to_expire, html! {
-            @if shown.is_empty() { (sentence("No identity matches.")) } @else { (activity_table(view, shown)) }
+            @if !shown.is_empty() {
+                (activity_table(view, shown))
+            } @else if snapshot.principals.value().is_some() {
+                (sentence("No identity matches."))
+            } @else {
+                (sentence("There is nothing that can be shown."))
+            }
             (page_links)
         }))
     };
@@ -175,7 +181,7 @@ pub(super) fn activity_table(view: &View<'_>, rows: &[Row<'_>]) -> Markup {
     let rows = html! {
         @for row in rows {
             tr {
-                td.wrap { (text::principal_link(row.name)) }
+                td.wrap.who { (text::principal_link(row.name)) }
                 td { (pill(row.state)) }
                 @if shows_activity { (activity_cells(view, row)) }
                 td.number { (expiry(view, row)) }
@@ -192,7 +198,7 @@ fn activity_cells(view: &View<'_>, row: &Row<'_>) -> Markup {
     let mut bars = [Counts::default(); 15];
     activity.add_to_histogram(&mut bars, view.snapshot.now_ms);
     html! {
-        td.wrap { (text::quote(&activity.last.purpose)) }
+        td.wrap { @if !activity.last.source.is_empty() { (text::quote(&activity.last.purpose)) } }
         td { (charts::bars("spark", "Requests in each minute", &bars)) }
         td.number { (number(row.total.requests)) }
         td.number { @if row.total.denied == 0 { span.quiet { "0" } } @else { b.bad { (number(row.total.denied)) } } }

@@ -14,7 +14,11 @@ pub(crate) fn page(view: &View<'_>) -> Page {
     let items = attention::items(&view.snapshot);
     let (items, page_links) = paginate(&items, &view.url, "page");
     let content = attention_card(view, "All items", items, page_links);
-    Page::new(Section::Overview, "Needs attention", live("attention", content))
+    Page::new(
+        Section::Overview,
+        "Needs attention",
+        live("attention", html! { (content) (coverage(view)) }),
+    )
 }
 
 /// Renders a card with `items`, and names the checks that could not be made.
@@ -100,5 +104,26 @@ fn label(kind: Kind) -> Label {
         Kind::Rotation | Kind::Certificate => ("Overdue", Tone::Warning),
         Kind::Expiring => ("Expires soon", Tone::Warning),
         Kind::Development => ("No HSM", Tone::Quiet),
+    }
+}
+
+/// Says which requests figures and items leave out.
+pub(super) fn coverage(view: &View<'_>) -> Markup {
+    let Some(activity) = view.snapshot.activity.value() else {
+        return html! {};
+    };
+    html! {
+        @if let Some(since_ms) = activity.counted_since_ms {
+            p { small {
+                "The logs grow faster than this page reads them, so its figures are complete only since "
+                (view.time(since_ms)) ". The Audit page searches everything."
+            } }
+        }
+        @for (node, error) in &activity.unread_logs {
+            p { small { "The audit log of node " (node) " is not included. " (text::error(error)) } }
+        }
+        @if !view.snapshot.is_operator {
+            p { small { "The logs are read every 10 seconds, because the nodes log each of your reads." } }
+        }
     }
 }

@@ -11,7 +11,7 @@ use crate::text;
 use crate::view::View;
 use crate::widgets::{Tone, card, inner, notice};
 
-const NO_MATCH: &str = "No request matches. Agent takes a whole name, and a path must begin at the top folder.";
+const NO_MATCH: &str = "No request matches. Agent takes a whole name, a path begins at its top folder, and upper and lower case differ in a purpose.";
 
 /// Returns the search that the page's address describes, or a page with the form and the problem.
 pub(super) fn parse_query(view: &View<'_>) -> Result<Query, Box<Page>> {

@@ -4,6 +4,7 @@ use maud::{Markup, html};
 use symbolon_monitor::command::Command;
 use symbolon_monitor::search::{Filter, Query, action_names};
 use symbolon_monitor::text::parse_past;
+use symbolon_wire::path::{Path, SpiffeId};
 
 use crate::urls::Url;
 use crate::widgets::{number, select_field, text_field};
@@ -28,11 +29,7 @@ const OPTIONS: [(&str, &str); 8] = [
 ];
 
 pub(super) fn form(url: &Url) -> Markup {
-    let decisions = [
-        ("", "Any"),
-        ("allowed", "Allowed"),
-        ("refused", "Denied, pending or failed"),
-    ];
+    let decisions = [("", "Any"), ("allowed", "Allowed"), ("refused", "Not allowed")];
     html! {
         form.card.filters action="/audit" {
             (text_field(url, "agent", "Agent", "Name or id"))
@@ -55,8 +52,25 @@ pub(super) fn form(url: &Url) -> Markup {
     }
 }
 
+/// Returns the address with the path and the agent written as the logs write them. Pages show a SPIFFE ID without its
+/// scheme, so users copy it that way.
+fn normalize(url: &Url) -> Url {
+    let agent = url.get("agent").trim();
+    let spiffe_id = SpiffeId::parse(&format!("spiffe://{agent}"));
+    let path = url.get("path").trim().trim_matches('/').to_lowercase();
+    let url = url
+        .clone()
+        .with("agent", spiffe_id.as_ref().map_or(agent, SpiffeId::as_str));
+    if Path::parse(&path).is_ok() {
+        url.with("path", path)
+    } else {
+        url
+    }
+}
+
 /// Returns the search that the parameters describe, or what is wrong with them. `nodes` are the cluster's nodes.
 pub(crate) fn parse(url: &Url, nodes: &[u16]) -> Result<Query, String> {
+    let url = &normalize(url);
     let text = |name: &str| url.trimmed(name).map(str::to_owned);
     let filter = Filter {
         path: text("path"),
@@ -82,9 +96,9 @@ pub(crate) fn parse(url: &Url, nodes: &[u16]) -> Result<Query, String> {
     let (since_ms, until_ms) = (time("since", "Since")?, time("until", "Until")?);
     if since_ms
         .zip(until_ms)
-        .is_some_and(|(since_ms, until_ms)| since_ms > until_ms)
+        .is_some_and(|(since_ms, until_ms)| since_ms >= until_ms)
     {
-        return Err("Since is later than Until. For the day before yesterday, enter 2d and 1d.".to_owned());
+        return Err("Since must be earlier than Until. A date means the start of that day, so for one day, enter the next date as Until.".to_owned());
     }
     let node = url.trimmed("node").map(|node| {
         let names: Vec<String> = nodes.iter().map(u16::to_string).collect();
@@ -125,7 +139,7 @@ fn limit(url: &Url, is_grouped: bool) -> Result<usize, String> {
 
 /// Returns the command that runs the same search.
 pub(crate) fn command(url: &Url) -> Command {
-    let url = url.clone().with("action", actions(url).join(","));
+    let url = normalize(url).with("action", actions(url).join(","));
     let mut command = Command::new("audit search");
     if let Some(path) = url.trimmed("path") {
         command = command.operand(path);

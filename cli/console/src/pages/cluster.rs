@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use symbolon_monitor::Snapshot;
 use symbolon_monitor::attention::{self, Kind};
-use symbolon_monitor::nodes::{NodeLocation, leader, lost_nodes};
+use symbolon_monitor::nodes::{NodeLocation, leader, lost_nodes, serving_count};
 use symbolon_monitor::text::format_count;
 use symbolon_wire::Code;
 use symbolon_wire::v1::StatusReply;
@@ -86,7 +86,7 @@ pub(super) fn summary(view: &View<'_>) -> Markup {
         .any(|item| item.kind == Kind::Development);
     html! {
         div.nodes {
-            (charts::ring(&nodes.iter().map(share).collect::<Vec<_>>(), view.snapshot.topology.threshold))
+            (charts::ring(&nodes.iter().map(share).collect::<Vec<_>>(), serving_count(view.snapshot.answers())))
             ul {
                 @for node in &nodes {
                     li {
@@ -97,7 +97,10 @@ pub(super) fn summary(view: &View<'_>) -> Markup {
                 }
             }
         }
-        @if lacks_hsm { p.foot { small { "No HSM: for development only." } } }
+        p.foot { small {
+            "A read needs " (view.snapshot.topology.threshold) " nodes."
+            @if lacks_hsm { " No HSM: development only." }
+        } }
     }
 }
 

@@ -49,7 +49,7 @@ impl Finder {
         let needle = query.to_lowercase();
         page(html! {
             p { "Matches for " (text::quote(query)) }
-            (card("Agents", "", agent_matches(view, &needle)))
+            (card("Agents", html! { small { "By name, owner, purpose, group or state" } }, agent_matches(view, &needle)))
             (card("Secrets and folders", "", self.path_matches(view, query, &needle).await))
         })
     }

@@ -10,7 +10,7 @@ use symbolon_monitor::request::Outcome;
 use symbolon_monitor::text::{format_count, format_timestamp};
 use symbolon_wire::ids::PrincipalKind;
 
-use super::attention::attention_card;
+use super::attention::{attention_card, coverage};
 use super::{agents, cluster, requests};
 use crate::commands::help_button;
 use crate::layout::{Page, Section};
@@ -79,7 +79,8 @@ fn figures(view: &View<'_>) -> Markup {
 }
 
 fn identity_figure(view: &View<'_>, activity: &Activity) -> (String, Markup) {
-    let active_count = activity.principals.keys().filter(|name| !name.is_empty()).count();
+    let totals = activity.principals.values().map(|principal| principal.total());
+    let active_count = totals.filter(|total| total.requests > total.denied).count();
     let detail = match view.snapshot.principals.value() {
         Some(principals) => html! { (number(principals.iter().len())) " registered" },
         None => html! { "in 15 minutes" },
@@ -152,7 +153,7 @@ fn latest_decisions(view: &View<'_>) -> Markup {
                     }
                     span { small { (text::short(&request.action)) } " " (text::resource(&request.action, &request.resource)) }
                     (view.time(request.time_ms))
-                    @if request.outcome() == Outcome::Denied { small.reason { (requests::reason(view, request)) } }
+                    @if matches!(request.outcome(), Outcome::Denied | Outcome::Failed) { small.reason { (requests::reason(view, request)) } }
                 }
             }
         }
@@ -162,7 +163,7 @@ fn latest_decisions(view: &View<'_>) -> Markup {
 fn active_agents(view: &View<'_>) -> Markup {
     let mut rows = agents::rows(&view.snapshot);
     agents::sort(&mut rows, "last");
-    let all = html! { a href="/agents" { "All " (number(rows.len())) } };
+    let all = html! { a href="/agents" { "All" @if view.snapshot.principals.value().is_some() { " " (number(rows.len())) } } };
     let is_operator = |row: &agents::Row<'_>| row.kind() == Some(PrincipalKind::Operator);
     let body = if rows.iter().all(is_operator) {
         match view.snapshot.principals.value() {
@@ -182,25 +183,4 @@ fn active_agents(view: &View<'_>) -> Markup {
         agents::activity_table(view, &rows)
     };
     card("Agents", all, body)
-}
-
-/// Says which requests the figures leave out.
-fn coverage(view: &View<'_>) -> Markup {
-    let Some(activity) = view.snapshot.activity.value() else {
-        return html! {};
-    };
-    html! {
-        @if let Some(since_ms) = activity.counted_since_ms {
-            p { small {
-                "The logs grow faster than this page reads them, so its figures are complete only since "
-                (view.time(since_ms)) ". The Audit page searches everything."
-            } }
-        }
-        @for (node, error) in &activity.unread_logs {
-            p { small { "The audit log of node " (node) " is not included. " (text::error(error)) } }
-        }
-        @if !view.snapshot.is_operator {
-            p { small { "The logs are read every 10 seconds, because the nodes log each of your reads." } }
-        }
-    }
 }

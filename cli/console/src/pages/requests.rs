@@ -57,6 +57,14 @@ fn decision(view: &View<'_>, request: &LoggedRequest) -> Markup {
     html! { span class=(tone) { (word) } small { (reason(view, request)) } }
 }
 
+/// Renders a client's stated purpose. For a signed change, the entry has the node's description instead.
+fn purpose(request: &LoggedRequest) -> Markup {
+    match request.source.is_empty() {
+        true => html! { small { (text::short(&request.purpose)) } },
+        false => text::quote(&request.purpose),
+    }
+}
+
 fn target(request: &LoggedRequest) -> Markup {
     html! { (text::short(&request.action)) " " (text::resource(&request.action, &request.resource)) }
 }
@@ -76,14 +84,14 @@ pub(super) fn results_table(view: &View<'_>, results: &Results, empty_message: &
 }
 
 fn request_table(view: &View<'_>, results: &Results) -> Markup {
-    let headers = html! { th { "Time" } th { "Who" } th { "Request" } th { "Stated purpose" } th { "Decision" } th { "Entries" } };
+    let headers = html! { th { "Time" } th { "Who" } th { "Request" } th { "Stated purpose" } th { "Decision" } th { "Node:entry" } };
     let rows = html! {
         @for request in &results.requests {
             tr {
                 td { (view.time(request.time_ms)) }
                 td.wrap.who { (text::principal_link(&request.principal)) small { (text::short(&request.source)) } }
                 td.wrap { (target(request)) @if request.version != 0 { small { "version " (request.version) } } }
-                td.wrap { (text::quote(&request.purpose)) }
+                td.wrap { (purpose(request)) }
                 td.wrap { (decision(view, request)) }
                 td { small { (text::short(&request.positions().join(" "))) } }
             }
@@ -105,7 +113,7 @@ fn group_table(view: &View<'_>, groups: &[Group]) -> Markup {
                     td.quiet colspan="2" { "Further requests, with other purposes or targets" }
                 } @else {
                     td.wrap { (target(&group.last)) }
-                    td.wrap { (text::quote(&group.last.purpose)) }
+                    td.wrap { (purpose(&group.last)) }
                 }
                 td.wrap { (decision(view, &group.last)) }
                 td.number { (number(group.count)) }

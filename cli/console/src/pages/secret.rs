@@ -176,8 +176,10 @@ async fn reads(view: &View<'_>, path: &str) -> Markup {
         a href=(every_read) { "Each request" }
     };
     let render = |results: &Results| {
+        let mut results = results.clone();
+        results.groups.sort_by_key(|group| group.last.outcome());
         html! {
-            (requests::results_table(view, results, "Nobody read it or tried to in this period."))
+            (requests::results_table(view, &results, "Nobody read it or tried to in this period."))
             @if results.has_more { p.foot { small { "There are more readers. Choose a shorter period." } } }
         }
     };
@@ -185,7 +187,7 @@ async fn reads(view: &View<'_>, path: &str) -> Markup {
         Ok(since_ms) => view.search(reads_query(path, since_ms), render).await,
         Err(problem) => sentence(html! { "The period is not valid: " (text::message(&problem)) }),
     };
-    card("Who read it", form, content)
+    card("Who read it, or tried to", form, content)
 }
 
 fn reads_query(path: &str, since_ms: u64) -> Query {

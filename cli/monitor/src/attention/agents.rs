@@ -12,6 +12,7 @@ use super::{Item, Kind, Part};
 use crate::activity::{PrincipalActivity, REPEATED_DENIALS};
 use crate::command::Command;
 use crate::grants::PendingApproval;
+use crate::recent_logs::{AUDITING_ACTIONS, BROWSING_ACTIONS};
 use crate::request::{LoggedRequest, Outcome};
 use crate::snapshot::Snapshot;
 
@@ -90,7 +91,6 @@ fn search_command(snapshot: &Snapshot, name: &str) -> Command {
 }
 
 fn pending_item(pending: &PendingApproval) -> Item {
-    let first_path = pending.paths.first().map_or("", String::as_str);
     let others = match pending.paths.len() {
         ..=1 => String::new(),
         count => format!(" and {}", format_count(count - 1, "other secret", "other secrets")),
@@ -98,9 +98,14 @@ fn pending_item(pending: &PendingApproval) -> Item {
     Item::new(Kind::Pending)
         .principal(&pending.principal)
         .text(" asks for approval to ")
-        .target(&pending.action, first_path)
+        .target(&pending.action, &pending.first_path)
         .report(others + ".")
         .purpose(&pending.purpose)
+        .text(if pending.has_other_purposes {
+            " It stated other purposes too."
+        } else {
+            ""
+        })
         .caveat(pending.only_node)
         .time(pending.since_ms)
         .command(Command::new("approve").operand(&pending.id))
@@ -189,7 +194,22 @@ fn alert_items(snapshot: &Snapshot, activity: &PrincipalActivity) -> Vec<Item> {
 fn denial_item(snapshot: &Snapshot, name: &str, activity: &PrincipalActivity) -> Option<Item> {
     let mut count = 0;
     let mut last: Option<&LoggedRequest> = None;
-    for (_, series) in activity.denials.iter() {
+    // People and auditors who open the console are denied whatever pages they may not see.
+    let is_person = snapshot
+        .principal(name)
+        .is_some_and(|principal| principal.kind == PrincipalKind::Person as u32);
+    let is_auditor = snapshot
+        .activity
+        .value()
+        .is_some_and(|activity| activity.auditors.contains_key(name));
+    let is_browsing = |action: &str| {
+        (is_person || is_auditor) && (BROWSING_ACTIONS.contains(&action) || AUDITING_ACTIONS.contains(&action))
+    };
+    for (_, series) in activity
+        .denials
+        .iter()
+        .filter(|(_, series)| !is_browsing(&series.last.action))
+    {
         let is_unexplained = |time_ms: u64| !snapshot.was_suspended(name, &series.last.resource, time_ms);
         count += series
             .recent_ms

@@ -2,6 +2,7 @@
 
 use symbolon_client::{Code, Error};
 use symbolon_gateway::overdue::OverdueReport;
+use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1;
 
 use super::*;
@@ -107,6 +108,35 @@ fn a_request_is_pending_until_somebody_decides_on_that_path() {
         assert_eq!(kinds(&with_requests(&[pending.clone(), ending])), []);
     }
     assert_eq!(kinds(&snapshot(Vec::new(), pending)), [], "the agent was removed");
+}
+
+#[test]
+fn a_later_request_does_not_replace_the_purpose_of_an_earlier_one() {
+    let ask = |path, purpose: &str, age_ms| LoggedRequest {
+        purpose: purpose.to_owned(),
+        time_ms: NOW_MS - age_ms,
+        ..request(BOT, path, Some(Code::ApprovalMissing))
+    };
+    let requests = vec![ask("prod/root", "dump everything", 9), ask("prod/a", "harmless", 1)];
+    let text = super::items(&snapshot(vec![agent(BOT)], requests))[0].to_string();
+    let expected = r#"prod/root and 1 other secret. Stated purpose: "dump everything". It stated other purposes too."#;
+    assert!(text.ends_with(expected), "{text}");
+}
+
+#[test]
+fn a_person_who_opens_forbidden_pages_needs_no_attention_but_an_agent_does() {
+    let items_of = |kind: PrincipalKind, action: &str| {
+        let denial = LoggedRequest {
+            action: action.to_owned(),
+            ..request(BOT, "prod", Some(Code::Denied))
+        };
+        let mut principal = agent(BOT);
+        principal.kind = kind as u32;
+        super::items(&snapshot(vec![principal], vec![denial; 5])).len()
+    };
+    assert_eq!(items_of(PrincipalKind::Person, "list"), 0);
+    assert_eq!(items_of(PrincipalKind::Person, "read"), 1);
+    assert_eq!(items_of(PrincipalKind::Agent, "list"), 1);
 }
 
 #[test]
