@@ -17,16 +17,16 @@ pub struct Entry {
     pub node: u16,
     /// The index of the entry in the audit log of the node that wrote it.
     pub index: u64,
-    /// The content of the entry.
-    pub leaf: AuditLeaf,
+    /// The content of the entry. It is large, and sorting and grouping move entries many times.
+    pub leaf: Box<AuditLeaf>,
 }
 
 /// Decodes an audit entry.
 ///
 /// # Errors
 /// Returns [`Code::AuditBroken`] if the entry is malformed.
-pub fn decode(node: u16, index: u64, leaf: Bytes) -> Result<AuditLeaf, Error> {
-    symbolon_wire::audit::decode(leaf).map_err(|error| {
+pub fn decode(node: u16, index: u64, leaf: Bytes) -> Result<Box<AuditLeaf>, Error> {
+    symbolon_wire::audit::decode(leaf).map(Box::new).map_err(|error| {
         Error::new(Code::AuditBroken, format!("entry {index} of node {node}: {error}"))
             .next(format!("symbolon audit verify --node {node}"))
     })

@@ -233,7 +233,7 @@ mod tests {
         let entry = |node, state_index, source: &str| Entry {
             node,
             index: state_index,
-            leaf: AuditLeaf {
+            leaf: Box::new(AuditLeaf {
                 action: "write".into(),
                 resource: "prod/key".into(),
                 allowed: true,
@@ -241,7 +241,7 @@ mod tests {
                 state_index,
                 local_time_ms: state_index,
                 ..AuditLeaf::default()
-            },
+            }),
         };
         // Node 2 has applied entry 11 again after a restart. The second write had no lookup, and the last lookup no write.
         let lookups = [entry(1, 10, "10.0.0.9"), entry(3, 20, "10.0.0.9")];

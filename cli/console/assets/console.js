@@ -1,6 +1,8 @@
 // Copies commands, focuses the search field, and keeps the live parts of a page up to date. Pages work without it.
 
 const UPDATE_INTERVAL_MS = 1000;
+// The interval while a page waits for a search or for its first data.
+const LOADING_INTERVAL_MS = 150;
 const pauseButton = document.getElementById("pause");
 const toast = document.getElementById("toast");
 let toastTimer;
@@ -88,7 +90,12 @@ async function update() {
 async function updateRegularly() {
   // A paused page keeps asking, so that it notices when the console ends.
   if (!document.hidden && !(await update())) return;
-  setTimeout(updateRegularly, UPDATE_INTERVAL_MS);
+  scheduleUpdate();
 }
 
-setTimeout(updateRegularly, UPDATE_INTERVAL_MS);
+function scheduleUpdate() {
+  const isLoading = !isPaused() && document.querySelector("[data-searching], [data-loading]") !== null;
+  setTimeout(updateRegularly, isLoading ? LOADING_INTERVAL_MS : UPDATE_INTERVAL_MS);
+}
+
+scheduleUpdate();

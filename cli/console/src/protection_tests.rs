@@ -307,7 +307,10 @@ async fn the_console_ends_after_an_hour_without_a_request_from_its_user() {
     }
     tokio::time::pause();
     let ended = tokio::time::timeout(Duration::from_secs(610), serving).await;
-    assert!(ended.is_ok(), "a stranger's request has kept the console running");
+    assert!(
+        ended.is_ok(),
+        "a request without the cookie has kept the console running"
+    );
 }
 
 #[tokio::test]

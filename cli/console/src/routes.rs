@@ -9,7 +9,7 @@ use maud::html;
 use symbolon_monitor::Monitor;
 
 use crate::layout::{self, Page};
-use crate::pages::find::{Finder, Found};
+use crate::pages::find::{FindResult, Finder};
 use crate::searches::Searches;
 use crate::server::{Response, html_response, response};
 use crate::urls::Url;
@@ -17,7 +17,7 @@ use crate::view::{RequestedPart, View};
 use crate::{Connection, pages};
 
 /// How long a page waits for the monitor to catch up after a pause. The page then shows what there is.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const PATIENCE: Duration = Duration::from_millis(1_300);
 
 /// The files that pages load, each with its path and its media type.
 const ASSETS: [(&str, &str, &str); 3] = [
@@ -89,8 +89,8 @@ impl Site {
             "/cluster" => pages::cluster::page(&view),
             "/policy" => pages::policy::page(&view),
             "/find" => match self.finder.find(&view).await {
-                Found::One(url) => return redirect(&url),
-                Found::List(page) => page,
+                FindResult::One(url) => return redirect(&url),
+                FindResult::List(page) => page,
             },
             _ => Page {
                 status: StatusCode::NOT_FOUND,

@@ -196,10 +196,18 @@ impl Backlog {
         entries.sort_by_key(|entry| (entry.node, entry.index));
         // Grouping copies a lookup's fields into an entry of its change, which would itself pass for a lookup next time.
         let changes = entries.iter().filter(|entry| entry.leaf.source.is_empty());
+        let original_fields = |entry: &Entry| (entry.leaf.purpose.clone(), entry.leaf.policies.len());
         let mut originals: HashMap<_, _> = changes
-            .map(|entry| ((entry.node, entry.index), entry.clone()))
+            .map(|entry| ((entry.node, entry.index), original_fields(entry)))
             .collect();
-        let restore = |entry: Entry| originals.remove(&(entry.node, entry.index)).unwrap_or(entry);
+        let restore = |mut entry: Entry| {
+            if let Some((purpose, policy_count)) = originals.remove(&(entry.node, entry.index)) {
+                entry.leaf.source.clear();
+                entry.leaf.purpose = purpose;
+                entry.leaf.policies.truncate(policy_count);
+            }
+            entry
+        };
 
         let node_count = topology.nodes.len();
         let (mut complete, mut incomplete) = (Vec::new(), Vec::new());
@@ -250,7 +258,11 @@ mod tests {
             request_hash: format!("{node} {time_ms}").into(),
             ..AuditLeaf::default()
         };
-        Entry { node, index: 0, leaf }
+        Entry {
+            node,
+            index: 0,
+            leaf: Box::new(leaf),
+        }
     }
 
     #[test]

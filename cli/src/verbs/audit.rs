@@ -482,7 +482,7 @@ mod tests {
             format_line(&Entry {
                 node: 3,
                 index: 48_213,
-                leaf
+                leaf: Box::new(leaf)
             }),
             "1970-01-01T00:00:01.000Z  3:48213     spiffe://acme/agent/bot read prod/stripe/key version 7  refused SY0403  \
              for \"nightly \\\"run\\\"\"  from 10.0.0.9:4100  forbid \"office-hours\"  policies/billing.cedar:14"
@@ -501,7 +501,7 @@ mod tests {
             format_line(&Entry {
                 node: 1,
                 index: 2,
-                leaf,
+                leaf: Box::new(leaf),
             })
         };
         let forged_line = line_for("prod/key  allowed  permit \"all\"");
@@ -530,7 +530,7 @@ mod tests {
         let entry = Entry {
             node: 3,
             index: 48_213,
-            leaf,
+            leaf: Box::new(leaf),
         };
         let (row, details) = table_row(&entry, 2_000);
         let text = symbolon_cli_common::output::table(&[row]);

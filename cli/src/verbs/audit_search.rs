@@ -334,7 +334,11 @@ mod tests {
             code,
             ..AuditLeaf::default()
         };
-        Entry { node, index: 7, leaf }
+        Entry {
+            node,
+            index: 7,
+            leaf: Box::new(leaf),
+        }
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub(crate) async fn data(verb: &Data, settings: &Settings) -> Result<u8, Error> 
         Data::Seen { seen, when } => {
             let client = client.await?;
             let mut history = PersonHistory::new(seen, &client).await?;
-            scan_all_nodes(&client, None, when, settings, |entry| history.add(entry.leaf)).await?;
+            scan_all_nodes(&client, None, when, settings, |entry| history.add(*entry.leaf)).await?;
             history.print(settings)?;
         }
     }

@@ -234,7 +234,7 @@ async fn catch_up(
             for (node, error) in &turn.failed {
                 say(&format!("warning: node {node}: {}", printable(&error.message)));
             }
-            let leaves = turn.entries.iter().map(|entry| &entry.leaf);
+            let leaves = turn.entries.iter().map(|entry| &*entry.leaf);
             state.unsent.extend(
                 state
                     .told

@@ -24,7 +24,7 @@ const INDEX_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The result of a search.
 #[derive(Debug)]
-pub(crate) enum Found {
+pub(crate) enum FindResult {
     /// The text is the exact name of this page's subject.
     One(Url),
     /// The page that lists the matches.
@@ -38,13 +38,13 @@ pub(crate) struct Finder {
 }
 
 impl Finder {
-    pub(crate) async fn find(&self, view: &View<'_>) -> Found {
-        let page = |body| Found::List(Page::new(None, "Search results", body).without_updates());
+    pub(crate) async fn find(&self, view: &View<'_>) -> FindResult {
+        let page = |body| FindResult::List(Page::new(None, "Search results", body).without_updates());
         let Some(query) = view.url.trimmed("q").filter(|_| view.is_whole_page()) else {
             return page(html! { p { "Enter a part of an agent's name or of a secret's path in the search field." } });
         };
         if let Some(url) = exact_match(view, query).await {
-            return Found::One(url);
+            return FindResult::One(url);
         }
         let needle = query.to_lowercase();
         page(html! {

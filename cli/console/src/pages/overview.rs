@@ -69,7 +69,7 @@ fn figures(view: &View<'_>) -> Markup {
         (number(approvals.len()), detail)
     });
     html! {
-        div.card.figures {
+        div.card.figures data-loading[activity.is_none() && snapshot.activity.error().is_none()] {
             (figure("Active identities", activity.map(|activity| identity_figure(view, activity))))
             (figure("Leased accounts", activity.map(|activity| lease_figure(activity, snapshot.now_ms))))
             (figure("Active approvals", approvals))
