@@ -1,5 +1,5 @@
 # Two commands for a fresh machine: `make demo` and `make test`. Each installs what it lacks.
-.PHONY: sdk demo-sdk bench-sdk bench-data bench-console demo demo-agent demo-ceremony demo-regions demo-members bench-proxy test test-clients test-servers soak recording package check bench build sabotaged setup setup-build fuzz constant-time
+.PHONY: sdk demo-sdk bench-sdk bench-data bench-console demo demo-agent demo-ceremony demo-regions demo-members bench-proxy test test-clients test-servers test-siem soak recording package check bench build sabotaged setup setup-build fuzz constant-time
 
 # Build tools, a PKCS#11 token in software, and gcore for the demo's core dumps.
 setup-build:
@@ -90,6 +90,10 @@ soak: sabotaged
 test-servers: setup build
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/leases/drivers
 	testing/third-party/rotation/versions
+
+# The SIEM export against the OCSF schemas, rsyslog and the OpenTelemetry Collector, which it builds with Go.
+test-siem: setup build
+	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/siem/run
 
 # Regenerates the terminal recording in the README.
 recording: build

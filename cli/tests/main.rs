@@ -40,6 +40,7 @@ mod rotation;
 mod scan;
 #[path = "../../gateway/accounts/tests/server.rs"]
 mod server;
+mod siem;
 mod spiffe;
 mod stopped_while_waiting;
 mod tokenization;

@@ -22,7 +22,7 @@ fn spawn_replace(world: &World, lost: &str, entry: &str) -> std::process::Child 
 }
 
 /// Creates a new node and returns the path of its roster entry.
-async fn create_node(world: &mut World, node: u16, region: &str) -> String {
+pub(crate) async fn create_node(world: &mut World, node: u16, region: &str) -> String {
     let entry = world.cluster.start_joining_node(node, region).await.unwrap();
     entry.display().to_string()
 }

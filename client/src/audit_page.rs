@@ -55,8 +55,15 @@ impl Client {
     /// # Errors
     /// The node's own errors.
     pub async fn audit_size(&self, node: u16) -> Result<u64, Error> {
-        let status: v1::StatusReply = self.inner().ask_node(node, Kind::Status(v1::StatusRequest {})).await?;
-        Ok(status.audit_size)
+        Ok(self.node_status(node).await?.audit_size)
+    }
+
+    /// Returns the status of one node. This request adds no audit entry.
+    ///
+    /// # Errors
+    /// The node's own errors.
+    pub async fn node_status(&self, node: u16) -> Result<v1::StatusReply, Error> {
+        self.inner().ask_node(node, Kind::Status(v1::StatusRequest {})).await
     }
 
     /// Fetches a part of one node's audit log.

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use symbolon_client::{AuditRange, Client, Code, Error};
-use symbolon_wire::limits::AUDIT_PAGE_MAX;
+use symbolon_client::{Client, Code, Error};
 use symbolon_wire::v1::AuditLeaf;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+
+use crate::gap::{Gap, GapCause};
+use crate::position::{Page, Position, Start, read_page};
 
 /// One entry of a node's audit log.
 #[derive(Debug, Clone)]
@@ -32,23 +34,21 @@ pub fn decode(node: u16, index: u64, leaf: Bytes) -> Result<Box<AuditLeaf>, Erro
     })
 }
 
-/// The index of the next entry to read in each node's audit log, by node.
-pub type Cursor = BTreeMap<u16, u64>;
+/// The position in each node's audit log, by node.
+pub type Cursor = BTreeMap<u16, Position>;
 
 /// The result of polling the logs once.
 #[derive(Debug, Default)]
 pub struct PollResult {
     /// The new entries, sorted by time.
     pub entries: Vec<Entry>,
+    /// The parts of logs that could not be read, and never will be by following them.
+    pub gaps: Vec<Gap>,
     /// The nodes that have started to fail in this poll, each with its error.
     pub failed: Vec<(u16, Error)>,
     /// Whether more entries may already be waiting.
     pub has_more: bool,
 }
-
-/// One page of a node's audit log: the entries that were read, the index of the next entry, and whether the log has
-/// more.
-type NodePage = (Vec<Entry>, u64, bool);
 
 /// A reader that follows the audit logs of several nodes.
 #[derive(Debug)]
@@ -56,22 +56,25 @@ pub struct Follower {
     client: Client,
     /// The position in each node's audit log, just after the entries that have been returned so far.
     pub cursor: Cursor,
-    /// The number of existing entries to read from a node's audit log when no read position is known for that node.
-    backlog: u32,
-    pending_reads: JoinSet<(u16, Result<NodePage, Error>)>,
+    /// Where to start in a log for which the cursor has no position.
+    start: Start,
+    /// The nodes of the roster when the follower was created. The log of any later node is new as a whole.
+    initial_nodes: Vec<u16>,
+    pending_reads: JoinSet<(u16, Result<Page, Error>)>,
     busy_nodes: BTreeSet<u16>,
     failing_nodes: BTreeSet<u16>,
 }
 
 impl Follower {
     /// Creates a reader that follows the nodes' audit logs from the positions in `cursor`. In a log for which `cursor`
-    /// has no position, it starts with the last `backlog` entries.
+    /// has no position, it begins at `start`.
     #[must_use]
-    pub fn new(client: Client, cursor: Cursor, backlog: u32) -> Self {
+    pub fn new(client: Client, cursor: Cursor, start: Start) -> Self {
         Self {
+            initial_nodes: client.roster().indices(),
             client,
             cursor,
-            backlog,
+            start,
             pending_reads: JoinSet::new(),
             busy_nodes: BTreeSet::new(),
             failing_nodes: BTreeSet::new(),
@@ -86,10 +89,13 @@ impl Follower {
     pub async fn poll(&mut self, nodes: &[u16], slow_node_timeout: Duration) -> Result<PollResult, Error> {
         for node in nodes.iter().copied().filter(|node| self.busy_nodes.insert(*node)) {
             let client = self.client.clone();
-            let next = self.cursor.get(&node).copied();
-            let backlog = self.backlog;
+            let position = self.cursor.get(&node).cloned();
+            let start = match self.start {
+                Start::Last(_) if !self.initial_nodes.contains(&node) => Start::Beginning,
+                start => start,
+            };
             self.pending_reads
-                .spawn(async move { (node, read_new_entries(&client, node, next, backlog).await) });
+                .spawn(async move { (node, read_page(&client, node, position, start).await) });
         }
         let mut result = PollResult::default();
         let mut wait_limit = None;
@@ -99,10 +105,11 @@ impl Follower {
             let (node, page) = joined.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
             self.busy_nodes.remove(&node);
             match page {
-                Ok((entries, next, has_more)) => {
-                    result.entries.extend(entries);
-                    result.has_more |= has_more;
-                    self.cursor.insert(node, next);
+                Ok(page) => {
+                    result.entries.extend(page.entries);
+                    result.gaps.extend(page.gaps);
+                    result.has_more |= page.has_more;
+                    self.cursor.insert(node, page.position);
                     self.failing_nodes.remove(&node);
                     wait_limit = Some(slow_node_timeout);
                 }
@@ -110,43 +117,37 @@ impl Follower {
                     result
                         .failed
                         .extend(self.failing_nodes.insert(node).then(|| (node, error.clone())));
-                    failure = Some(error);
+                    // A denial is final, so it matters more than a node that does not answer.
+                    failure = failure
+                        .filter(|earlier: &Error| matches!(earlier.code, Code::Denied | Code::UnknownKey))
+                        .or(Some(error));
                 }
+            }
+            // Waiting in every poll for a node that keeps failing would slow down the other logs.
+            if wait_limit.is_some() && self.busy_nodes.is_subset(&self.failing_nodes) {
+                break;
             }
         }
         result.has_more |= !self.busy_nodes.is_subset(&self.failing_nodes);
         result
             .entries
             .sort_by_key(|entry| (entry.leaf.local_time_ms, entry.node, entry.index));
-        failure.filter(|_| wait_limit.is_none()).map_or(Ok(result), Err)
+        if let Some(error) = failure.filter(|_| wait_limit.is_none()) {
+            return Err(error);
+        }
+        result.gaps.extend(self.close_replaced_logs());
+        Ok(result)
     }
-}
 
-/// Reads a page of new entries from one node's audit log. It reads only if that log has grown, because each read by an
-/// auditor adds an entry of its own.
-async fn read_new_entries(client: &Client, node: u16, next: Option<u64>, backlog: u32) -> Result<NodePage, Error> {
-    let (range, size) = match next {
-        None => (AuditRange::Tail { limit: backlog }, 0),
-        Some(index) => match client.audit_size(node).await? {
-            size if size == index => return Ok((Vec::new(), index, false)),
-            // The node was restored from a backup.
-            size if size < index => (AuditRange::Tail { limit: backlog }, 0),
-            size => (
-                AuditRange::From {
-                    index,
-                    limit: AUDIT_PAGE_MAX,
-                },
-                size,
-            ),
-        },
-    };
-    let page = client.audit(node, range).await?;
-    let first = page.from.saturating_add(page.archived.len() as u64);
-    let end = first.saturating_add(page.leaves.len() as u64);
-    let mut entries = Vec::with_capacity(page.leaves.len());
-    for (index, leaf) in (first..end).zip(page.leaves) {
-        let leaf = decode(node, index, leaf)?;
-        entries.push(Entry { node, index, leaf });
+    /// Returns a gap for each log whose node has left the roster since the last poll.
+    fn close_replaced_logs(&mut self) -> Vec<Gap> {
+        let mut gaps = Vec::new();
+        for (node, position) in &mut self.cursor {
+            if self.client.roster().node(*node).is_none() && !self.busy_nodes.contains(node) && !position.is_closed {
+                position.is_closed = true;
+                gaps.push(Gap::new(*node, position.next, GapCause::Replaced));
+            }
+        }
+        gaps
     }
-    Ok((entries, end, next < Some(end) && end < size))
 }

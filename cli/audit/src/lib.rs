@@ -4,7 +4,11 @@
 pub mod events;
 pub mod filter;
 pub mod follow;
+pub mod gap;
 pub mod labels;
+pub mod ocsf;
+pub mod position;
+pub mod repeats;
 pub mod requests;
 pub mod scan;
 pub mod webhook;

@@ -61,7 +61,7 @@ pub fn window_ms(request: &[Entry], nodes: usize) -> u64 {
 
 /// Returns whether an audit entry is about an action that changes the replicated state. Giving an approval does not
 /// count as such an action.
-fn is_change(leaf: &AuditLeaf) -> bool {
+pub(crate) fn is_change(leaf: &AuditLeaf) -> bool {
     let is_named = |action: &Action| action.at_apply() && *action != Action::Approve && action.name() == leaf.action;
     Action::ALL.iter().any(is_named)
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use symbolon_audit::follow::{Cursor, Entry, Follower};
 use symbolon_audit::labels::{decision, resource};
+use symbolon_audit::position::Start;
 use symbolon_audit::scan::{replaced_nodes, scan};
 use symbolon_cli_common::failure::{DONE, Error, file, usage};
 use symbolon_cli_common::limits::FOLLOW_INTERVAL;
@@ -27,6 +28,7 @@ use tokio::task::JoinSet;
 
 use super::audit_saved_logs;
 use super::audit_search::{self, Search, TimeRange};
+use super::audit_siem::{self, SiemOptions};
 use crate::verbs::prove::Prove;
 
 #[derive(Debug, Subcommand)]
@@ -57,9 +59,10 @@ pub(crate) enum Audit {
                       symbolon audit verify --proof key.proof       # works offline"
     )]
     Prove(Prove),
-    /// Verify and export one node's log with its proofs, or export entries as JSON lines
+    /// Verify and export one node's log with its proofs, or export entries for a SIEM
     #[command(after_help = "Example:\n  symbolon audit export --node 2 --to exported/\n  \
-                            symbolon audit export --format jsonl --since 1d --to audit.jsonl   # for a SIEM, from all nodes")]
+                            symbolon audit export --format jsonl --since 1d --to audit.jsonl   # from all nodes\n  \
+                            symbolon audit export --format ocsf --cursor siem.cursor --to audit.jsonl --follow   # for a SIEM")]
     Export(Export),
 }
 
@@ -115,10 +118,10 @@ impl Verify {
 
 #[derive(Debug, Args)]
 pub(crate) struct Export {
-    /// Node to export [default for jsonl: all]
+    /// Node to export [default for jsonl and ocsf: all]
     #[arg(long, value_name = "N")]
     node: Option<u16>,
-    /// Directory to create; for jsonl, a new file [default for jsonl: standard output]
+    /// Directory to create; for jsonl, a new file; for ocsf, a file to append to [default for both: standard output]
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
     /// Export the whole log with its proofs, or only its entries
@@ -126,12 +129,15 @@ pub(crate) struct Export {
     format: ExportFormat,
     #[command(flatten)]
     when: TimeRange,
+    #[command(flatten)]
+    siem: SiemOptions,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum ExportFormat {
     Log,
     Jsonl,
+    Ocsf,
 }
 
 /// Runs a subcommand of `audit`.
@@ -142,6 +148,13 @@ pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error
         Audit::Prove(prove) => crate::verbs::prove::prove(prove, settings).await,
         Audit::Search(search) => audit_search::search(search, settings).await,
         Audit::Export(export) => {
+            if export.format == ExportFormat::Ocsf {
+                let since_ms = export.when.only_since("--format ocsf")?;
+                return audit_siem::export(&export.siem, export.node, export.to.as_deref(), since_ms, settings).await;
+            }
+            if export.siem.is_given() {
+                return Err(usage("--cursor, --follow and --every-entry need --format ocsf"));
+            }
             if export.format == ExportFormat::Jsonl {
                 return export_jsonl(export, settings).await;
             }
@@ -340,12 +353,15 @@ async fn tail(tail: &Tail, settings: &Settings) -> Result<u8, Error> {
         false => connect(settings).await?,
     };
     let mut nodes = selected_nodes(&client, tail.node).await?;
-    let mut follower = Follower::new(client.clone(), Cursor::new(), tail.limit);
+    let mut follower = Follower::new(client.clone(), Cursor::new(), Start::Last(tail.limit));
     let mut timeout = 2 * settings.timeout;
     loop {
         let batch = while_waiting("fetching entries", follower.poll(&nodes, timeout)).await?;
         for (node, error) in &batch.failed {
             say(&format!("warning: node {node}: {}", error.message));
+        }
+        for gap in &batch.gaps {
+            say(&format!("warning: {gap}"));
         }
         if !tail.follow {
             return print_entries(&batch.entries, tail.wide, settings).map(|()| DONE);

@@ -11,7 +11,7 @@ use symbolon_audit::follow::Entry;
 use symbolon_audit::labels::resource;
 use symbolon_audit::requests::{Request, describe_decisions, group_by_request, grouping_key, is_lookup};
 use symbolon_audit::scan::{Archives, ScanCounts, ScanRange, scan};
-use symbolon_cli_common::failure::{DONE, Error};
+use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Output, Record, format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_without_deadline;
@@ -79,6 +79,14 @@ impl TimeRange {
     /// Returns whether the user gave any of the options in this group, such as `--since` or `--until`.
     pub(super) fn is_given(&self) -> bool {
         self.since.is_some() || self.until.is_some() || !self.archives.is_empty()
+    }
+
+    /// Returns `--since`, and rejects the other options, which `feature` does not support.
+    pub(super) fn only_since(&self, feature: &str) -> Result<Option<u64>, Error> {
+        match self.until.is_none() && self.archives.is_empty() {
+            true => Ok(self.since),
+            false => Err(usage(format!("{feature} takes neither --until nor --archive")).next("use --format jsonl")),
+        }
     }
 
     /// Opens the directories that `--archive` names.

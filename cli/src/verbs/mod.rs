@@ -8,6 +8,8 @@ pub(crate) mod approve;
 pub(crate) mod audit;
 mod audit_saved_logs;
 mod audit_search;
+mod audit_siem;
+mod audit_siem_files;
 pub(crate) mod ca;
 pub(crate) mod ceremony;
 pub(crate) mod command;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use symbolon_audit::events::{Event, Kind, ReportedEvents};
 use symbolon_audit::follow::{Cursor, Follower};
+use symbolon_audit::position::Start;
 use symbolon_audit::webhook::{DeliveryError, Format, Webhook};
 use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
 use symbolon_cli_common::output::{printable, say};
@@ -21,7 +22,6 @@ use symbolon_cli_common::times::{format_timestamp, now_ms};
 use symbolon_cli_common::{confirmation, passphrase};
 use symbolon_client::Client;
 use symbolon_crypto::enc::sha256;
-use symbolon_wire::limits::AUDIT_PAGE_MAX;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{sleep, timeout};
 
@@ -137,7 +137,7 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
 
     let client = connect_without_deadline(settings).await?;
     receiver.webhook(&client).await?;
-    let mut initial_follower = Follower::new(client.clone(), Cursor::new(), 1);
+    let mut initial_follower = Follower::new(client.clone(), Cursor::new(), Start::Last(1));
     initial_follower
         .poll(&client.roster().indices(), settings.timeout)
         .await?;
@@ -179,7 +179,7 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
         path.display()
     ));
 
-    let mut follower = Follower::new(client.clone(), state.cursor.clone(), AUDIT_PAGE_MAX);
+    let mut follower = Follower::new(client.clone(), state.cursor.clone(), Start::Since(state.since_ms));
     let mut pause = Duration::ZERO;
     loop {
         match catch_up(&client, &receiver, &mut follower, (&mut state, &path)).await {
@@ -233,6 +233,9 @@ async fn catch_up(
             let turn = follower.poll(&client.roster().indices(), SLOW_NODE_TIMEOUT).await?;
             for (node, error) in &turn.failed {
                 say(&format!("warning: node {node}: {}", printable(&error.message)));
+            }
+            for gap in &turn.gaps {
+                say(&format!("warning: events may be missing: {gap}"));
             }
             let leaves = turn.entries.iter().map(|entry| &*entry.leaf);
             state.unsent.extend(

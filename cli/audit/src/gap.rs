@@ -1,0 +1,76 @@
+//! A part of an audit log that a follower could not read.
+
+use std::fmt;
+
+/// Why entries are missing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GapCause {
+    /// The node has moved the entries before index `end` to an archive that it no longer has.
+    Archived {
+        /// The index of the first entry after the gap.
+        end: u64,
+    },
+    /// The node was restored from a backup, and has lost the entries that it wrote after that backup.
+    Restored {
+        /// When the node was restored, in Unix milliseconds.
+        time_ms: u64,
+    },
+    /// The log no longer has an entry that was read earlier, although the node reports no restore.
+    Rewritten,
+    /// The node has left the roster, and its log with it.
+    Replaced,
+}
+
+/// Entries of one node's log that were not read. Unless they are archived, their number is unknown, and may be zero.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Gap {
+    /// The node whose log has the gap.
+    pub node: u16,
+    /// The index of the first entry that may be missing.
+    pub first_index: u64,
+    /// Why the entries are missing.
+    pub cause: GapCause,
+}
+
+impl Gap {
+    pub(crate) fn new(node: u16, first_index: u64, cause: GapCause) -> Self {
+        Self {
+            node,
+            first_index,
+            cause,
+        }
+    }
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            node,
+            first_index,
+            cause,
+        } = self;
+        match cause {
+            GapCause::Archived { end } => write!(
+                f,
+                "entries {first_index} to {} of node {node} are in an archive that the node no longer has; to read them: \
+                 symbolon audit export --format jsonl --node {node} --archive DIR",
+                end.saturating_sub(1)
+            ),
+            GapCause::Restored { .. } => write!(
+                f,
+                "node {node} was restored from a backup; if its earlier log had entries from {first_index} on that were \
+                 not read in time, they are lost"
+            ),
+            GapCause::Rewritten => write!(
+                f,
+                "the log of node {node} has changed before entry {first_index}, although the node reports no restore; \
+                 check it: symbolon audit verify --node {node}"
+            ),
+            GapCause::Replaced => write!(
+                f,
+                "node {node} was replaced; if its log has entries from {first_index} on, they are only in the copy that \
+                 symbolon node replace has saved: symbolon audit export --format jsonl --node {node}"
+            ),
+        }
+    }
+}

@@ -1,0 +1,312 @@
+//! A position in one node's audit log, and reading onwards from it without skipping an entry unnoticed.
+
+use serde::{Deserialize, Serialize};
+use symbolon_client::{AuditPage, AuditRange, Client, Code, Error};
+use symbolon_crypto::merkle::leaf_hash;
+use symbolon_wire::limits::AUDIT_PAGE_MAX;
+
+use crate::follow::{Entry, decode};
+use crate::gap::{Gap, GapCause};
+use crate::scan::{Archives, first_index_since};
+
+/// The maximum number of pages of archived entries that become one gap.
+const ARCHIVED_PAGES_MAX: usize = 100;
+
+/// Where to start in a log that has not been read before.
+#[derive(Debug, Clone, Copy)]
+pub enum Start {
+    /// At the first entry.
+    Beginning,
+    /// With this many of the newest entries.
+    Last(u32),
+    /// Shortly before this time, in Unix milliseconds.
+    Since(u64),
+}
+
+/// How far a log has been read.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredPosition")]
+pub struct Position {
+    /// The index of the next entry to read.
+    pub(crate) next: u64,
+    /// The hash of the entry before it, in hexadecimal. It reveals a log that was restored and has grown again.
+    last_hash: Option<String>,
+    /// The boot counter in the last entry that was read. A restored node continues with a higher one.
+    boot: Option<u64>,
+    /// The time of the node's last restore that has been reported, in Unix milliseconds.
+    restored_ms: Option<u64>,
+    /// Whether the node has left the roster, and that has been reported.
+    pub(crate) is_closed: bool,
+}
+
+/// The forms in which a position is stored. Earlier builds of `notify` stored only the index.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum StoredPosition {
+    Index(u64),
+    Complete {
+        next: u64,
+        last_hash: Option<String>,
+        boot: Option<u64>,
+        restored_ms: Option<u64>,
+        is_closed: bool,
+    },
+}
+
+impl From<StoredPosition> for Position {
+    fn from(stored: StoredPosition) -> Self {
+        match stored {
+            StoredPosition::Index(next) => Self {
+                next,
+                ..Self::default()
+            },
+            StoredPosition::Complete {
+                next,
+                last_hash,
+                boot,
+                restored_ms,
+                is_closed,
+            } => Self {
+                next,
+                last_hash,
+                boot,
+                restored_ms,
+                is_closed,
+            },
+        }
+    }
+}
+
+/// The result of reading onwards in one log.
+#[derive(Debug, Default)]
+pub(crate) struct Page {
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) gaps: Vec<Gap>,
+    /// The position after the entries and gaps.
+    pub(crate) position: Position,
+    pub(crate) has_more: bool,
+}
+
+/// Reads the next entries of one node's log. It reads only if the log has changed, because each read by an auditor adds
+/// an entry of its own.
+pub(crate) async fn read_page(
+    client: &Client,
+    node: u16,
+    position: Option<Position>,
+    start: Start,
+) -> Result<Page, Error> {
+    let status = client.node_status(node).await?;
+    let mut reader = Reader {
+        client,
+        node,
+        page: Page::default(),
+    };
+    match position {
+        Some(position) => reader.page.position = position,
+        None => reader.begin(start).await?,
+    }
+    let position = &mut reader.page.position;
+    // Earlier builds did not store which restore they knew of. Only a shorter log shows that it is a new one.
+    let assumed_ms = if status.audit_size < position.next {
+        0
+    } else {
+        status.restored_ms
+    };
+    let reported_ms = *position.restored_ms.get_or_insert(assumed_ms);
+    let restored_ms = Some(status.restored_ms).filter(|restored_ms| *restored_ms > reported_ms);
+    if restored_ms.is_some() || status.audit_size != position.next && reader.page.entries.is_empty() {
+        reader.advance(status.audit_size, restored_ms).await?;
+    }
+    Ok(reader.page)
+}
+
+struct Reader<'a> {
+    client: &'a Client,
+    node: u16,
+    page: Page,
+}
+
+impl Reader<'_> {
+    async fn fetch(&self, index: u64, limit: u32) -> Result<AuditPage, Error> {
+        self.client.audit(self.node, AuditRange::From { index, limit }).await
+    }
+
+    /// Returns the length of the log. Unlike a node's status, this fails while the node has not opened its log.
+    async fn length(&self) -> Result<u64, Error> {
+        Ok(end_of(
+            &self.client.audit(self.node, AuditRange::Tail { limit: 1 }).await?,
+        ))
+    }
+
+    async fn begin(&mut self, start: Start) -> Result<(), Error> {
+        match start {
+            Start::Beginning => self.page.position.restored_ms = Some(0),
+            Start::Last(limit) => {
+                let newest = self.client.audit(self.node, AuditRange::Tail { limit }).await?;
+                self.page.position.next = newest.from;
+                self.take(newest)?;
+            }
+            Start::Since(since_ms) => {
+                let length = self.length().await?;
+                let first = first_index_since(self.client, self.node, length, since_ms, &Archives::default()).await?;
+                self.continue_at(first).await?;
+                self.page.position.restored_ms = Some(since_ms);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads onwards in a log that has `size` entries. `restored_ms` is the time of a restore that is not yet reported.
+    async fn advance(&mut self, size: u64, restored_ms: Option<u64>) -> Result<(), Error> {
+        let Position { next, last_hash, .. } = self.page.position.clone();
+        let is_shorter = size < next && self.length().await? < next;
+        // Fetch the last entry again, to see that it is still the same.
+        let mut fetched = match is_shorter {
+            true => None,
+            false => Some(
+                self.fetch(next.saturating_sub(last_hash.is_some().into()), AUDIT_PAGE_MAX)
+                    .await?,
+            ),
+        };
+        fetched.take_if(|fetched| last_hash.is_some() && hashes(fetched).next() != last_hash);
+
+        if let Some(time_ms) = restored_ms {
+            self.page
+                .gaps
+                .push(Gap::new(self.node, next, GapCause::Restored { time_ms }));
+            self.page.position.restored_ms = restored_ms;
+        }
+        let Some(fetched) = fetched else {
+            if restored_ms.is_none() {
+                self.page.gaps.push(Gap::new(self.node, next, GapCause::Rewritten));
+            }
+            self.continue_at(self.first_unknown_index().await?).await?;
+            self.page.has_more = true;
+            return Ok(());
+        };
+        self.take(fetched)?;
+        // A page has either entries or the hashes of archived ones, so it may end before the first new entry.
+        for _ in 0..ARCHIVED_PAGES_MAX {
+            let next = self.page.position.next;
+            if !self.page.entries.is_empty() || next >= size {
+                break;
+            }
+            let fetched = self.fetch(next, AUDIT_PAGE_MAX).await?;
+            if end_of(&fetched) == next {
+                let message = format!("node {} does not return entry {next} of its audit log", self.node);
+                return Err(Error::new(Code::AuditBroken, message));
+            }
+            self.take(fetched)?;
+        }
+        self.page.has_more = self.page.position.next < size;
+        Ok(())
+    }
+
+    /// Moves the position to the result of a binary search. Such a search passes over archived entries without knowing
+    /// whether they are wanted, so if it has ended right after them, they become a gap.
+    async fn continue_at(&mut self, index: u64) -> Result<(), Error> {
+        self.page.position.next = index;
+        self.page.position.last_hash = None;
+        let Some(previous_index) = index.checked_sub(1) else {
+            return Ok(());
+        };
+        let previous = self.fetch(previous_index, 1).await?;
+        self.page.position.last_hash = hashes(&previous).next();
+        if !previous.archived.is_empty() {
+            self.page
+                .gaps
+                .push(Gap::new(self.node, 0, GapCause::Archived { end: index }));
+        }
+        if let Some(leaf) = previous.leaves.into_iter().next() {
+            self.page.position.boot = Some(decode(self.node, previous_index, leaf)?.boot_counter);
+        }
+        Ok(())
+    }
+
+    /// Adds what `fetched` holds from the position on, and moves the position to its end.
+    fn take(&mut self, fetched: AuditPage) -> Result<(), Error> {
+        let (node, next, end) = (self.node, self.page.position.next, end_of(&fetched));
+        if end <= next {
+            return Ok(());
+        }
+        self.page.position.next = end;
+        self.page.position.last_hash = hashes(&fetched).next_back();
+        if !fetched.archived.is_empty() {
+            let continues = |gap: &mut Gap| gap.cause == GapCause::Archived { end: next };
+            let first_index = self.page.gaps.pop_if(continues).map_or(next, |gap| gap.first_index);
+            self.page
+                .gaps
+                .push(Gap::new(node, first_index, GapCause::Archived { end }));
+        }
+        for (index, leaf) in (fetched.from..end)
+            .zip(fetched.leaves)
+            .filter(|(index, _)| *index >= next)
+        {
+            let leaf = decode(node, index, leaf)?;
+            self.page.position.boot = Some(leaf.boot_counter);
+            self.page.entries.push(Entry { node, index, leaf });
+        }
+        Ok(())
+    }
+
+    /// Finds where a restored log stops being the one that was read: at the first entry of a later boot.
+    async fn first_unknown_index(&self) -> Result<u64, Error> {
+        let end = self.length().await?.min(self.page.position.next);
+        let Some(known_boot) = self.page.position.boot else {
+            return Ok(end.saturating_sub(AUDIT_PAGE_MAX.into()));
+        };
+        let (mut low, mut high) = (0, end);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let leaf = self.fetch(middle, 1).await?.leaves.into_iter().next();
+
+            match leaf.map(|leaf| decode(self.node, middle, leaf)).transpose()? {
+                Some(leaf) if leaf.boot_counter > known_boot => high = middle,
+                _ => low = middle + 1,
+            }
+        }
+        Ok(low)
+    }
+}
+
+/// Returns the index after a page's last entry. The client has checked that this does not overflow.
+fn end_of(page: &AuditPage) -> u64 {
+    page.from
+        .saturating_add((page.leaves.len() + page.archived.len()) as u64)
+}
+
+/// Returns the hashes of a page's entries, in hexadecimal.
+fn hashes(page: &AuditPage) -> impl DoubleEndedIterator<Item = String> {
+    let hashes = page.leaves.iter().map(|leaf| leaf_hash(leaf));
+    hashes.chain(page.archived.iter().copied()).map(hex::encode)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::follow::Cursor;
+
+    #[test]
+    fn a_cursor_of_an_earlier_build_is_read_and_a_new_one_is_read_back() {
+        let mut cursor: Cursor = serde_json::from_str(r#"{"1":48,"2":7}"#).unwrap();
+        assert_eq!(
+            cursor[&1],
+            Position {
+                next: 48,
+                ..Position::default()
+            }
+        );
+        let complete = Position {
+            next: 9,
+            last_hash: Some("ab".to_owned()),
+            boot: Some(2),
+            restored_ms: Some(5),
+            is_closed: true,
+        };
+        cursor.insert(3, complete);
+        assert_eq!(
+            serde_json::from_str::<Cursor>(&serde_json::to_string(&cursor).unwrap()).unwrap(),
+            cursor
+        );
+    }
+}
