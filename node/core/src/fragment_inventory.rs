@@ -142,7 +142,10 @@ impl FragmentInventory {
     /// fragment before or none at all, and `is_proven` whether the new one is verified.
     pub(crate) fn record_repair(&self, was_unproven: bool, is_proven: bool) {
         let before = if was_unproven { &self.unproven } else { &self.missing };
-        before.count.fetch_sub(1, Ordering::Relaxed);
+        // A count may have seen the fragment while it was still being synced, and then has left nothing to subtract.
+        before
+            .count
+            .update(Ordering::Relaxed, Ordering::Relaxed, |count| count.saturating_sub(1));
         if !is_proven {
             self.unproven.count.fetch_add(1, Ordering::Relaxed);
         }
@@ -397,5 +400,13 @@ mod tests {
             assert!(local.get(&key(&existing)).unwrap().is_some());
             assert!(local.get(&key(&removed)).unwrap().is_none());
         }
+    }
+
+    #[test]
+    fn a_repair_that_a_count_has_already_seen_leaves_nothing_missing() {
+        let inventory = FragmentInventory::default();
+        inventory.missing.set(CountInProgress::default());
+        inventory.record_repair(false, true);
+        assert_eq!(inventory.counts(), [0, 0, 0]);
     }
 }
