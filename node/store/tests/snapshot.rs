@@ -366,6 +366,8 @@ async fn a_full_follower_accepts_all_marks_of_an_honest_leader() {
     }
     assert!(accepted >= VITAL_KIB_BURST, "{accepted} were taken");
     assert!(u64::from(accepted) < attempts, "there was no end");
+    // Raft publishes its status after it has replied.
+    eventually("the last mark", || member.status().last >= u64::from(accepted)).await;
     assert_eq!(member.status().last, u64::from(accepted));
 }
 
