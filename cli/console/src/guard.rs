@@ -75,7 +75,7 @@ struct Link {
 /// The state of the console's only login.
 pub(crate) struct Guard {
     /// A random host name. Cookies ignore ports, so under `localhost` every local server would receive the cookie.
-    /// Each link has a new name, because whoever knows it can send the browser to that name on another port.
+    /// Each link has a new name, because anyone who knows it can send the browser to that name on another port.
     host: String,
     instance: String,
     link: Option<Link>,
@@ -98,7 +98,7 @@ impl Guard {
         &self.instance
     }
 
-    /// Returns a new login link. The earlier link and login end, which locks out whoever has stolen either.
+    /// Returns a new login link. The earlier link and login end, which locks out a thief of either.
     pub(crate) fn new_link(&mut self, port: u16) -> io::Result<String> {
         let link = Link {
             token: Token::generate()?,
@@ -216,7 +216,7 @@ impl Guard {
                 false => refusal(
                     StatusCode::FORBIDDEN,
                     "This link has been used, or has expired. Press Enter in the terminal that runs symbolon console to \
-                     get a new one. That also logs out whoever has used this one.",
+                     get a new one. That also logs out anyone who has used this one.",
                 ),
             };
         };
