@@ -49,6 +49,7 @@ async fn a_report_says_who_read_a_secret_and_any_change_to_it_is_named() {
     world.expect_output(0, "symbolon audit report --to report", "had only one signature");
     world.expect_output(0, "symbolon audit report --dir report", "3 logs verify");
     world.expect_output(2, "symbolon audit report --to report", "exists");
+    world.expect_output(2, "symbolon audit verify --dir report", "audit report --dir report");
     world.expect_exit(1, "grep -r value-of-the-secret report");
 
     let read = |name: &str| fs::read_to_string(world.path("report").join(name)).unwrap();

@@ -16,7 +16,7 @@ pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
         return Err("it must be in the future; write it as 15m, 90d or 2027-01-15".to_owned());
     }
     if !is_date(text) {
-        return parse_duration(text);
+        return parse_duration_in_place_of_date(text);
     }
     let until = parse_date_time(text).ok_or_else(invalid_date_message)?;
     let remaining = until.duration_since(SystemTime::now());
@@ -75,10 +75,15 @@ pub fn parse_past(text: &str) -> Result<u64, String> {
     let time = match is_date(text) {
         true => parse_date_time(text).ok_or_else(invalid_date_message)?,
         false => SystemTime::now()
-            .checked_sub(parse_duration(text.trim_end_matches("ago"))?)
+            .checked_sub(parse_duration_in_place_of_date(text.trim_end_matches("ago"))?)
             .unwrap_or(UNIX_EPOCH),
     };
     Ok(ms(time.duration_since(UNIX_EPOCH).unwrap_or_default()))
+}
+
+/// Parses a duration where a date is accepted too, so the text may be a date in another format.
+fn parse_duration_in_place_of_date(text: &str) -> Result<Duration, String> {
+    parse_duration(text).map_err(|message| format!("{message}. Write a date as 2027-01-15"))
 }
 
 fn is_date(text: &str) -> bool {
@@ -201,6 +206,20 @@ mod tests {
             assert_eq!(parse_expiry(text).unwrap().to_string(), text);
         }
         assert!(parse_duration("15M").is_err_and(|message| message.contains("15m for minutes")));
+    }
+
+    #[test]
+    fn a_date_in_another_format_is_rejected_with_the_right_format() {
+        for text in ["01/03/2127", "1.3.2127", "2127/03/01", "21270301", "March"] {
+            assert!(
+                parse_past(text).is_err_and(|message| message.contains("2027-01-15")),
+                "{text}"
+            );
+            assert!(
+                parse_lifetime(text).is_err_and(|message| message.contains("2027-01-15")),
+                "{text}"
+            );
+        }
     }
 
     #[test]

@@ -17,5 +17,5 @@ mod uses;
 mod verify;
 
 pub use create::{Options, Outcome, create};
-pub use manifest::Period;
+pub use manifest::{Period, is_report};
 pub use verify::{Verification, verify};

@@ -62,6 +62,11 @@ impl Manifest {
     }
 }
 
+/// Returns whether a directory looks like a report.
+pub fn is_report(directory: &Path) -> bool {
+    directory.join(MANIFEST_FILE).exists() && directory.join("logs").is_dir()
+}
+
 pub(crate) fn log_directory(report: &Path, node: u16) -> PathBuf {
     report.join(format!("logs/node-{node}"))
 }

@@ -122,16 +122,16 @@ pub(crate) struct Verify {
 /// Parses a genesis hash from 64 hex digits.
 pub(super) fn genesis_hash(text: &str) -> Result<Hash, String> {
     let bytes = hex::decode(text).ok().and_then(|bytes| bytes.try_into().ok());
-    bytes.ok_or_else(|| "a hash has 64 hex digits; `symbolon init check` prints it".to_owned())
+    bytes.ok_or_else(|| "a hash has 64 hex digits; it is in the address that `symbolon doctor` prints".to_owned())
 }
 
 /// Returns the trusted hash of the genesis roster, against which files are verified: `given`, or that of the context.
 pub(super) fn pinned_genesis(given: Option<Hash>, settings: &Settings) -> Result<Hash, Error> {
     match given {
         Some(hash) => Ok(hash),
-        None => endpoint(settings)
-            .map(|endpoint| *endpoint.genesis())
-            .map_err(|error| error.next("--genesis HASH, which `symbolon init check` prints; no cluster is contacted")),
+        None => endpoint(settings).map(|endpoint| *endpoint.genesis()).map_err(|error| {
+            error.next("--genesis HASH, from the address that `symbolon doctor` prints for a user of the cluster")
+        }),
     }
 }
 
@@ -280,6 +280,10 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
         return crate::verbs::prove::verify(proof, &pinned_genesis(verify.genesis, settings)?, settings);
     }
     if let Some(dir) = &verify.dir {
+        if symbolon_report::is_report(dir) {
+            return Err(usage(format!("{} is a report, not the log of one node", dir.display()))
+                .next(format!("symbolon audit report --dir {}", dir.display())));
+        }
         let genesis = pinned_genesis(verify.genesis, settings)?;
         let result = audit::verify_dir(dir, &genesis).map_err(|error| match error.code {
             Code::AuditBroken => error.because(format!(
