@@ -156,7 +156,7 @@ impl Inventory {
             "written by",
             "rotation",
             "leaked",
-            "last read",
+            "last read in the period",
             "readers",
         ];
         let row = |(path, secret): (&String, &Secret)| {
@@ -202,7 +202,7 @@ impl Inventory {
             "condition",
             "policy",
             "place",
-            "last use",
+            "last use in the period",
             "policy signed by",
         ]);
         for principal in principals {

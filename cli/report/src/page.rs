@@ -229,7 +229,7 @@ fn files() -> Markup {
         ("logs/", "The log of each node, with the other nodes' proof of it", true),
         (
             "access.csv",
-            "Who may do what today, by which policy, and when that was last used",
+            "Who may do what today, by which policy, and its last use in the period",
             false,
         ),
         ("secrets.csv", "The age, rotation and readers of each secret", false),
