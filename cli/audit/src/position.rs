@@ -39,6 +39,20 @@ pub struct Position {
     pub(crate) is_closed: bool,
 }
 
+impl Position {
+    /// Returns the position from which `entry`, which is from the page before this position, is read next.
+    #[must_use]
+    pub fn back_to(&self, entry: &Entry) -> Self {
+        Self {
+            next: entry.index,
+            last_hash: None,
+            boot: Some(entry.leaf.boot_counter),
+            restored_ms: self.restored_ms,
+            is_closed: false,
+        }
+    }
+}
+
 /// The forms in which a position is stored. Earlier builds of `notify` stored only the index.
 #[derive(Deserialize)]
 #[serde(untagged)]
@@ -169,6 +183,8 @@ impl Reader<'_> {
             ),
         };
         fetched.take_if(|fetched| last_hash.is_some() && hashes(fetched).next() != last_hash);
+        // Without that hash, a restore may have replaced entries that were already read.
+        fetched.take_if(|_| last_hash.is_none() && restored_ms.is_some() && self.page.position.boot.is_some());
 
         if let Some(time_ms) = restored_ms {
             self.page

@@ -105,6 +105,13 @@ impl Anomaly {
         format!("{:.16}", hex::encode(sha256(key.as_bytes())))
     }
 
+    /// Returns whether `other` reports the same thing, possibly from another log.
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
+        self.agent == other.agent
+            && self.signal.name() == other.signal.name()
+            && self.signal.subject() == other.signal.subject()
+    }
+
     /// Returns whether people should be notified. An unusual hour alone is too common for that.
     pub fn is_alert(&self) -> bool {
         !matches!(self.signal, Signal::Hour { .. })

@@ -6,8 +6,8 @@ use std::fmt;
 use crate::history::History;
 use crate::hours::Hours;
 use crate::limits::{
-    ACTIVE_DAYS_MIN, CHANGING_DAYS_MIN, DAY_MS, FOLDERS_MAX, LEARNING_MS, MEMORY_MS, NETWORKS_MAX, RECENT_DAYS,
-    SETTLING_MS, STEADY_DAYS_MIN,
+    ACTIVE_DAYS_MIN, CHANGING_DAYS_MIN, DAY_MS, FOLDERS_MAX, LEARNING_MS, MEMORY_MS, RECENT_DAYS, SETTLING_MS,
+    STEADY_DAYS_MIN,
 };
 use crate::network::{Network, NetworkNames, Place};
 use crate::suspension::NEW_NETWORK_MS;
@@ -33,7 +33,7 @@ impl Status {
                 "Nothing is reported until it is 14 days old and has been active on 3 of the last 35 days."
             }
             Self::Roaming => {
-                "It has called from new networks on 3 of the last 35 days, so further ones are not reported."
+                "It has called from new networks on 3 of the last 35 days, or from 64 in all, so further ones are not reported."
             }
             Self::Irregular => {
                 "Anomalies are reported. It is never suspended automatically, because it has recently moved or is active on few days."
@@ -111,7 +111,7 @@ impl Baseline {
         };
         let unnamed = places.iter().filter(|(place, _)| matches!(place, Place::Unnamed(_)));
         let days_with_move = days_with_change(unnamed.map(|(_, first_ms)| *first_ms).collect());
-        let crowded_logs = histories.filter(|history| history.own_networks(now_ms).count() >= NETWORKS_MAX);
+        let crowded_logs = histories.filter(|history| history.has_too_many_networks(now_ms));
         let age_ms = now_ms.saturating_sub(first_ms);
         let status = if age_ms < LEARNING_MS || active_days < ACTIVE_DAYS_MIN {
             Status::Learning

@@ -149,16 +149,27 @@ impl Detector {
         for waiting in self.waiting.values_mut() {
             overdue.extend(waiting.extract_if(.., |anomaly| anomaly.time_ms.abs_diff(now_ms) > CONFIRMATION_WAIT_MS));
         }
-        overdue.retain(|anomaly| {
+        let mut reported: Vec<Anomaly> = Vec::new();
+        for anomaly in overdue {
             let key = format!("node {}", anomaly.entry.0);
-            anomaly.is_alert() && self.count_report(key, UNCONFIRMED_PER_HOUR_MAX, now_ms)
-        });
+            // A copy with a false date may never be shown to anybody, so it must not replace one with the true date.
+            let is_copy = |other: &Anomaly| {
+                other.is_same_as(&anomaly) && other.time_ms.abs_diff(anomaly.time_ms) <= CONFIRMATION_WAIT_MS
+            };
+            if anomaly.is_alert()
+                && !reported.iter().any(is_copy)
+                && self.count_report(key, UNCONFIRMED_PER_HOUR_MAX, now_ms)
+            {
+                self.stop_waiting(is_copy);
+                reported.push(anomaly);
+            }
+        }
         if std::mem::replace(&mut self.expired_on_day, now_ms / DAY_MS) != now_ms / DAY_MS {
             self.logs.values_mut().for_each(|log| log.expire(now_ms));
             self.report_times
                 .retain(|_, times| times.iter().any(|time_ms| time_ms.abs_diff(now_ms) < HOUR_MS));
         }
-        overdue
+        reported
     }
 
     /// Returns the signals for a network, folder or hour that is new to both this node's log and the baseline.
@@ -252,22 +263,15 @@ impl Detector {
             .histories(&anomaly.agent)
             .filter(|history| self.shows(history, &anomaly))
             .count();
-        let is_same = |other: &Anomaly| {
-            other.agent == anomaly.agent
-                && other.signal.name() == anomaly.signal.name()
-                && other.signal.subject() == anomaly.signal.subject()
-        };
         if witness_count < self.threshold {
-            let is_known = self.waiting.values().flatten().any(is_same);
+            // Each log keeps its own copy, because another node's copy may exceed that node's limit on reports.
             let waiting = self.waiting.entry(anomaly.entry.0).or_default();
-            if !is_known && waiting.len() < WAITING_MAX {
+            if waiting.len() < WAITING_MAX && !waiting.iter().any(|other| other.is_same_as(&anomaly)) {
                 waiting.push(anomaly);
             }
             return None;
         }
-        self.waiting
-            .values_mut()
-            .for_each(|waiting| waiting.retain(|other| !is_same(other)));
+        self.stop_waiting(|other| other.is_same_as(&anomaly));
         let key = format!("{} {}", anomaly.signal.name(), anomaly.agent);
         let is_reported =
             witness_count == self.threshold && self.count_report(key, REPORTS_PER_HOUR_MAX, anomaly.time_ms);
@@ -275,6 +279,12 @@ impl Detector {
             is_confirmed: true,
             ..anomaly
         })
+    }
+
+    fn stop_waiting(&mut self, is_settled: impl Fn(&Anomaly) -> bool) {
+        for waiting in self.waiting.values_mut() {
+            waiting.retain(|anomaly| !is_settled(anomaly));
+        }
     }
 
     /// Returns whether one log's history of the agent contains what made the anomaly.

@@ -10,6 +10,7 @@ use crate::limits::{
     RECENT_DAYS,
 };
 use crate::network::Network;
+use crate::suspension::NEW_NETWORK_MS;
 
 /// The first and the last use of something, in Unix milliseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +51,8 @@ pub(crate) struct History {
     /// The recent days with a request, by their number since 1970.
     days: BTreeMap<u64, Day>,
     pub(crate) networks: BTreeMap<Network, Span>,
+    /// When a new network was last added while there was still room for it.
+    pub(crate) had_room_ms: u64,
     /// The networks from which every request so far was refused.
     refused_networks: BTreeSet<Network>,
     pub(crate) folders: BTreeMap<String, Span>,
@@ -107,6 +110,12 @@ impl History {
         networks.map(|(network, span)| (*network, span.first_ms))
     }
 
+    /// Returns whether the agent has more networks than can be remembered. That counts only after an hour, because a thief
+    /// with many networks could otherwise make the agent look roaming before it is suspended.
+    pub(crate) fn has_too_many_networks(&self, now_ms: u64) -> bool {
+        self.own_networks(now_ms).count() >= NETWORKS_MAX && now_ms.saturating_sub(self.had_room_ms) >= NEW_NETWORK_MS
+    }
+
     pub(crate) fn knows_network(&self, network: Network, now_ms: u64) -> bool {
         self.networks
             .get(&network)
@@ -132,19 +141,40 @@ impl History {
         } else if !self.knows_network(network, time_ms) {
             self.refused_networks.insert(network);
         }
-        if self.has_open_incident && !self.knows_network(network, time_ms) {
-            // The thief may be trying other networks. They must not displace the agent's own.
-            if self.networks.len() >= NETWORKS_MAX
-                && let Some(suspect) = self.suspect_networks.pop_first()
-            {
-                self.networks.remove(&suspect);
+        if !self.knows_network(network, time_ms) {
+            self.make_room_for_network(time_ms);
+            if self.has_open_incident {
+                self.suspect_networks.insert(network);
             }
-            self.suspect_networks.insert(network);
         }
         self.networks.entry(network).or_default().extend(time_ms);
-        forget_oldest(&mut self.networks, NETWORKS_MAX, |span| span.last_ms);
         if self.networks.len() == NETWORKS_MAX {
             self.forget_marks();
+        }
+    }
+
+    /// Forgets one network if no further one fits. Suspect and new networks go first, so that a thief who tries many
+    /// networks does not displace the agent's own.
+    fn make_room_for_network(&mut self, time_ms: u64) {
+        if self.own_networks(time_ms).count() < NETWORKS_MAX {
+            self.had_room_ms = time_ms.max(self.had_room_ms);
+        }
+        if self.networks.len() < NETWORKS_MAX {
+            return;
+        }
+        // If a roaming agent kept its oldest networks, it would look steady once they expire.
+        let is_roaming = self.has_too_many_networks(time_ms);
+        let least_needed = self.networks.iter().min_by_key(|(network, span)| {
+            let is_established = is_roaming || span.first_ms.abs_diff(time_ms) >= NEW_NETWORK_MS;
+            (
+                span.is_remembered(time_ms),
+                !self.suspect_networks.contains(network),
+                is_established,
+                span.last_ms,
+            )
+        });
+        if let Some((&network, _)) = least_needed {
+            self.networks.remove(&network);
         }
     }
 

@@ -8,6 +8,7 @@
 
 mod anomaly;
 mod baseline;
+mod catch_up;
 mod detector;
 mod history;
 mod hours;

@@ -89,6 +89,8 @@ impl LogSummary {
                     history.has_open_incident = false;
                     history.suspect_networks.clear();
                     history.resumed_ms = time_ms;
+                    // If operators accept too many networks, the agent is roaming at once.
+                    history.had_room_ms = 0;
                 }
                 if parts.any(|part| part.starts_with("groups ")) {
                     history.regrouped_ms = time_ms;

@@ -8,13 +8,12 @@ use symbolon_audit::follow::{Cursor, Entry, Follower, PollResult};
 use symbolon_audit::position::Start;
 use symbolon_client::{Client, Code, Error};
 
+use crate::catch_up::CatchUp;
+
 /// How long a poll waits for further nodes after the first has answered.
 const SLOW_NODE_TIMEOUT: Duration = Duration::from_millis(150);
 /// How long a poll waits for the first answer.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// If one log holds up the others for this long without a break, they no longer wait for it. A malicious node could
-/// otherwise delay them for ever with invented entries.
-const DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// A reader of all logs that returns their entries by time.
 #[derive(Debug)]
@@ -23,12 +22,7 @@ pub(crate) struct MergedLogs {
     follower: Follower,
     /// The entries that were fetched, and are ahead of another log.
     buffers: BTreeMap<u16, VecDeque<Entry>>,
-    /// The logs that the others wait for, each with the time up to which it has been fetched.
-    unfinished: BTreeMap<u16, u64>,
-    /// The log that has held up the others in the latest polls, and the duration of those polls.
-    laggard: (u16, Duration),
-    /// The number of logs that are no longer waited for.
-    dropped_count: usize,
+    catch_up: CatchUp,
     failing_nodes: BTreeSet<u16>,
     /// The positions up to which all entries have been returned.
     pub(crate) cursor: Cursor,
@@ -38,27 +32,31 @@ impl MergedLogs {
     pub(crate) fn new(client: Client, cursor: Cursor, start: Start) -> Self {
         Self {
             follower: Follower::new(client.clone(), cursor.clone(), start),
-            unfinished: client.roster().indices().into_iter().map(|node| (node, 0)).collect(),
+            catch_up: CatchUp::new(&client.roster().indices()),
             client,
             buffers: BTreeMap::new(),
-            laggard: (0, Duration::ZERO),
-            dropped_count: 0,
             failing_nodes: BTreeSet::new(),
             cursor,
         }
     }
 
     /// Returns the time up to which the logs have been read, or `None` once they have been read to their ends.
-    pub(crate) fn horizon_ms(&self) -> Option<u64> {
-        self.unfinished.values().min().copied()
+    pub(crate) fn catching_up_ms(&self) -> Option<u64> {
+        self.catch_up.reached_ms(self.tolerated_failures())
+    }
+
+    /// Returns the number of logs beyond the t that are needed.
+    fn tolerated_failures(&self) -> usize {
+        let roster = self.client.roster();
+        roster.indices().len().saturating_sub(roster.threshold.into())
     }
 
     /// Returns the next entries. Fails if access is denied, or if fewer than t logs can be read.
     pub(crate) async fn poll(&mut self) -> Result<PollResult, Error> {
         let mut nodes = self.client.roster().indices();
-        self.unfinished.retain(|node, _| nodes.contains(node));
+        self.catch_up.finish(|node| !nodes.contains(&node));
         self.failing_nodes.retain(|node| nodes.contains(node));
-        let tolerated_failures = nodes.len().saturating_sub(self.client.roster().threshold.into());
+        let tolerated_failures = self.tolerated_failures();
         nodes.retain(|node| self.buffers.get(node).is_none_or(VecDeque::is_empty));
 
         let start = Instant::now();
@@ -76,48 +74,22 @@ impl MergedLogs {
             },
         };
         batch.failed.retain(|(node, _)| self.failing_nodes.insert(*node));
-        for (node, has_more) in &batch.answered {
+        for (node, _) in &batch.answered {
             self.failing_nodes.remove(node);
-            if !has_more {
-                self.unfinished.remove(node);
-            }
         }
+        self.catch_up.finish(|node| batch.answered.contains(&(node, false)));
         for entry in std::mem::take(&mut batch.entries) {
-            if let Some(reached_ms) = self.unfinished.get_mut(&entry.node) {
-                *reached_ms = entry.leaf.local_time_ms.max(*reached_ms);
-            }
+            self.catch_up.advance(entry.node, entry.leaf.local_time_ms);
             self.buffers.entry(entry.node).or_default().push_back(entry);
         }
         if self.failing_nodes.len() > tolerated_failures {
             let message = format!("the audit logs of nodes {:?} cannot be read", self.failing_nodes);
             return Err(Error::new(Code::Timeout, message).next("symbolon status"));
         }
-        self.unfinished.retain(|node, _| !self.failing_nodes.contains(node));
-        if self.dropped_count < tolerated_failures {
-            self.drop_laggard(start.elapsed());
-        }
-        batch.entries = self.take_until(self.horizon_ms().unwrap_or(u64::MAX));
+        self.catch_up.finish(|node| self.failing_nodes.contains(&node));
+        self.catch_up.drop_laggard(start.elapsed(), tolerated_failures);
+        batch.entries = self.take_until(self.catch_up.horizon_ms().unwrap_or(u64::MAX));
         Ok(batch)
-    }
-
-    /// Stops waiting for a log that has held up another one for too long.
-    fn drop_laggard(&mut self, poll_duration: Duration) {
-        let Some((&node, _)) = self.unfinished.iter().min_by_key(|(_, reached_ms)| **reached_ms) else {
-            return;
-        };
-        let (previous, delay) = self.laggard;
-        self.laggard = (
-            node,
-            if previous == node {
-                delay + poll_duration
-            } else {
-                Duration::ZERO
-            },
-        );
-        if self.laggard.1 > DELAY_MAX {
-            self.unfinished.remove(&node);
-            self.dropped_count += 1;
-        }
     }
 
     fn take_until(&mut self, horizon_ms: u64) -> Vec<Entry> {
@@ -129,9 +101,11 @@ impl MergedLogs {
                 .take_while(|entry| entry.leaf.local_time_ms <= horizon_ms)
                 .count();
             entries.extend(buffer.drain(..count));
-            if buffer.is_empty() {
-                self.cursor.insert(*node, position.clone());
-            }
+            // A returned entry must not be read again after a restart, because an old request would then follow the
+            // operators' response to it.
+            let next_entry = buffer.iter().min_by_key(|entry| entry.index);
+            let position = next_entry.map_or_else(|| position.clone(), |entry| position.back_to(entry));
+            self.cursor.insert(*node, position);
         }
         entries.sort_by_key(|entry| (entry.leaf.local_time_ms, entry.node, entry.index));
         entries

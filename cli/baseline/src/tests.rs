@@ -183,6 +183,38 @@ fn an_agent_that_keeps_moving_stops_causing_network_alerts() {
 }
 
 #[test]
+fn a_thief_with_many_networks_is_suspended_and_displaces_none_of_the_agent() {
+    let mut logs = Logs::with_history(40);
+    (0..200).for_each(|network| logs.read(&format!("198.18.{network}.1"), KEY));
+    assert!(logs.status() == Status::Steady && logs.is_suspect());
+    logs.suspend_automatically();
+    logs.change("changeAgent", "new keys");
+    logs.take();
+    logs.wait(DAY_MS);
+    logs.read(HOME, KEY);
+    assert!(logs.status() == Status::Steady && !logs.is_suspect());
+    assert_eq!(logs.take(), NOTHING);
+}
+
+#[test]
+fn an_agent_that_calls_from_ever_new_networks_stays_roaming() {
+    for (pause_ms, networks_per_run) in [(HOUR_MS / 2, 1), (DAY_MS, 70)] {
+        let mut logs = Logs::with_history(0);
+        let mut sources = (0..).map(|number| format!("198.{}.{}.1", number / 250, number % 250));
+        for _ in 0..100 * DAY_MS / pause_ms {
+            sources
+                .by_ref()
+                .take(networks_per_run)
+                .for_each(|source| logs.read(&source, KEY));
+            assert!(!logs.is_suspect());
+            logs.wait(pause_ms);
+        }
+        assert_eq!(logs.status(), Status::Roaming);
+        assert_eq!(logs.take(), NOTHING);
+    }
+}
+
+#[test]
 fn a_named_range_is_one_place_that_alerts_but_never_suspends() {
     let mut logs = Logs::with_history(40);
     logs.read("192.0.2.1", KEY);
@@ -325,7 +357,10 @@ fn a_node_cannot_suspend_a_roaming_agent_by_leaving_its_moves_out() {
 #[test]
 fn a_node_that_forgets_a_network_gets_no_confirmation_from_a_log_that_knows_it() {
     let mut logs = Logs::with_history(40);
-    (0..100).for_each(|number| logs.add(&[2], &read(&format!("198.18.{number}.1"), KEY)));
+    for number in 0..100 {
+        logs.add(&[2], &read(&format!("198.18.{number}.1"), KEY));
+        logs.wait(HOUR_MS);
+    }
     logs.add(&[2], &read(HOME, KEY));
     assert!(logs.anomalies.iter().all(|anomaly| !anomaly.is_confirmed));
 }
@@ -341,6 +376,44 @@ fn a_node_that_forgets_an_agent_does_not_turn_off_its_alerts() {
     logs.add(&[2], &removal);
     logs.add(&[1, 3], &read(ELSEWHERE, KEY));
     assert!(matches!(&logs.take()[..], [text] if text.starts_with("called from 198.51.100.0/24")));
+}
+
+#[test]
+fn a_node_that_has_used_up_its_alerts_does_not_take_that_of_another_log_with_it() {
+    let mut logs = Logs::with_history(40);
+    (0..20).for_each(|number| logs.add(&[3], &read(&format!("198.18.{number}.1"), KEY)));
+    assert_eq!(logs.take().len(), 10);
+    // Node 3 dates the thief's call too early to confirm it.
+    logs.now_ms -= 2 * HOUR_MS;
+    logs.add(&[3], &read(ELSEWHERE, KEY));
+    logs.now_ms += 2 * HOUR_MS;
+    logs.read(ELSEWHERE, KEY);
+    assert!(matches!(&logs.take()[..], [text] if text.starts_with("called from 198.51.100.0/24")));
+}
+
+#[test]
+fn a_copy_with_a_false_date_does_not_replace_the_alert_of_another_log() {
+    let mut logs = Logs::with_history(60);
+    let time_ms = logs.now_ms;
+    logs.add(&[1], &read(ELSEWHERE, KEY));
+    logs.now_ms -= 2 * DAY_MS;
+    logs.add(&[3], &read(ELSEWHERE, KEY));
+    logs.now_ms = time_ms;
+    logs.wait(1);
+    logs.wait(MINUTE_MS);
+    let alerts = logs.anomalies.iter().map(|anomaly| (anomaly.entry.0, anomaly.time_ms));
+    assert_eq!(Vec::from_iter(alerts), [(3, time_ms - 2 * DAY_MS), (1, time_ms)]);
+}
+
+#[test]
+fn several_logs_that_are_too_few_report_an_anomaly_once() {
+    let mut logs = Logs::with_history(40);
+    logs.detector.threshold = 3;
+    logs.add(&[1], &read(ELSEWHERE, KEY));
+    logs.wait(5_000);
+    logs.add(&[2], &read(ELSEWHERE, KEY));
+    logs.wait(6_000);
+    assert_eq!(logs.take().len(), 1);
 }
 
 #[test]
@@ -410,6 +483,17 @@ fn resuming_with_the_same_key_accepts_the_network() {
     logs.read(ELSEWHERE, KEY);
     assert!(!logs.is_suspect());
     assert_eq!(logs.take(), NOTHING);
+}
+
+#[test]
+fn an_agent_that_is_resumed_after_a_move_to_a_large_pool_is_not_suspended_again() {
+    let mut logs = Logs::with_history(40);
+    logs.read(ELSEWHERE, KEY);
+    logs.suspend_automatically();
+    (0..100).for_each(|network| logs.deny(&format!("198.18.{network}.1"), KEY, Code::Denied));
+    logs.change("changeAgent", "resumed");
+    logs.read("198.19.0.1", KEY);
+    assert!(logs.status() == Status::Roaming && !logs.is_suspect());
 }
 
 #[test]

@@ -107,7 +107,7 @@ impl Watcher {
 
     /// Reads the next entries of the logs. Fails if access is denied, or if fewer than t logs can be read.
     pub async fn advance(&mut self) -> Result<Progress, Error> {
-        let was_catching_up = self.logs.horizon_ms().is_some();
+        let was_catching_up = self.logs.catching_up_ms().is_some();
         let mut batch = self.logs.poll().await?;
         self.adjust_clock().await;
         let now_ms = self.now_ms();
@@ -119,8 +119,8 @@ impl Watcher {
         let mut progress = Progress {
             entry_count: batch.entries.len(),
             warnings: batch.gaps.iter().map(ToString::to_string).chain(failures).collect(),
-            catching_up_ms: self.logs.horizon_ms(),
-            has_more: batch.has_more || self.logs.horizon_ms().is_some(),
+            catching_up_ms: self.logs.catching_up_ms(),
+            has_more: batch.has_more || self.logs.catching_up_ms().is_some(),
             ..Progress::default()
         };
         for entry in &mut batch.entries {
