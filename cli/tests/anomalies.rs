@@ -5,8 +5,9 @@ use std::fs;
 use serde_json::{Value, json};
 use symbolon_audit::follow::Entry;
 use symbolon_baseline::limits::DAY_MS;
-use symbolon_baseline::{Detector, NetworkNames};
+use symbolon_baseline::{Detector, NetworkNames, Watcher};
 use symbolon_cli_common::times::now_ms;
+use symbolon_wire::limits::AUDIT_PAGE_MAX;
 use symbolon_wire::v1::AuditLeaf;
 
 use crate::console::Console;
@@ -162,6 +163,24 @@ async fn a_responder_suspends_by_command_and_can_do_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_move_can_be_accepted_when_the_agent_is_no_longer_suspended() {
+    let world = set_up().await;
+    world.expect_output(2, "symbolon agent resume billing", "--accept-network");
+    world.expect_exit(
+        4,
+        "symbolon --identity responder agent resume spiffe://acme/agent/billing --accept-network",
+    );
+    world.expect_exit(0, "symbolon agent resume billing --accept-network");
+    // This is the entry that makes each reader of the logs accept the network.
+    eventually("the resumption is logged", async || {
+        world
+            .expect_exit(0, "symbolon audit search --action changeAgent -o jsonl")
+            .contains("resumed")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_command_the_console_and_the_export_show_an_anomaly_and_a_pin_prevents_the_next() {
     let world = set_up().await;
     world.expect_output(0, "symbolon audit baseline billing", "learning");
@@ -201,4 +220,37 @@ async fn the_command_the_console_and_the_export_show_an_anomaly_and_a_pin_preven
 
     fs::write(world.path(&shared_file), "{").unwrap();
     world.expect_output(1, "symbolon audit baseline", "is damaged");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_that_restarts_while_it_catches_up_reads_each_entry_once() {
+    let world = World::with_a_bot().await;
+    world.put("prod/stripe/key", b"value");
+    let client = world.cluster.operator().await.unwrap();
+    // Each read is in two logs, so the logs have several pages, which end at different times.
+    let paths = ["prod/stripe/key"; 50];
+    for _ in 0..2 * AUDIT_PAGE_MAX / 50 {
+        assert!(client.get_many(&paths, "").await.iter().all(Result::is_ok));
+    }
+    let count_entries = async |file: &str, restarts: bool| {
+        let open = || Watcher::open(client.clone(), &world.path(file), NetworkNames::default()).unwrap();
+        let (mut watcher, mut count) = (open(), 0);
+        loop {
+            let progress = watcher.advance().await.unwrap();
+            count += progress.entry_count;
+            if !progress.has_more {
+                return count;
+            }
+            if restarts && progress.entry_count > 0 {
+                watcher.save().unwrap();
+                watcher = open();
+            }
+        }
+    };
+    let total_before = count_entries("before.json", false).await;
+    assert!(total_before >= 4 * AUDIT_PAGE_MAX as usize, "{total_before}");
+    let count = count_entries("restarted.json", true).await;
+    // A third node may log a read late.
+    let totals = total_before..=count_entries("after.json", false).await;
+    assert!(totals.contains(&count), "{count} is not in {totals:?}");
 }

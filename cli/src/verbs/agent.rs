@@ -65,6 +65,9 @@ pub(crate) enum Agent {
     Resume {
         /// SPIFFE ID, short name or principal id
         agent: String,
+        /// Accept the network that caused an automatic suspension, even if that suspension has already ended
+        #[arg(long)]
+        accept_network: bool,
         #[command(flatten)]
         saving: SaveOptions,
     },
@@ -230,7 +233,11 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
             term,
             saving,
         } => suspend(agent, (path.as_deref(), *term), saving, settings).await,
-        Agent::Resume { agent, saving } => resume(agent, saving, settings).await,
+        Agent::Resume {
+            agent,
+            accept_network,
+            saving,
+        } => resume(agent, *accept_network, saving, settings).await,
         Agent::Rekey { agent, keys, saving } => rekey(agent, keys, saving, settings).await,
     }
 }

@@ -207,19 +207,30 @@ pub(super) fn suspension(format_suspension: &v1::Suspension) -> String {
     format!("{} until {until}", format_suspension.scope())
 }
 
-/// Runs `agent resume`, which lifts the suspension of an agent.
-pub(super) async fn resume(agent: &str, saving: &SaveOptions, settings: &Settings) -> Result<u8, Error> {
+/// Runs `agent resume`, which lifts the suspension of an agent. Its audit entry also tells anomaly detection that the
+/// agent has only moved, which an operator may decide after an automatic suspension has ended by itself.
+pub(super) async fn resume(
+    agent: &str,
+    accept_network: bool,
+    saving: &SaveOptions,
+    settings: &Settings,
+) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let principal = find_changeable_agent(&client, agent).await?;
-    if !principal.suspended && principal.suspensions.is_empty() {
-        return Err(usage(format!("{} is not suspended", principal.name)).next("symbolon agent list"));
+    let is_suspended = principal.suspended || !principal.suspensions.is_empty();
+    if !is_suspended && !accept_network {
+        return Err(usage(format!("{} is not suspended", principal.name))
+            .next("symbolon agent list; if it was suspended automatically and has only moved, add --accept-network"));
     }
     let payload = Payload::Change(v1::ChangePrincipal {
         resume: true,
         ..empty_change(&principal)
     });
-    let report = change_report(&principal, "is no longer suspended");
-    submit(&client, payload, report, saving, settings).await
+    let summary = match is_suspended {
+        true => "is no longer suspended",
+        false => "will not be suspended for the networks that it has used so far",
+    };
+    submit(&client, payload, change_report(&principal, summary), saving, settings).await
 }
 
 /// Runs `agent rekey`.
