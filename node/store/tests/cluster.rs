@@ -343,6 +343,7 @@ async fn a_member_that_invents_terms_ends_few_leaders() {
     let all_members: Vec<&Consensus> = cluster.members.iter().collect();
     let before = propose(&all_members, put("a", "1")).await.unwrap();
     assert_equal_chains(&all_members, before.index).await;
+    cluster.net.isolate(1, &[2, 3]);
     let (mut refusals, initial_term) = (0, all_members[0].status().term);
     for _ in 0..100 {
         let term = all_members[0].status().term + 1;
@@ -356,6 +357,8 @@ async fn a_member_that_invents_terms_ends_few_leaders() {
         "terms {initial_term} to {}",
         all_members[0].status().term
     );
+    assert_progress(&all_members[1..]).await;
+    cluster.net.heal();
     assert_progress(&all_members).await;
 }
 
@@ -386,6 +389,10 @@ async fn isolate_follower<'a>(cluster: &TestCluster, all_members: &[&'a Consensu
 /// allowance of new terms is accepted again after ten seconds.
 async fn assert_progress(members: &[&Consensus]) -> (u64, u64) {
     let proposed = async {
+        // A member that holds forged entries of a later term follows no leader of an earlier one. If such a leader took
+        // the write, that member could win the next election and replace it. Only the nodes' chain heads detect that,
+        // and they are not part of these tests.
+        leader(members).await;
         loop {
             for member in members {
                 if let Ok(write) = member.propose(put("a", "2")).await {
@@ -419,6 +426,9 @@ async fn a_member_drops_the_entries_of_an_unelected_leader() {
             assert_eq!(refusal(reply).unwrap(), None);
             last = next;
         }
+        let mut other_members = all_members.clone();
+        other_members.retain(|member| member.node() != victim.node());
+        assert_progress(&other_members).await;
         cluster.net.heal();
         assert_progress(&all_members).await;
     }
