@@ -44,12 +44,46 @@ fn flip_middle(bytes: &mut [u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_expired_permit_is_marked_wherever_access_is_reviewed() {
+    let world = set_up().await;
+    world.expect_exit(
+        0,
+        r#"echo 'permit(principal == Agent::"spiffe://acme/agent/billing", action == Action::"read", resource)
+                 when { context.logTime < 86400000 };' > policies/old.cedar
+           symbolon policy apply policies
+           symbolon audit report --to report"#,
+    );
+    world.expect_output(0, "symbolon access billing", "expired at 1970-01-02");
+    world.expect_output(0, "grep policies/old.cedar report/access.csv", "expired at 1970-01-02");
+    let access = |path: &str| {
+        let output = world.expect_exit(0, &format!("symbolon access billing --path {path} -o jsonl"));
+        let record: Value = serde_json::from_str(output.lines().next().unwrap()).unwrap();
+        (
+            record["access"].clone(),
+            record["permitted_by"].as_array().unwrap().len(),
+        )
+    };
+    assert_eq!(access("finance/ledger"), ("expired".into(), 1));
+    assert_eq!(access("prod/stripe/key"), ("depends".into(), 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_report_says_who_read_a_secret_and_any_change_to_it_is_named() {
     let mut world = set_up().await;
     world.expect_output(0, "symbolon audit report --to report", "had only one signature");
     world.expect_output(0, "symbolon audit report --dir report", "3 logs verify");
     world.expect_output(2, "symbolon audit report --to report", "exists");
     world.expect_output(2, "symbolon audit verify --dir report", "audit report --dir report");
+    world.expect_output(
+        2,
+        "symbolon audit verify --dir report/logs",
+        "audit report --dir report",
+    );
+    world.expect_output(
+        1,
+        "symbolon audit report --dir report/logs/node-1",
+        "audit verify --dir",
+    );
     world.expect_exit(1, "grep -r value-of-the-secret report");
 
     let read = |name: &str| fs::read_to_string(world.path("report").join(name)).unwrap();

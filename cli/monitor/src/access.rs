@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::Error;
 use symbolon_policy::{Action, Effect, PolicyRef, PolicySet, Principal, PrincipalKind, Resource, Rule, Source};
 use symbolon_wire::ids::PrincipalKind as Wire;
@@ -37,22 +38,23 @@ pub fn compile(sources: &[Source]) -> Result<PolicySet, Error> {
 }
 
 /// Calls `render` for each principal and each group of jobs that may perform the action on a secret, and collects the
-/// results.
+/// results. Those whose permits have all expired at `now_ms` are included, and marked in their verdicts.
 pub fn map_allowed<T>(
     set: &PolicySet,
     principals: &[v1::Principal],
     (action, path): (Action, &str),
+    now_ms: u64,
     render: impl Fn(&str, Option<&v1::Principal>, Verdict<'_>) -> T,
 ) -> Result<Vec<T>, Error> {
     let resource = Resource::Secret { tenant: TENANT, path };
     let mut results = Vec::new();
     for principal in principals {
         let rules = applicable_rules(set, principal, action, Some(resource))?;
-        results.extend(verdict(&rules).map(|verdict| render(&principal.name, Some(principal), verdict)));
+        results.extend(verdict(&rules, now_ms).map(|verdict| render(&principal.name, Some(principal), verdict)));
     }
     for group in job_groups(set) {
         let rules = rules_of_job(set, &group, action, Some(resource))?;
-        results.extend(verdict(&rules).map(|verdict| render(&group, None, verdict)));
+        results.extend(verdict(&rules, now_ms).map(|verdict| render(&group, None, verdict)));
     }
     Ok(results)
 }
@@ -151,7 +153,10 @@ pub fn is_expired(principal: &v1::Principal, now_ms: u64) -> bool {
 }
 
 /// Describes the condition under which a rule applies. The description is empty if the rule always applies.
-pub fn describe_condition(rule: &Rule, set: &PolicySet) -> String {
+pub fn describe_condition(rule: &Rule, set: &PolicySet, now_ms: u64) -> String {
+    if let Some(expiry_ms) = rule.expiry_ms.filter(|_| rule.is_expired(now_ms)) {
+        return format!("expired at {}", format_timestamp(expiry_ms));
+    }
     match (&rule.policy.note, rule.conditional) {
         (Some(note), _) => note.to_string(),
         (None, true) if set.asking_for_approvals().any(|policy| *policy == rule.policy) => {
@@ -162,11 +167,13 @@ pub fn describe_condition(rule: &Rule, set: &PolicySet) -> String {
     }
 }
 
-/// The finding that a principal may perform an action, either always or under conditions.
+/// The finding that a principal may perform an action, either always or under conditions, or that it once could.
 pub struct Verdict<'a> {
+    /// Whether all permits have expired, so that the principal no longer has this access.
+    pub is_expired: bool,
     /// Whether the access depends on the request, for example on its time or on an approval.
     pub is_conditional_access: bool,
-    /// The policies that permit the action.
+    /// The policies that permit the action. Expired ones are listed only if there is no other.
     pub permits: Vec<&'a PolicyRef>,
     /// The policies that may forbid the action, depending on their conditions.
     pub forbids: Vec<&'a PolicyRef>,
@@ -174,13 +181,17 @@ pub struct Verdict<'a> {
 
 /// Combines the `permit` and `forbid` policies that apply to one principal and action into a verdict. Returns `None` if
 /// the principal may never perform the action.
-fn verdict(rules: &[Rule]) -> Option<Verdict<'_>> {
-    let (permits, forbids): (Vec<&Rule>, Vec<&Rule>) =
+fn verdict(rules: &[Rule], now_ms: u64) -> Option<Verdict<'_>> {
+    let (mut permits, mut forbids): (Vec<&Rule>, Vec<&Rule>) =
         rules.iter().partition(|rule| rule.policy.effect == Effect::Permit);
     if permits.is_empty() || forbids.iter().any(|rule| !rule.conditional) {
         return None;
     }
+    let is_expired = permits.iter().all(|rule| rule.is_expired(now_ms));
+    permits.retain(|rule| is_expired || !rule.is_expired(now_ms));
+    forbids.retain(|rule| !rule.is_expired(now_ms));
     Some(Verdict {
+        is_expired,
         is_conditional_access: !forbids.is_empty() || permits.iter().all(|rule| rule.conditional),
         permits: permits.iter().map(|rule| &rule.policy).collect(),
         forbids: forbids.iter().map(|rule| &rule.policy).collect(),
@@ -216,7 +227,7 @@ mod tests {
             };
             let resource = Resource::Secret { tenant: TENANT, path };
             let rules = applicable_rules(&set, &principal, Action::Read, Some(resource)).unwrap();
-            verdict(&rules).map(|verdict| verdict.is_conditional_access)
+            verdict(&rules, 0).map(|verdict| verdict.is_conditional_access)
         };
         let (agent, workload) = (1, 2);
         assert_eq!(
@@ -231,5 +242,36 @@ mod tests {
         assert_eq!(is_conditional(workload, &[], "ada", "test/key"), Some(false));
         assert_eq!(is_conditional(workload, &[], "ada", "prod/root"), None);
         assert_eq!(is_conditional(workload, &["admins"], "ada", "prod/root"), Some(false));
+    }
+
+    #[test]
+    fn access_has_expired_only_if_no_permit_can_apply_again() {
+        let is_expired = |conditions: &[&str], now_ms| {
+            let permits = conditions
+                .iter()
+                .map(|condition| format!(r#"permit(principal in Group::"ci:repo=a", action, resource) {condition};"#));
+            let source = Source {
+                name: "x.cedar".into(),
+                text: permits.collect(),
+            };
+            let resource = Resource::Secret {
+                tenant: TENANT,
+                path: "prod/key",
+            };
+            let rules = rules_of_job(&compile(&[source]).unwrap(), "ci:repo=a", Action::Read, Some(resource)).unwrap();
+            verdict(&rules, now_ms).unwrap().is_expired
+        };
+        let until_1000 = "when { context.logHour > 3 && context.logTime < 1000 } when { context.logTime < 5000 }";
+        assert!(!is_expired(&[until_1000], 999));
+        assert!(is_expired(&[until_1000], 1000));
+        for lasting in [
+            "",
+            "unless { context.logTime < 1000 }",
+            "when { context.logHour > 3 || context.logTime < 1000 }",
+            "when { context.logHour < 5 }",
+            "when { 1000 < context.logTime }",
+        ] {
+            assert!(!is_expired(&[until_1000, lasting], 2000), "{lasting}");
+        }
     }
 }

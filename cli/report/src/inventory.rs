@@ -232,7 +232,7 @@ impl Inventory {
                 let permission = [
                     actions.join(", "),
                     rule.resource.clone(),
-                    describe_condition(&rule, policies),
+                    describe_condition(&rule, policies, now_ms),
                     rule.policy.id.to_string(),
                     format!("{}:{}", rule.policy.file, rule.policy.line),
                     last_day(last_ms.copied().unwrap_or(0)),

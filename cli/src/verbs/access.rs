@@ -7,7 +7,6 @@ use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, secret_path};
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::now_ms;
 use symbolon_client::Client;
 use symbolon_monitor::access::{
     Verdict, applicable_rules, blocking_state, compile_active, describe_condition, map_allowed,
@@ -78,7 +77,7 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
         }
     };
 
-    let now_ms = now_ms()?;
+    let now_ms = client.ask_the_time().await;
     let Some(path) = path.as_ref().map(Path::as_str) else {
         let [agent] = principals.as_slice() else {
             return Err(usage("name an agent or a path"));
@@ -101,19 +100,25 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
         let records: Vec<Record> = rules
             .iter()
             .filter(|_| has_permit)
-            .map(|applicable| rule(applicable, &set))
+            .map(|applicable| rule(applicable, &set, now_ms))
             .collect();
         settings.output.list(&records, &empty_message)?;
         return Ok(DONE);
     };
 
-    let records = map_allowed(&set, &principals, (access.action, path), |name, principal, verdict| {
-        verdict_record(
-            name,
-            principal.and_then(|principal| blocking_state(principal, path, now_ms)),
-            verdict,
-        )
-    })?;
+    let records = map_allowed(
+        &set,
+        &principals,
+        (access.action, path),
+        now_ms,
+        |name, principal, verdict| {
+            verdict_record(
+                name,
+                principal.and_then(|principal| blocking_state(principal, path, now_ms)),
+                verdict,
+            )
+        },
+    )?;
     if while_waiting("checking the path", client.list(path, "", 1))
         .await
         .is_ok_and(|page| !page.entries.is_empty())
@@ -134,22 +139,29 @@ pub(super) async fn readers(client: &Client, path: &str) -> Result<Vec<(Option<W
     let principals = while_waiting("fetching principals", client.principals())
         .await?
         .principals;
-    map_allowed(&set, &principals, (Action::Read, path), |name, principal, verdict| {
-        let locations = verdict
-            .permits
-            .iter()
-            .map(|policy| format!("{}:{}", policy.file, policy.line));
-        let kind = principal.and_then(|principal| Wire::from_number(principal.kind));
-        (kind, format!("{name} ({})", Vec::from_iter(locations).join(", ")))
-    })
+    let readers = map_allowed(
+        &set,
+        &principals,
+        (Action::Read, path),
+        client.ask_the_time().await,
+        |name, principal, verdict| {
+            let locations = verdict
+                .permits
+                .iter()
+                .map(|policy| format!("{}:{}", policy.file, policy.line));
+            let kind = principal.and_then(|principal| Wire::from_number(principal.kind));
+            (!verdict.is_expired).then(|| (kind, format!("{name} ({})", Vec::from_iter(locations).join(", "))))
+        },
+    )?;
+    Ok(readers.into_iter().flatten().collect())
 }
 
 /// Returns the output record for a policy rule.
-fn rule(rule_record: &Rule, set: &PolicySet) -> Record {
+fn rule(rule_record: &Rule, set: &PolicySet, now_ms: u64) -> Record {
     Record::new()
         .with("effect", rule_record.policy.effect.to_string())
         .with("resource", rule_record.resource.as_str())
-        .with("condition", describe_condition(rule_record, set))
+        .with("condition", describe_condition(rule_record, set, now_ms))
         .with("policy", rule_record.policy.id.as_ref())
         .with(
             "place",
@@ -158,7 +170,7 @@ fn rule(rule_record: &Rule, set: &PolicySet) -> Record {
 }
 
 /// Returns the output record for one access that the policies allow, with the policies that permit or may forbid it.
-/// `blocked_reason`, if given, is shown instead of "yes" or "depends".
+/// `blocked_reason`, if given, is shown instead of "yes", "depends" or "expired".
 fn verdict_record(name: &str, blocked_reason: Option<&str>, verdict: Verdict<'_>) -> Record {
     let policy_names = |policies: Vec<&PolicyRef>| {
         let names = policies.iter().map(|policy| match &policy.note {
@@ -167,7 +179,9 @@ fn verdict_record(name: &str, blocked_reason: Option<&str>, verdict: Verdict<'_>
         });
         names.collect::<Vec<_>>()
     };
-    let access = if verdict.is_conditional_access {
+    let access = if verdict.is_expired {
+        "expired"
+    } else if verdict.is_conditional_access {
         "depends"
     } else {
         "yes"

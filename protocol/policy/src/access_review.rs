@@ -4,8 +4,10 @@
 use cedar_policy::{EntityTypeName, Policy, PrincipalConstraint, ResourceConstraint};
 
 use crate::attributes::AttributeSet;
+use crate::compile::CheckedPolicy;
 use crate::decision::{DecisionError, PolicyRef};
 use crate::evaluate::PreparedRequest;
+use crate::expiry::expiry_ms;
 use crate::request::{Action, Context, Principal, PrincipalKind, Request, Resource};
 use crate::schema::EntityKind;
 use crate::set::{PolicySet, describe_resource_scope};
@@ -20,6 +22,16 @@ pub struct Rule {
     /// Whether the policy also depends on the context of a request, such as the time or the source address. If the
     /// access review is not for a specific resource, this is true for any policy that has a condition.
     pub conditional: bool,
+    /// The log time from which the policy never applies again, if its condition sets one. It is in Unix milliseconds.
+    pub expiry_ms: Option<u64>,
+}
+
+impl Rule {
+    /// Returns whether the policy has expired at `now_ms`.
+    #[must_use]
+    pub fn is_expired(&self, now_ms: u64) -> bool {
+        self.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms)
+    }
 }
 
 impl PolicySet {
@@ -45,23 +57,18 @@ impl PolicySet {
                 local: None,
             },
         };
-        let to_rule = |policy: &Policy, reference: &PolicyRef, conditional| Rule {
-            policy: reference.clone(),
-            resource: describe_resource_scope(policy),
+        let to_rule = |checked: &CheckedPolicy, conditional| Rule {
+            policy: checked.reference.clone(),
+            resource: describe_resource_scope(&checked.policy),
             conditional,
+            expiry_ms: expiry_ms(&checked.expression),
         };
         if resource.is_none() {
             let matching = self.index.candidates_for_any_resource(&request, usize::MAX);
             let matching = matching.iter().filter_map(|number| self.policy_by_number(*number));
             return Ok(matching
                 .filter(|checked| entity_types_match(&checked.policy, &request, false))
-                .map(|checked| {
-                    to_rule(
-                        &checked.policy,
-                        &checked.reference,
-                        checked.policy.has_non_scope_constraint(),
-                    )
-                })
+                .map(|checked| to_rule(checked, checked.policy.has_non_scope_constraint()))
                 .collect());
         }
 
@@ -88,7 +95,7 @@ impl PolicySet {
                 })?,
             };
             if applies {
-                rules.push(to_rule(&checked.policy, &checked.reference, conditional));
+                rules.push(to_rule(checked, conditional));
             }
         }
         Ok(rules)

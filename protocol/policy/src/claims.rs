@@ -4,6 +4,9 @@
 use cedar_policy_core::ast::{BinaryOp, Expr, ExprKind, Literal, Var};
 
 /// Describes how long ago a policy expired, if `expression` requires `context.logTime < …` and that time has passed.
+///
+/// It also matches a comparison in `unless` or in one alternative, unlike [`crate::expiry::expiry_ms`]. Correcting that
+/// needs a new feature level, because nodes store the explanation of a denied command in their replicated state.
 pub(crate) fn describe_expiry(expression: &Expr, log_time_ms: u64) -> Option<String> {
     expression.subexpressions().find_map(|part| {
         let ExprKind::BinaryApp {

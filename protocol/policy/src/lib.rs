@@ -47,6 +47,7 @@ mod decision;
 mod digest;
 mod error;
 mod evaluate;
+mod expiry;
 mod index;
 pub mod limits;
 pub mod narrow;

@@ -7,7 +7,7 @@ use symbolon_monitor::access::rules_with_actions;
 use symbolon_monitor::attention::agents::{EXPIRES_SOON_MS, describe_suspension};
 use symbolon_monitor::command::Command;
 use symbolon_monitor::search::{Filter, Query};
-use symbolon_policy::Effect;
+use symbolon_policy::{Effect, Rule};
 use symbolon_wire::ids::PrincipalKind;
 
 use super::agents::Row;
@@ -17,7 +17,7 @@ use crate::layout::{Page, Section};
 use crate::text;
 use crate::urls::Url;
 use crate::view::{View, missing, unavailable};
-use crate::widgets::{Tone, card, inner, live, paginate, pill, sentence, table};
+use crate::widgets::{Label, Tone, card, inner, live, paginate, pill, sentence, table};
 
 /// The number of requests that the page shows.
 const REQUEST_ROWS: usize = 25;
@@ -160,7 +160,7 @@ fn permissions(view: &View<'_>, row: &Row<'_>) -> Markup {
     let rows = html! {
         @for (rule, actions) in rules {
             tr {
-                td { (pill(if rule.policy.effect == Effect::Permit { ("Permit", Tone::Good) } else { ("Forbid", Tone::Bad) })) }
+                td { (pill(effect_label(rule, view.snapshot.now_ms))) }
                 td.wrap { (actions.join(", ")) }
                 td.wrap { (scope(&rule.resource)) }
                 td.wrap {
@@ -172,6 +172,15 @@ fn permissions(view: &View<'_>, row: &Row<'_>) -> Markup {
         }
     };
     html! { (table("permissions", headers, rows)) (page_links) }
+}
+
+fn effect_label(rule: &Rule, now_ms: u64) -> Label {
+    match rule.policy.effect {
+        Effect::Permit if rule.is_expired(now_ms) => ("Expired permit", Tone::Warning),
+        Effect::Forbid if rule.is_expired(now_ms) => ("Expired forbid", Tone::Warning),
+        Effect::Permit => ("Permit", Tone::Good),
+        Effect::Forbid => ("Forbid", Tone::Bad),
+    }
 }
 
 /// Renders a policy's scope. One secret or one folder becomes a link.

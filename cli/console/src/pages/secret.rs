@@ -135,7 +135,7 @@ fn readers(view: &View<'_>, path: &str) -> Markup {
         }
     };
     let set = policies.compiled.as_ref().map_err(Error::clone);
-    match set.and_then(|set| map_allowed(set, &principals, (Action::Read, path), render)) {
+    match set.and_then(|set| map_allowed(set, &principals, (Action::Read, path), snapshot.now_ms, render)) {
         Err(error) => sentence(unavailable("the policies", "readPolicy", &error)),
         Ok(rows) if rows.is_empty() => sentence("No policy permits anybody to read it."),
         Ok(rows) => {
@@ -156,6 +156,7 @@ fn access_label(view: &View<'_>, path: &str, principal: Option<&Principal>, verd
     match principal {
         Some(principal) if is_suspended(&principal.name) => ("Suspended", Tone::Bad),
         Some(principal) if is_expired(principal, view.snapshot.now_ms) => ("Expired", Tone::Warning),
+        _ if verdict.is_expired => ("Expired", Tone::Warning),
         _ if verdict.is_conditional_access => ("Conditional", Tone::Info),
         _ => ("Yes", Tone::Good),
     }

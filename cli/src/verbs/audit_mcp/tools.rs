@@ -340,7 +340,7 @@ fn rights(snapshot: &Snapshot, arguments: &Arguments) -> Result<Answer, Error> {
                 "effect": rule.policy.effect.to_string(),
                 "actions": actions,
                 "resource": rule.resource,
-                "condition": describe_condition(&rule, policies),
+                "condition": describe_condition(&rule, policies, snapshot.now_ms),
                 "policy": rule.policy.to_string(),
             })
         },
