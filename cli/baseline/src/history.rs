@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::hours::Hours;
 use crate::limits::{
-    DAY_MS, DENIALS_WINDOW_MS, DENIED_PATHS_MIN, FOLDERS_MAX, HOUR_MS, HOURLY_SECRETS_MAX, MEMORY_MS, NETWORKS_MAX,
-    RECENT_DAYS,
+    DAY_MS, DENIALS_WINDOW_MS, DENIED_PATHS_MIN, FOLDERS_MAX, HOUR_MS, HOURLY_SECRETS_MAX, LATE_REKEY_MS, MEMORY_MS,
+    NETWORKS_MAX, RECENT_DAYS,
 };
 use crate::network::Network;
 use crate::suspension::NEW_NETWORK_MS;
@@ -52,7 +52,7 @@ pub(crate) struct History {
     days: BTreeMap<u64, Day>,
     pub(crate) networks: BTreeMap<Network, Span>,
     /// When a new network was last added while there was still room for it.
-    pub(crate) had_room_ms: u64,
+    had_room_ms: u64,
     /// The networks from which every request so far was refused.
     refused_networks: BTreeSet<Network>,
     pub(crate) folders: BTreeMap<String, Span>,
@@ -70,9 +70,11 @@ pub(crate) struct History {
     /// When operators last resumed the agent.
     pub(crate) resumed_ms: u64,
     /// Whether the agent was suspended automatically, and operators have not dealt with that yet.
-    pub(crate) has_open_incident: bool,
+    has_open_incident: bool,
     /// The networks for which the agent was suspended automatically, until operators resume it or replace its key.
     pub(crate) suspect_networks: BTreeSet<Network>,
+    /// The period from the first suspect network of the last incident until operators resumed the agent.
+    accepted_incident: Option<Span>,
 }
 
 impl History {
@@ -164,11 +166,13 @@ impl History {
         }
         // If a roaming agent kept its oldest networks, it would look steady once they expire.
         let is_roaming = self.has_too_many_networks(time_ms);
+        // New keys may still take back the networks of a recently accepted incident.
+        let incident = self.recently_accepted_incident(time_ms);
         let least_needed = self.networks.iter().min_by_key(|(network, span)| {
             let is_established = is_roaming || span.first_ms.abs_diff(time_ms) >= NEW_NETWORK_MS;
             (
                 span.is_remembered(time_ms),
-                !self.suspect_networks.contains(network),
+                !self.is_from_incident(**network, **span, incident),
                 is_established,
                 span.last_ms,
             )
@@ -188,6 +192,55 @@ impl History {
         for marked in [&mut self.suspect_networks, &mut self.refused_networks] {
             marked.retain(|network| self.networks.contains_key(network));
         }
+    }
+
+    /// Records an automatic suspension, which makes the agent's newest networks suspect.
+    pub(crate) fn open_incident(&mut self, time_ms: u64) {
+        let new_since_ms = time_ms.saturating_sub(2 * NEW_NETWORK_MS).max(self.resumed_ms);
+        let new = self.networks.iter().filter(|(_, span)| span.first_ms > new_since_ms);
+        self.suspect_networks.extend(new.map(|(network, _)| *network));
+        self.has_open_incident = true;
+    }
+
+    /// Records that operators have resumed the agent, which accepts its suspect networks.
+    pub(crate) fn resume(&mut self, time_ms: u64) {
+        if std::mem::take(&mut self.has_open_incident) {
+            let suspects = self
+                .suspect_networks
+                .iter()
+                .filter_map(|network| self.networks.get(network));
+            let incidents = suspects.copied().chain(self.recently_accepted_incident(time_ms));
+            self.accepted_incident = Some(Span {
+                first_ms: incidents.map(|span| span.first_ms).min().unwrap_or(time_ms),
+                last_ms: time_ms,
+            });
+        }
+        self.suspect_networks.clear();
+        self.resumed_ms = time_ms;
+        // If operators accept too many networks, the agent is roaming at once.
+        self.had_room_ms = 0;
+    }
+
+    /// Records that operators have replaced the agent's keys, and forgets the thief's networks. This includes those that
+    /// were accepted only because operators resumed the agent first.
+    pub(crate) fn replace_keys(&mut self, time_ms: u64) {
+        let incident = self.recently_accepted_incident(time_ms);
+        let mut networks = std::mem::take(&mut self.networks);
+        networks.retain(|network, span| !self.is_from_incident(*network, *span, incident));
+        self.networks = networks;
+        self.forget_marks();
+        self.has_open_incident = false;
+        self.accepted_incident = None;
+    }
+
+    /// Returns whether a network is suspect, or was first used after the start of an `accepted` incident.
+    fn is_from_incident(&self, network: Network, span: Span, accepted: Option<Span>) -> bool {
+        self.suspect_networks.contains(&network) || accepted.is_some_and(|incident| span.first_ms >= incident.first_ms)
+    }
+
+    fn recently_accepted_incident(&self, now_ms: u64) -> Option<Span> {
+        self.accepted_incident
+            .filter(|incident| now_ms.saturating_sub(incident.last_ms) < LATE_REKEY_MS)
     }
 
     pub(crate) fn add_folder(&mut self, folder: &str, time_ms: u64) {

@@ -30,6 +30,9 @@ pub(crate) const VOLUME_MARGIN: usize = 10;
 pub(crate) const DENIED_PATHS_MIN: usize = 5;
 /// The period within which denied paths are counted.
 pub(crate) const DENIALS_WINDOW_MS: u64 = 15 * MINUTE_MS;
+/// If operators replace an agent's keys within this time after they resumed it, its automatic suspension counts as a
+/// theft after all.
+pub(crate) const LATE_REKEY_MS: u64 = DAY_MS;
 
 /// How long an anomaly in fewer than t logs waits for the others, before it is reported as unconfirmed.
 pub(crate) const CONFIRMATION_WAIT_MS: u64 = 10_000;

@@ -9,7 +9,7 @@ use symbolon_wire::v1::AuditLeaf;
 
 use crate::history::History;
 use crate::limits::{AGENTS_MAX, CHANGED_FILES_MAX, ITEMS_MAX, NEW_PERMISSION_MS};
-use crate::suspension::{NEW_NETWORK_MS, SUSPENSION_REASON};
+use crate::suspension::SUSPENSION_REASON;
 
 /// The size of a summary is checked once in this many entries.
 const SIZE_CHECK_INTERVAL: usize = 10_000;
@@ -71,26 +71,13 @@ impl LogSummary {
         match (leaf.action.as_str(), self.agents.get_mut(&leaf.resource)) {
             ("applyPolicies", _) => self.add_policy_change(&leaf.purpose, time_ms),
             ("removeAgent", _) => drop(self.agents.remove(&leaf.resource)),
-            (_, Some(history)) if is_incident => {
-                let new_since_ms = time_ms.saturating_sub(2 * NEW_NETWORK_MS).max(history.resumed_ms);
-                let new = history.networks.iter().filter(|(_, span)| span.first_ms > new_since_ms);
-                history.suspect_networks.extend(new.map(|(network, _)| *network));
-                history.has_open_incident = true;
-            }
+            (_, Some(history)) if is_incident => history.open_incident(time_ms),
             ("changeAgent", Some(history)) => {
-                // After a new key, the thief's networks are forgotten. A resumption with the same key accepts them.
                 if parts.clone().last() == Some("new keys") {
-                    history.has_open_incident = false;
-                    for network in std::mem::take(&mut history.suspect_networks) {
-                        history.networks.remove(&network);
-                    }
+                    history.replace_keys(time_ms);
                 }
                 if parts.clone().next() == Some("resumed") {
-                    history.has_open_incident = false;
-                    history.suspect_networks.clear();
-                    history.resumed_ms = time_ms;
-                    // If operators accept too many networks, the agent is roaming at once.
-                    history.had_room_ms = 0;
+                    history.resume(time_ms);
                 }
                 if parts.any(|part| part.starts_with("groups ")) {
                     history.regrouped_ms = time_ms;

@@ -379,7 +379,7 @@ fn a_node_that_forgets_an_agent_does_not_turn_off_its_alerts() {
 }
 
 #[test]
-fn a_node_that_has_used_up_its_alerts_does_not_take_that_of_another_log_with_it() {
+fn one_nodes_alert_limit_does_not_suppress_other_nodes_alerts() {
     let mut logs = Logs::with_history(40);
     (0..20).for_each(|number| logs.add(&[3], &read(&format!("198.18.{number}.1"), KEY)));
     assert_eq!(logs.take().len(), 10);
@@ -392,7 +392,7 @@ fn a_node_that_has_used_up_its_alerts_does_not_take_that_of_another_log_with_it(
 }
 
 #[test]
-fn a_copy_with_a_false_date_does_not_replace_the_alert_of_another_log() {
+fn a_misdated_entry_does_not_suppress_other_nodes_alerts() {
     let mut logs = Logs::with_history(60);
     let time_ms = logs.now_ms;
     logs.add(&[1], &read(ELSEWHERE, KEY));
@@ -401,8 +401,12 @@ fn a_copy_with_a_false_date_does_not_replace_the_alert_of_another_log() {
     logs.now_ms = time_ms;
     logs.wait(1);
     logs.wait(MINUTE_MS);
-    let alerts = logs.anomalies.iter().map(|anomaly| (anomaly.entry.0, anomaly.time_ms));
-    assert_eq!(Vec::from_iter(alerts), [(3, time_ms - 2 * DAY_MS), (1, time_ms)]);
+    let alerts: Vec<_> = logs
+        .anomalies
+        .iter()
+        .map(|anomaly| (anomaly.entry.0, anomaly.time_ms))
+        .collect();
+    assert_eq!(alerts, [(3, time_ms - 2 * DAY_MS), (1, time_ms)]);
 }
 
 #[test]
@@ -483,6 +487,48 @@ fn resuming_with_the_same_key_accepts_the_network() {
     logs.read(ELSEWHERE, KEY);
     assert!(!logs.is_suspect());
     assert_eq!(logs.take(), NOTHING);
+}
+
+#[test]
+fn new_keys_within_a_day_after_the_resumption_make_the_network_new_again() {
+    for (delay_ms, is_theft) in [(MINUTE_MS, true), (23 * HOUR_MS, true), (25 * HOUR_MS, false)] {
+        let mut logs = Logs::with_history(40);
+        logs.read(ELSEWHERE, KEY);
+        logs.suspend_automatically();
+        logs.change("changeAgent", "resumed");
+        // Node 3 first sees the network now, so it has never been suspect in that log.
+        logs.add(&[2, 3], &read(ELSEWHERE, KEY));
+        logs.wait(delay_ms);
+        logs.change("changeAgent", "new keys");
+        logs.work(2);
+        assert_eq!(logs.status() == Status::Steady, is_theft, "{delay_ms}");
+        logs.read(HOME, KEY);
+        assert!(!logs.is_suspect());
+        logs.read(ELSEWHERE, KEY);
+        assert_eq!(logs.is_suspect(), is_theft, "{delay_ms}");
+    }
+}
+
+#[test]
+fn a_thief_with_many_networks_displaces_none_of_the_agent_before_late_new_keys() {
+    let mut logs = Logs::with_history(40);
+    (0..100).for_each(|network| logs.read(&format!("198.18.{network}.1"), KEY));
+    logs.suspend_automatically();
+    logs.change("changeAgent", "resumed");
+    (0..100).for_each(|network| logs.read(&format!("198.19.{network}.1"), KEY));
+    logs.change("changeAgent", "new keys");
+    logs.read(HOME, KEY);
+    assert!(logs.status() == Status::Steady && !logs.is_suspect());
+}
+
+#[test]
+fn new_keys_after_an_operators_own_suspension_forget_no_network() {
+    let mut logs = Logs::with_history(40);
+    logs.change("suspendAgent", "from everything");
+    logs.change("changeAgent", "resumed");
+    logs.read(ELSEWHERE, KEY);
+    logs.change("changeAgent", "new keys");
+    assert_eq!(logs.detector.baseline(BOT, logs.now_ms).places.len(), 2);
 }
 
 #[test]
