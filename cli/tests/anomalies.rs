@@ -178,6 +178,14 @@ async fn a_move_can_be_accepted_when_the_agent_is_no_longer_suspended() {
             .contains("resumed")
     })
     .await;
+
+    world.expect_exit(0, "symbolon agent suspend billing prod/stripe");
+    world.expect_output(
+        2,
+        "symbolon agent resume billing --accept-network",
+        "lift all its suspensions",
+    );
+    world.expect_exit(4, READ);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -65,7 +65,7 @@ pub(crate) enum Agent {
     Resume {
         /// SPIFFE ID, short name or principal id
         agent: String,
-        /// Accept the network that caused an automatic suspension, even if that suspension has already ended
+        /// Accept the network that caused an automatic suspension, after that suspension has ended
         #[arg(long)]
         accept_network: bool,
         #[command(flatten)]

@@ -207,8 +207,8 @@ pub(super) fn suspension(format_suspension: &v1::Suspension) -> String {
     format!("{} until {until}", format_suspension.scope())
 }
 
-/// Runs `agent resume`, which lifts the suspension of an agent. Its audit entry also tells anomaly detection that the
-/// agent has only moved, which an operator may decide after an automatic suspension has ended by itself.
+/// Runs `agent resume`, which lifts an agent's suspensions. Its audit entry also tells anomaly detection that the agent
+/// has only moved. With `accept_network`, it writes that entry even if the automatic suspension has already expired.
 pub(super) async fn resume(
     agent: &str,
     accept_network: bool,
@@ -221,6 +221,14 @@ pub(super) async fn resume(
     if !is_suspended && !accept_network {
         return Err(usage(format!("{} is not suspended", principal.name))
             .next("symbolon agent list; if it was suspended automatically and has only moved, add --accept-network"));
+    }
+    // An agent's record does not say which suspensions are automatic, so the flag could lift an operator's unnoticed.
+    if is_suspended && accept_network {
+        let message = format!(
+            "{} is suspended, and accepting its network would lift all its suspensions",
+            principal.name
+        );
+        return Err(usage(message).next("to do both, omit --accept-network"));
     }
     let payload = Payload::Change(v1::ChangePrincipal {
         resume: true,
