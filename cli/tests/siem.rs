@@ -208,6 +208,30 @@ async fn repeats_are_counted_across_restarts_and_mistakes_change_nothing() {
     assert!(logged_entries(&world).len() <= before + 6);
 }
 
+/// A reader that is stopped in the middle of a page stores no hash, so it cannot see which entries a restore has replaced.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_position_without_a_hash_skips_no_entry_after_a_restore() {
+    let mut world = set_up().await;
+    let export_once = format!("symbolon {EXPORT} --every-entry");
+    node_command(&world, 3, "backup --to backup.tar");
+    (0..5).for_each(|_| world.put("prod/other", b"value"));
+    world.expect_exit(0, &export_once);
+    let mut cursor: Value = serde_json::from_slice(&fs::read(world.path("cursor")).unwrap()).unwrap();
+    assert!(cursor["positions"]["3"]["last_hash"].take().is_string());
+    fs::write(world.path("cursor"), cursor.to_string()).unwrap();
+
+    world.cluster.stop(3).await.unwrap();
+    fs::remove_dir_all(world.cluster.paths().data(3)).unwrap();
+    node_command(&world, 3, "restore --from backup.tar");
+    world.cluster.start(3).unwrap();
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    (0..15).for_each(|_| world.put("prod/other", b"value"));
+    let export = world.start(&format!("{EXPORT} --every-entry --follow"), "export.log");
+    wait_until_exported(&world).await;
+    stop(&world, export);
+    assert_eq!(gaps(&world), ["node-3 restored".to_owned()].into());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn restored_replaced_and_archived_logs_are_exported_or_reported() {
     let mut world = set_up().await;
