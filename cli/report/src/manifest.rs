@@ -47,7 +47,8 @@ pub(crate) struct Manifest {
 impl Manifest {
     pub(crate) fn read(directory: &Path) -> Result<Self, Error> {
         let path = directory.join(MANIFEST_FILE);
-        let next = "pass the directory that symbolon audit report --to has written";
+        let next = "pass the directory that symbolon audit report --to has written; \
+                    symbolon audit verify --dir checks one exported log";
         let bytes = std::fs::read(&path).map_err(|error| file(&path, &error).next(next))?;
         let manifest = serde_json::from_slice::<Self>(&bytes)
             .ok()

@@ -280,9 +280,16 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
         return crate::verbs::prove::verify(proof, &pinned_genesis(verify.genesis, settings)?, settings);
     }
     if let Some(dir) = &verify.dir {
-        if symbolon_report::is_report(dir) {
-            return Err(usage(format!("{} is a report, not the log of one node", dir.display()))
-                .next(format!("symbolon audit report --dir {}", dir.display())));
+        let report = match dir.ends_with("logs") {
+            true => dir.with_file_name("."),
+            false => dir.clone(),
+        };
+        if symbolon_report::is_report(&report) {
+            return Err(usage(format!(
+                "{} holds the logs of a report, not the log of one node",
+                dir.display()
+            ))
+            .next(format!("symbolon audit report --dir {}", report.display())));
         }
         let genesis = pinned_genesis(verify.genesis, settings)?;
         let result = audit::verify_dir(dir, &genesis).map_err(|error| match error.code {
