@@ -146,9 +146,10 @@ fn children_exit_before_a_restart(world: &World) {
     let first = lines.next().unwrap().unwrap();
     world.put("prod/left/token", b"tok_9876543210");
     let second = lines.next().unwrap().unwrap();
-    let is_running =
-        |id: &str| fs::read_to_string(format!("/proc/{id}/cmdline")).is_ok_and(|cmdline| cmdline.contains("4321"));
-    assert!(!is_running(&first) && is_running(&second));
+    // A process's `cmdline` would not do, because it is empty during `exec`. The state Z marks a process that has exited.
+    let is_running = |id: &str| fs::read_to_string(format!("/proc/{id}/stat")).is_ok_and(|stat| !stat.contains(") Z "));
+    assert!(!is_running(&first), "the first command's child still runs");
+    assert!(is_running(&second), "the second command's child has exited");
     signal_process(second.parse().unwrap(), Signal::SIGKILL).unwrap();
     child.wait().unwrap();
 }
