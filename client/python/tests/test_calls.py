@@ -109,7 +109,9 @@ class Calls(unittest.TestCase):
         job = {f"SYMBOLON_TOKEN_{node}": (WORK / f"pod/node-{node}").read_text() for node in [1, 2, 3]}
         for tokens in [{"SYMBOLON_TOKENS": str(WORK / "pod")}, job]:
             source = """
-                import os
+                import os, warnings
+                # From Python 3.12 on, every fork of a process with threads causes this warning.
+                warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning)
                 symbolon.get("prod/shop/stripe_key")
                 if os.fork() == 0:
                     print(symbolon.get("prod/shop/stripe_key").expose())
