@@ -148,9 +148,10 @@ pub(super) async fn readers(client: &Client, path: &str) -> Result<Vec<(Option<W
             let locations = verdict
                 .permits
                 .iter()
-                .map(|policy| format!("{}:{}", policy.file, policy.line));
+                .map(|policy| format!("{}:{}", policy.file, policy.line))
+                .collect::<Vec<_>>();
             let kind = principal.and_then(|principal| Wire::from_number(principal.kind));
-            (!verdict.is_expired).then(|| (kind, format!("{name} ({})", Vec::from_iter(locations).join(", "))))
+            (!verdict.is_expired).then(|| (kind, format!("{name} ({})", locations.join(", "))))
         },
     )?;
     Ok(readers.into_iter().flatten().collect())

@@ -1,4 +1,4 @@
-//! Finds the time at which a policy stops applying for good, such as the one that `allow --expires` writes.
+//! Finds the time at which a policy expires, such as the one that `allow --expires` writes.
 
 use cedar_policy_core::ast::{BinaryOp, Expr, ExprKind, Literal, Var};
 
