@@ -74,16 +74,44 @@ fn a_refusal_names_the_claim_that_does_not_match() {
     );
 }
 
+/// Nodes store these explanations in their replicated state, so any change needs a new feature level.
 #[test]
-fn a_refusal_says_that_a_policy_has_ended() {
-    let set = compile(&format!(
-        r#"@id("short") permit(principal in Group::{JOB_GROUP:?}, action, resource) when {{ context.logTime < 1000 }};"#
-    ));
-    let explanation = job(&[]).decide(&set).explain().join("; ");
-    assert!(
-        explanation.contains("it ended ") && explanation.contains(" days ago"),
-        "{explanation}"
-    );
+fn a_denial_explains_an_expired_policy_as_released_builds_do() {
+    const DAY_MS: u64 = 86_400_000;
+    for (condition, log_time_ms, expected) in [
+        (
+            "when { context.logTime < 1000 }",
+            1000,
+            "(it has ended, less than a day ago)",
+        ),
+        ("when { context.logTime < 1000 }", 1000 + DAY_MS, "(it ended a day ago)"),
+        (
+            "when { context.logTime < 1000 }",
+            1000 + 3 * DAY_MS,
+            "(it ended 3 days ago)",
+        ),
+        (
+            "when { context.logTime <= 1000 }",
+            1000 + DAY_MS,
+            "(its condition does not hold)",
+        ),
+        // This policy will apply again, but released builds say that it has ended.
+        (
+            "when { context.logTime < 1000 || context.logTime > 900000000 }",
+            1000 + DAY_MS,
+            "(it ended a day ago)",
+        ),
+    ] {
+        let set = compile(&format!(
+            "permit(principal in Group::{JOB_GROUP:?}, action, resource) {condition};"
+        ));
+        let request = TestRequest {
+            log_time_ms,
+            ..job(&[])
+        };
+        let explanation = request.decide(&set).explain().join("; ");
+        assert!(explanation.contains(expected), "{condition}: {explanation}");
+    }
 }
 
 #[test]
