@@ -355,6 +355,29 @@ async fn pages_answer_questions_without_reading_a_value() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn pages_mark_expired_policies() {
+    let world = set_up().await;
+    world.expect_exit(
+        0,
+        r#"symbolon allow report-bot --read finance --expires 1d
+           for effect in permit forbid; do
+             echo $effect'(principal == Agent::"spiffe://acme/agent/report-bot", action == Action::"read", resource)
+                  when { context.logTime < 86400000 };'
+           done > policies/old.cedar
+           symbolon policy apply policies"#,
+    );
+    let console = Console::start(&world, "");
+    assert_shows(
+        &console.open(PAGES[3]).await,
+        &["Permit read", "Expired permit read", "Expired forbid read"],
+    );
+    assert_shows(
+        &console.open("/secret?path=prod/db/password").await,
+        &["report-bot Expired"],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn pages_say_what_is_missing_without_permission_or_quorum() {
     let mut world = set_up().await;
     let own_folder = r#"@id("db") permit(principal in Group::"db", action in [Action::"list", Action::"readMetadata"], resource in Folder::"prod/db");"#;
