@@ -269,5 +269,5 @@ async fn recent_requests(view: &View<'_>, name: &str) -> Markup {
         a href=(all) { "All requests" }
     };
     let render = |results: &_| requests::results_table(view, results, "There was no request in the last 24 hours.");
-    card("Latest requests", links, view.search(query, render).await)
+    card("Latest requests in 24 hours", links, view.search(query, render).await)
 }

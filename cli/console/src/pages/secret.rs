@@ -20,11 +20,11 @@ use crate::urls::Url;
 use crate::view::{View, missing, unavailable};
 use crate::widgets::{Label, Tone, card, inner, paginate, pill, select_field, sentence, table};
 
-/// The periods for which the page lists reads. The first is the default.
+/// The periods for which the page lists reads. The empty value stands for [`DEFAULT_PERIOD`].
 const PERIODS: [(&str, &str); 5] = [
-    ("", "7 days"),
     ("1h", "1 hour"),
     ("1d", "24 hours"),
+    ("", "7 days"),
     ("14d", "14 days"),
     ("30d", "30 days"),
 ];
