@@ -73,7 +73,8 @@ pub(crate) struct History {
     has_open_incident: bool,
     /// The networks for which the agent was suspended automatically, until operators resume it or replace its key.
     pub(crate) suspect_networks: BTreeSet<Network>,
-    /// The period from the first suspect network of the last incident until operators resumed the agent.
+    /// The period from the first suspect network of the last incident until operators resumed the agent. Its end is in
+    /// log time, because a node that was down applies changes late by its own clock.
     accepted_incident: Option<Span>,
 }
 
@@ -203,16 +204,16 @@ impl History {
     }
 
     /// Records that operators have resumed the agent, which accepts its suspect networks.
-    pub(crate) fn resume(&mut self, time_ms: u64) {
+    pub(crate) fn resume(&mut self, time_ms: u64, log_time_ms: u64) {
         if std::mem::take(&mut self.has_open_incident) {
             let suspects = self
                 .suspect_networks
                 .iter()
                 .filter_map(|network| self.networks.get(network));
-            let incidents = suspects.copied().chain(self.recently_accepted_incident(time_ms));
+            let incidents = suspects.copied().chain(self.recently_accepted_incident(log_time_ms));
             self.accepted_incident = Some(Span {
                 first_ms: incidents.map(|span| span.first_ms).min().unwrap_or(time_ms),
-                last_ms: time_ms,
+                last_ms: log_time_ms,
             });
         }
         self.suspect_networks.clear();
@@ -223,8 +224,8 @@ impl History {
 
     /// Records that operators have replaced the agent's keys, and forgets the thief's networks. This includes those that
     /// were accepted only because operators resumed the agent first.
-    pub(crate) fn replace_keys(&mut self, time_ms: u64) {
-        let incident = self.recently_accepted_incident(time_ms);
+    pub(crate) fn replace_keys(&mut self, log_time_ms: u64) {
+        let incident = self.recently_accepted_incident(log_time_ms);
         let mut networks = std::mem::take(&mut self.networks);
         networks.retain(|network, span| !self.is_from_incident(*network, *span, incident));
         self.networks = networks;

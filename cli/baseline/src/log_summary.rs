@@ -74,10 +74,10 @@ impl LogSummary {
             (_, Some(history)) if is_incident => history.open_incident(time_ms),
             ("changeAgent", Some(history)) => {
                 if parts.clone().last() == Some("new keys") {
-                    history.replace_keys(time_ms);
+                    history.replace_keys(leaf.log_time_ms);
                 }
                 if parts.clone().next() == Some("resumed") {
-                    history.resume(time_ms);
+                    history.resume(time_ms, leaf.log_time_ms);
                 }
                 if parts.any(|part| part.starts_with("groups ")) {
                     history.regrouped_ms = time_ms;

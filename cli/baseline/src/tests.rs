@@ -45,9 +45,14 @@ impl Logs {
     }
 
     fn add(&mut self, nodes: &[u16], leaf: &AuditLeaf) {
+        self.add_with_log_time(nodes, leaf, self.now_ms);
+    }
+
+    fn add_with_log_time(&mut self, nodes: &[u16], leaf: &AuditLeaf, log_time_ms: u64) {
         for &node in nodes {
             let leaf = Box::new(AuditLeaf {
                 local_time_ms: self.now_ms,
+                log_time_ms,
                 ..leaf.clone()
             });
             self.anomalies
@@ -70,14 +75,7 @@ impl Logs {
 
     fn change(&mut self, action: &str, description: &str) {
         self.wait(1);
-        let leaf = AuditLeaf {
-            principal_name: "spiffe://acme/operator/op".into(),
-            action: action.into(),
-            purpose: description.into(),
-            policies: vec!["signed by op".into()],
-            ..read("", BOT)
-        };
-        self.add(&[1, 2, 3], &leaf);
+        self.add(&[1, 2, 3], &change(action, description));
         self.wait(1);
     }
 
@@ -103,6 +101,16 @@ impl Logs {
 
     fn is_suspect(&self) -> bool {
         self.detector.suspect(BOT, self.now_ms).is_some()
+    }
+}
+
+fn change(action: &str, description: &str) -> AuditLeaf {
+    AuditLeaf {
+        principal_name: "spiffe://acme/operator/op".into(),
+        action: action.into(),
+        purpose: description.into(),
+        policies: vec!["signed by op".into()],
+        ..read("", BOT)
     }
 }
 
@@ -507,6 +515,22 @@ fn new_keys_within_a_day_after_the_resumption_make_the_network_new_again() {
         logs.read(ELSEWHERE, KEY);
         assert_eq!(logs.is_suspect(), is_theft, "{delay_ms}");
     }
+}
+
+#[test]
+fn new_keys_make_the_network_new_again_for_a_node_that_applies_them_days_later() {
+    let mut logs = Logs::with_history(40);
+    logs.read(ELSEWHERE, KEY);
+    logs.suspend_automatically();
+    logs.change("changeAgent", "resumed");
+    logs.wait(HOUR_MS);
+    let (new_keys, committed_ms) = (change("changeAgent", "new keys"), logs.now_ms);
+    logs.add(&[2, 3], &new_keys);
+    logs.wait(2 * DAY_MS);
+    logs.add_with_log_time(&[1], &new_keys, committed_ms);
+    logs.work(2);
+    logs.read(ELSEWHERE, KEY);
+    assert!(logs.is_suspect());
 }
 
 #[test]

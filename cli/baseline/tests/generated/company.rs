@@ -312,6 +312,7 @@ impl Agent {
 pub(crate) fn change(action: &str, resource: &str, description: &str, time_ms: u64) -> Vec<Entry> {
     let leaf = Box::new(AuditLeaf {
         local_time_ms: time_ms,
+        log_time_ms: time_ms,
         action: action.to_owned(),
         resource: resource.to_owned(),
         purpose: description.to_owned(),
