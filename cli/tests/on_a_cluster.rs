@@ -212,6 +212,10 @@ impl World {
         let hash = self.ok(&["command", "show", "change.command", "--field", "body_hash"]);
         let signed = sign(&["--body-hash", hash.trim()]);
         assert_eq!(signed.status.code(), Some(0), "{}", text(&signed.stderr));
+        assert_eq!(
+            text(&signed.stderr).contains("also lifts automatic suspensions"),
+            arguments.starts_with(&["agent", "resume"])
+        );
         self.ok(&["command", "submit", "change.command"]);
         // Submitting the same bytes again has no further effect. A new command for this change would now conflict, or
         // find that the change exists.

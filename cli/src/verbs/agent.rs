@@ -65,7 +65,7 @@ pub(crate) enum Agent {
     Resume {
         /// SPIFFE ID, short name or principal id
         agent: String,
-        /// Accept the network that caused an automatic suspension, after that suspension has ended
+        /// After an automatic suspension has ended, accept the network that caused it and all later ones
         #[arg(long)]
         accept_network: bool,
         #[command(flatten)]

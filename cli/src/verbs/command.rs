@@ -87,6 +87,7 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
             check_not_expired(&parsed, settings).await?;
             check_nodes_still_down(&parsed.payload, settings).await?;
             print_operator_changes(&parsed, settings).await;
+            warn_if_resuming(&parsed);
             confirm_signing(&parsed, file, body_hash.as_deref(), settings)?;
             sign_command(&mut message, &identity)?;
             let encoded = Bytes::from(message.encode_to_vec());
@@ -224,6 +225,16 @@ async fn print_operator_changes(command: &ParsedCommand, settings: &Settings) {
             "warning: compare the fingerprints yourself; the cluster did not report what this changes: {}",
             error.message
         )),
+    }
+}
+
+/// Warns the signer of an `agent resume`, which stays valid if a responder suspends the agent again.
+fn warn_if_resuming(command: &ParsedCommand) {
+    if matches!(&command.payload, Payload::Change(change) if change.resume) {
+        say(
+            "warning: this also lifts automatic suspensions that began after it was saved, and accepts their \
+             networks; check first: symbolon audit search --action suspendAgent",
+        );
     }
 }
 
