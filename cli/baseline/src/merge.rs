@@ -96,18 +96,49 @@ impl MergedLogs {
         let mut entries = Vec::new();
         for (node, position) in &self.follower.cursor {
             let buffer = self.buffers.entry(*node).or_default();
-            let count = buffer
-                .iter()
-                .take_while(|entry| entry.leaf.local_time_ms <= horizon_ms)
-                .count();
-            entries.extend(buffer.drain(..count));
+            entries.extend(take_prefix(buffer, horizon_ms));
             // A returned entry must not be read again after a restart, because an old request would then follow the
             // operators' response to it.
-            let next_entry = buffer.iter().min_by_key(|entry| entry.index);
+            let next_entry = buffer.front();
             let position = next_entry.map_or_else(|| position.clone(), |entry| position.back_to(entry));
             self.cursor.insert(*node, position);
         }
         entries.sort_by_key(|entry| (entry.leaf.local_time_ms, entry.node, entry.index));
         entries
+    }
+}
+
+/// Removes the entries of one log that come before its first entry after `horizon_ms`. Concurrent requests are not
+/// logged in the order of their times, and a position can only describe a prefix of the log.
+fn take_prefix(buffer: &mut VecDeque<Entry>, horizon_ms: u64) -> impl Iterator<Item = Entry> {
+    buffer.make_contiguous().sort_by_key(|entry| entry.index);
+    let count = buffer
+        .iter()
+        .take_while(|entry| entry.leaf.local_time_ms <= horizon_ms)
+        .count();
+    buffer.drain(..count)
+}
+
+#[cfg(test)]
+mod tests {
+    use symbolon_wire::v1::AuditLeaf;
+
+    use super::*;
+
+    #[test]
+    fn an_entry_waits_for_an_earlier_one_that_has_a_later_time() {
+        let entry = |(index, local_time_ms)| Entry {
+            node: 1,
+            index,
+            leaf: Box::new(AuditLeaf {
+                local_time_ms,
+                ..AuditLeaf::default()
+            }),
+        };
+        let mut buffer = VecDeque::from([(7, 100), (9, 100), (8, 101)].map(entry));
+        let mut take_indices =
+            |horizon_ms| -> Vec<u64> { take_prefix(&mut buffer, horizon_ms).map(|entry| entry.index).collect() };
+        assert_eq!(take_indices(100), [7]);
+        assert_eq!(take_indices(101), [8, 9]);
     }
 }
