@@ -1,6 +1,8 @@
 //! The command line of `symbolon-node`.
 
+use crate::backup::{self, Source};
 use crate::config::{Config, LogFormat, LogLevel};
+use crate::ownership::act_as_owner;
 use crate::run::RunError;
 use crate::service::{self, ServiceError};
 use crate::setup::Setup;
@@ -8,6 +10,7 @@ use crate::stop::Stop;
 use clap::{Parser, Subcommand};
 use std::ffi::OsStr;
 use std::io::{IsTerminal, Read, Write};
+use std::num::NonZeroUsize;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -93,8 +96,14 @@ enum Command {
         #[arg(long, env = "SYMBOLON_NODE_CONFIG", default_value = "/etc/symbolon/node.toml")]
         config: PathBuf,
         /// A new directory, a new file whose name ends in .tar, or - for standard output
-        #[arg(long)]
-        to: PathBuf,
+        #[arg(long, required_unless_present = "into", conflicts_with_all = ["into", "keep"])]
+        to: Option<PathBuf>,
+        /// Add a dated .tar file to this directory, and then remove this node's oldest ones
+        #[arg(long, value_name = "DIRECTORY")]
+        into: Option<PathBuf>,
+        /// Number of this node's backups that --into keeps
+        #[arg(long, value_name = "N", default_value = "7")]
+        keep: NonZeroUsize,
     },
     /// Restore a stopped node's data from a backup
     Restore {
@@ -115,6 +124,10 @@ enum Command {
         /// A directory or .tar file from `backup`, or - for standard input
         #[arg(long)]
         from: PathBuf,
+        /// Restore the copy inside this directory, which the node's user must be able to write [default: the data
+        /// directory]
+        #[arg(long, value_name = "DIRECTORY")]
+        scratch: Option<PathBuf>,
     },
 }
 
@@ -148,6 +161,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
         Command::Run { config } => {
             let config = Config::read(&config)?;
             start_logs(&config);
+            let _owner = act_as_owner(&config)?;
             if config.development {
                 tracing::warn!("DEVELOPMENT: memory is not locked, core dumps are possible, any token is accepted");
             } else {
@@ -178,6 +192,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
         }
         Command::CheckToken { config } => {
             let config = Config::read(&config)?;
+            let _owner = act_as_owner(&config)?;
             if !config.development {
                 crate::hardening::forbid_dumps_and_tracing().map_err(RunError::from)?;
             }
@@ -218,27 +233,51 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             ))?;
         }
         Command::SignGenesis { config, roster } => sign_genesis(&config, &roster)?,
-        Command::Backup { config, to } => crate::backup::backup(&Config::read(&config)?, &to)?,
+        Command::Backup { config, to, into, keep } => {
+            let config = Config::read(&config)?;
+            match (to, into) {
+                (Some(to), _) if to == Path::new("-") => eprint!("{}", backup::backup(&config, &to)?),
+                (Some(to), _) => print_stdout(&backup::backup(&config, &to)?)?,
+                (None, into) => print_stdout(&backup::backup_into(&config, &into.unwrap_or_default(), keep)?)?,
+            }
+        }
         Command::Restore { config: path, from } => {
             let config = Config::read(&path)?;
+            let source = Source::open(&from)?;
             if service::must_run_as_service(&config) {
-                return Ok(service::run_with_backup((&config, &path), "restore", &from)?);
+                return Ok(service::run_with_backup(
+                    (&config, &path),
+                    &["restore".as_ref()],
+                    source,
+                )?);
             }
-            crate::backup::restore(&config, &from)?;
+            let _owner = act_as_owner(&config)?;
+            print_stdout(&backup::restore(&config, source)?)?;
         }
-        Command::Drill { config: path, from } => {
-            let config = Config::read(&path)?;
-            if service::must_run_as_service(&config) {
-                return Ok(service::run_with_backup((&config, &path), "drill", &from)?);
-            }
-            if !config.development {
-                crate::hardening::forbid_dumps_and_tracing().map_err(RunError::from)?;
-            }
-            let runtime = tokio::runtime::Runtime::new().map_err(RunError::Runtime)?;
-            print_stdout(&runtime.block_on(crate::drill::drill(config, &from))?)?;
-        }
+        Command::Drill { config, from, scratch } => drill(&config, &from, scratch.as_deref())?,
     }
     Ok(())
+}
+
+fn drill(path: &Path, from: &Path, scratch: Option<&Path>) -> Result<(), Box<dyn std::error::Error>> {
+    let config = Config::read(path)?;
+    let source = Source::open(from)?;
+    if service::must_run_as_service(&config) {
+        let mut arguments = vec![OsStr::new("drill")];
+        arguments.extend(
+            scratch
+                .iter()
+                .flat_map(|scratch| ["--scratch".as_ref(), scratch.as_os_str()]),
+        );
+        return Ok(service::run_with_backup((&config, path), &arguments, source)?);
+    }
+    let _owner = act_as_owner(&config)?;
+    if !config.development {
+        crate::hardening::forbid_dumps_and_tracing().map_err(RunError::from)?;
+    }
+    let runtime = tokio::runtime::Runtime::new().map_err(RunError::Runtime)?;
+    let report = runtime.block_on(crate::drill::drill(config, source, scratch))?;
+    Ok(print_stdout(&report)?)
 }
 
 /// Stops the node when standard input closes, if a parent program such as `symbolon dev` asked for that.
@@ -258,6 +297,7 @@ fn stop_when_stdin_closes() {
 fn prepare_entry(path: &Path, new_token: bool) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
     let config = Config::read(path)?;
     if !service::must_run_as_service(&config) {
+        let _owner = act_as_owner(&config)?;
         return Ok(crate::genesis::prepare(&config, new_token)?.into());
     }
     let mut arguments = vec!["prepare".as_ref(), "--config".as_ref(), path.as_os_str()];
@@ -286,6 +326,7 @@ fn sign_genesis(path: &Path, roster: &Path) -> Result<(), Box<dyn std::error::Er
         ];
         service::run((&config, path), &arguments, &draft)?
     } else {
+        let _owner = act_as_owner(&config)?;
         crate::genesis::sign(&config, draft.into())?
     };
     match is_piped {

@@ -2,7 +2,7 @@
 //! token, and reads every fragment and audit entry in it. The node may run meanwhile, and the test leaves nothing
 //! behind.
 
-use crate::backup::{self, BackupCommandError};
+use crate::backup::{self, BackupCommandError, Room, Source};
 use crate::config::Config;
 use crate::rosters;
 use crate::run::{self, RunError};
@@ -17,7 +17,7 @@ use symbolon_state::{Clock, query};
 use symbolon_store::Store;
 use symbolon_wire::rosters::Rosters;
 
-/// The name of the temporary directory into which the backup is restored, inside the data directory.
+/// The name of the temporary directory into which the backup is restored.
 const SCRATCH_DIR: &str = "drill";
 /// The number of secret versions that are read at a time.
 const PAGE_SIZE: usize = 256;
@@ -59,24 +59,26 @@ impl From<symbolon_state::Fault> for DrillError {
     }
 }
 
-/// Tests whether the backup at `from` can restore this node, and returns a report of its contents. The test restores it
-/// beside the node's data, and reads every fragment and audit entry.
-pub(crate) async fn drill(mut config: Config, from: &Path) -> Result<String, DrillError> {
-    config.data = backup::working_directory(&config.data, SCRATCH_DIR)?;
-    let report = restore_and_verify(&config, from).await;
+/// Tests whether a backup can restore this node, and returns a report of its contents. The test restores it inside
+/// `scratch`, or else beside the node's data, and reads every fragment and audit entry.
+pub(crate) async fn drill(mut config: Config, source: Source, scratch: Option<&Path>) -> Result<String, DrillError> {
+    let directory = backup::working_directory(scratch.unwrap_or(&config.data), SCRATCH_DIR)?;
+    let room = Room::at(&directory, &config)?;
+    config.data = directory;
+    let report = restore_and_verify(&config, source, &room).await;
     backup::remove_working_directory(&config.data)?;
     report
 }
 
-async fn restore_and_verify(config: &Config, from: &Path) -> Result<String, DrillError> {
+async fn restore_and_verify(config: &Config, source: Source, room: &Room) -> Result<String, DrillError> {
     let started = Instant::now();
-    backup::restore_data(config, from)?;
+    backup::restore_data(config, source, room)?;
     let restore_time = started.elapsed();
     let known_rosters = rosters::load_for_member(config)?;
     let unsealing = run::start_unsealing(config, known_rosters.newest())?;
     let state_key = unsealing.state_key().ok_or(DrillError::Sealed)?;
     let store = Store::open(
-        &config.data.join("db"),
+        &config.data.join(backup::STORE_DIR),
         run::store_options(state_key).map_err(RunError::from)?,
     )?;
     let genesis = Rosters::since(known_rosters.genesis().clone());

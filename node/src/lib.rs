@@ -17,6 +17,7 @@ mod key_file;
 mod live_copy;
 mod metrics;
 mod missed_rosters;
+mod ownership;
 mod peers;
 mod pin;
 mod rosters;

@@ -1,12 +1,16 @@
 //! Makes copies of a running node's database for backups. A process of the node's user or of root requests a copy
 //! through an abstract Unix socket. The copy is deleted when that process closes the connection.
 
+use crate::backup::times::Event;
 use std::io::{self, Read};
 use std::os::linux::net::SocketAddrExt;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+use symbolon_consensus::{Storage, WriteKind};
 use symbolon_crypto::enc::sha256;
 use symbolon_node_core::Member;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -17,6 +21,11 @@ use tokio::net::{UnixListener, UnixStream};
 const COPY_DIR: &str = "copy";
 /// The pause after a failed accept, which means that the process has no file descriptor left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How often the node checks its free disk space while a copy exists.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The explanation for a copy that the node has removed before the backup was complete.
+pub(crate) const WITHDRAWN: &str =
+    "the node has withdrawn its copy, because it restarted or its disk was filling up; make room, and try again";
 
 /// Returns the address of the abstract Unix socket on which a running node offers copies of its database. It is unique
 /// to the data directory.
@@ -27,6 +36,12 @@ fn address(data: &Path) -> io::Result<SocketAddr> {
 
 /// Makes copies of the node's database for local backup processes, one at a time, until this process exits.
 pub(crate) async fn serve(member: Arc<Member>, data: PathBuf) {
+    let read_backup_time = || {
+        member
+            .backed_up_ms
+            .store(Event::Backup.time_ms(&data), Ordering::Relaxed)
+    };
+    read_backup_time();
     let listening = remove(&data).and_then(|()| {
         let listener = std::os::unix::net::UnixListener::bind_addr(&address(&data)?)?;
         listener.set_nonblocking(true)?;
@@ -37,6 +52,7 @@ pub(crate) async fn serve(member: Arc<Member>, data: PathBuf) {
         Err(reason) => return tracing::warn!(%reason, "backups are unavailable while this node runs"),
     };
     let own_uid = nix::unistd::geteuid().as_raw();
+    let owner_uid = data.metadata().map_or(own_uid, |data| data.uid());
     loop {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
@@ -46,19 +62,29 @@ pub(crate) async fn serve(member: Arc<Member>, data: PathBuf) {
                 continue;
             }
         };
-        if !stream.peer_cred().is_ok_and(|peer| [0, own_uid].contains(&peer.uid())) {
+        if !stream
+            .peer_cred()
+            .is_ok_and(|peer| [0, own_uid, owner_uid].contains(&peer.uid()))
+        {
             continue;
         }
         if let Err(reason) = serve_copy(&member, &data, stream).await {
             tracing::warn!(%reason, "serving a copy of the database failed");
         }
+        read_backup_time();
     }
 }
 
 async fn serve_copy(member: &Arc<Member>, data: &Path, mut stream: UnixStream) -> io::Result<()> {
     let store = Arc::clone(&member.store);
     let copy = data.join(COPY_DIR);
-    let result = tokio::task::spawn_blocking(move || store.copy(&copy)).await;
+    // A copy first flushes the database's memory to disk, and a failed flush would stop the node until it is restarted.
+    let make_copy = move || {
+        store
+            .check_writable(WriteKind::Replicated)
+            .and_then(|()| store.copy(&copy))
+    };
+    let result = tokio::task::spawn_blocking(make_copy).await;
     let reply = match result.map_err(io::Error::other)? {
         Ok(()) => "made".to_owned(),
         Err(fault) => fault.to_string(),
@@ -69,9 +95,26 @@ async fn serve_copy(member: &Arc<Member>, data: &Path, mut stream: UnixStream) -
         // Waits until the reader closes the connection.
         stream.read_to_end(&mut Vec::new()).await
     };
-    let result = exchange.await;
+    let result = tokio::select! {
+        result = exchange => result.map(drop),
+        () = wait_until_space_runs_short(member) => Err(io::Error::other("the disk is filling up")),
+    };
     remove(data)?;
-    result.map(|_| ())
+    result
+}
+
+/// Waits until the node needs the space that a copy holds. The copy shares the database's files, so it takes space only
+/// as the database replaces them, for example while its reader is stalled.
+async fn wait_until_space_runs_short(member: &Member) {
+    let is_in_reserve = member.store.check_writable(WriteKind::New).is_err();
+    let write_kind = if is_in_reserve {
+        WriteKind::Replicated
+    } else {
+        WriteKind::New
+    };
+    while member.store.check_writable(write_kind).is_ok() {
+        tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
+    }
 }
 
 /// Removes the temporary copy of the node's database, if there is one.

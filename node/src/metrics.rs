@@ -141,6 +141,12 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
         "Keys that connected in the last week with a build that supports older formats than this node",
         status.old_client_keys.into(),
     );
+    line(
+        "last_backup_timestamp_seconds",
+        "gauge",
+        "When the newest complete backup began, seconds since 1970; 0 if none is known",
+        status.backed_up_ms / 1000,
+    );
     line("syncs_total", "counter", "Syncs of the store", status.syncs);
     // Left out if the disk does not answer; all other metrics are still reported.
     if let Ok(free) = member.store.free_bytes() {

@@ -1,7 +1,7 @@
 //! Starts a node from its configuration: opens the HSM token, keys and store, generates the boot keys, and starts
 //! consensus and the endpoint.
 
-use crate::backup;
+use crate::backup::{self, times::Event};
 use crate::clocks::{self, SystemHost};
 use crate::config::Config;
 use crate::connection_limits::InboundConnections;
@@ -136,6 +136,8 @@ pub(crate) enum RunError {
     Runtime(std::io::Error),
     #[error(transparent)]
     Lockdown(#[from] crate::hardening::HardeningError),
+    #[error(transparent)]
+    Ownership(#[from] crate::ownership::ForeignFile),
 }
 
 impl RunError {
@@ -454,6 +456,8 @@ enum MemberExit {
 /// Runs the node until it is told to stop.
 pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     tokio::spawn(stop.clone().watch());
+    // This comes first, so that operators do not unseal a node that cannot start.
+    crate::ownership::repair(&config)?;
     let loaded_rosters = match rosters::load(&config)? {
         Some(rosters) if rosters.newest().node(config.node).is_some() => Some(rosters),
         _ if config.cluster.is_some() => join::join(&config, &stop).await?,
@@ -488,7 +492,7 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
         reserve_bytes: config.reserve_mib << 20,
         ..store_options(state_key)?
     };
-    let store = Arc::new(Store::open(&config.data.join("db"), options)?);
+    let store = Arc::new(Store::open(&config.data.join(backup::STORE_DIR), options)?);
     let genesis_chain = Arc::new(Rosters::since(loaded_rosters.genesis().clone()));
     let rosters = newest_rosters(&store, &genesis_chain, loaded_rosters)?;
     let roster = rosters.newest();
@@ -602,7 +606,7 @@ impl NodeResources {
                 development: config.development,
             }),
             unseal: Arc::clone(&self.unsealing) as _,
-            restored_ms: backup::restored_ms(&config.data),
+            restored_ms: Event::Restore.time_ms(&config.data),
             address: config.advertised_address(),
             observe: Box::new(|machine| Box::new(machine)),
             #[cfg(feature = "sabotage")]

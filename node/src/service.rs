@@ -1,8 +1,9 @@
 //! Runs node commands that root invokes in the same environment as the systemd service: as its user, and with the PIN
 //! that systemd stores encrypted for it. Otherwise root would leave files that the service cannot read.
 
-use crate::backup::archive;
+use crate::backup::Source;
 use crate::config::{Config, TokenConfig};
+use crate::key_file::KeyFile;
 use nix::unistd::{Gid, Uid, User, chown, geteuid};
 use std::ffi::OsStr;
 use std::io::Write;
@@ -72,13 +73,15 @@ pub(crate) fn must_run_as_service(config: &Config) -> bool {
         && Path::new(CREDENTIAL).exists()
 }
 
-/// Returns the service's user and group, which are the owners of its data directory.
+/// Returns the service's user and group, which are the owners of its data directory. A directory that root has just
+/// created or mounted, and that holds no keys yet, says nothing about them.
 pub(crate) fn owner(config: &Config) -> Result<(Uid, Gid), ServiceError> {
-    if let Ok(data) = std::fs::metadata(&config.data) {
-        return Ok((data.uid().into(), data.gid().into()));
-    }
-    let user = User::from_name(USER).ok().flatten().ok_or(ServiceError::NoUser)?;
-    Ok((user.uid, user.gid))
+    let data = std::fs::metadata(&config.data).ok();
+    let data_owner = data.map(|data| (Uid::from(data.uid()), Gid::from(data.gid())));
+    let is_in_use = |(user, _): &(Uid, Gid)| !user.is_root() || KeyFile::path(&config.data).exists();
+    let default_owner = || User::from_name(USER).ok().flatten().map(|user| (user.uid, user.gid));
+    let owner = data_owner.filter(is_in_use).or_else(default_owner).or(data_owner);
+    owner.ok_or(ServiceError::NoUser)
 }
 
 /// Runs this executable with `arguments`, as the user of the systemd service. Writes `input` to its standard input, and
@@ -93,26 +96,16 @@ pub(crate) fn run(
     check_exit_status(output.status).map(|()| output.stdout)
 }
 
-/// Runs the subcommand `verb` as the systemd service's user, with the file `backup` on its standard input. The file is
-/// passed this way because it may be readable only by root.
-pub(crate) fn run_with_backup((config, path): (&Config, &Path), verb: &str, backup: &Path) -> Result<(), ServiceError> {
-    let file_error = |reason| ServiceError::File {
-        path: backup.to_owned(),
-        reason,
-    };
+/// Runs this executable with `arguments` as the systemd service's user, with a backup on its standard input. The backup
+/// is passed this way because it may be readable only by root.
+pub(crate) fn run_with_backup(
+    (config, path): (&Config, &Path),
+    arguments: &[&OsStr],
+    backup: Source,
+) -> Result<(), ServiceError> {
     let (mut command, _credentials) = command(config, path)?;
-    command.args([verb, "--from", "-", "--config"]).arg(path);
-    if !backup.is_dir() {
-        if backup != Path::new("-") {
-            command.stdin(std::fs::File::open(backup).map_err(file_error)?);
-        }
-        return check_exit_status(command.status().map_err(spawn_error)?);
-    }
-    let mut child = command.stdin(Stdio::piped()).spawn().map_err(spawn_error)?;
-    let send_result = child.stdin.take().map_or(Ok(()), |stdin| archive(backup, stdin));
-    // If the command fails early, its own error says more.
-    check_exit_status(child.wait().map_err(spawn_error)?)?;
-    send_result.map_err(file_error)
+    command.args(arguments).args(["--from", "-", "--config"]).arg(path);
+    check_exit_status(command.stdin(backup.0).status().map_err(spawn_error)?)
 }
 
 /// Returns a command that runs this executable as the systemd service would, and the temporary directory that holds the

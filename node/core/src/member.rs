@@ -214,6 +214,8 @@ pub struct Member {
     pub(crate) unseal: Arc<dyn UnsealKeys>,
     /// When this node's data was restored from a backup, in Unix milliseconds, or 0 if it never was.
     pub(crate) restored_ms: u64,
+    /// When the newest complete backup of this node began, in Unix milliseconds, or 0 if none is known.
+    pub backed_up_ms: AtomicU64,
     /// The address at which others reach this node, according to its configuration.
     pub(crate) address: String,
     /// A flag that, while it is set, stops this node from sending consensus messages.

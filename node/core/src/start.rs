@@ -340,6 +340,7 @@ impl Member {
             duplicates: DuplicateProcesses::default(),
             unseal,
             restored_ms,
+            backed_up_ms: AtomicU64::new(0),
             address,
             silent,
             host,

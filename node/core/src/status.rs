@@ -82,6 +82,7 @@ pub fn status(member: &Member) -> v1::StatusReply {
         clocks_ms: published.clocks_ms,
         readings: readings(member),
         restored_ms: member.restored_ms,
+        backed_up_ms: member.backed_up_ms.load(Ordering::Relaxed),
         address: member.address.clone(),
         copies: member
             .duplicates

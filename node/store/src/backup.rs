@@ -1,20 +1,26 @@
-//! Offline copies of a stopped node's store.
+//! Reads a store's files for a backup, without changing them.
 //!
-//! A backup is a RocksDB checkpoint. It omits the frozen states for snapshots, because the next snapshot mark creates a
-//! new one. It is encrypted like the store, and opens only with the node's state key. A restored node lags behind and
-//! may lack entries that it once acknowledged, so it must rejoin the cluster before it counts towards a quorum again.
+//! A backup holds the database and the frozen states for snapshots. Without those states, the newest of several
+//! restored nodes could not bring the others up to date once it has purged its log. A backup is encrypted like the
+//! store, and opens only with the node's state key.
 
 use std::path::{Path, PathBuf};
 
-use rocksdb::checkpoint::Checkpoint;
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc;
 use rocksdb::{DB, IteratorMode, Options, ReadOptions};
 use symbolon_consensus::StoreFault;
 
 use crate::engine::Space;
 use crate::limits::BLOCK_CACHE_BYTES;
-use crate::rocks::{DATABASE_DIRECTORY, database_options, family_descriptors};
+use crate::rocks::{DATABASE_DIRECTORY, FROZEN_DIRECTORY, family_descriptors};
 
-/// An error from creating, restoring or checking a backup.
+/// The file on which RocksDB holds a lock while a database is open for writing.
+const LOCK_FILE: &str = "LOCK";
+/// The file that names the database's manifest. RocksDB starts a new manifest whenever it opens a database for writing.
+const CURRENT_FILE: &str = "CURRENT";
+
+/// An error from listing or checking the files of a store.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The store failed; another process may have it open.
@@ -26,16 +32,16 @@ pub enum BackupError {
         /// The path where a store was expected.
         path: PathBuf,
     },
-    /// The path is not a backup, but the store of a running node.
-    #[error("{path} is in use by a running node; copy it with symbolon-node backup")]
+    /// A process has the store open, or has opened it while its files were being read.
+    #[error("{path} is in use by a running node; run symbolon-node backup on its machine, outside any container")]
     InUse {
         /// The path of the database.
         path: PathBuf,
     },
-    /// The target exists. Nothing is ever overwritten.
-    #[error("{path} already exists; choose a new path")]
-    TargetExists {
-        /// The path of the target.
+    /// A node has opened the store while its files were being read.
+    #[error("the node started while {path} was being copied; run the command again")]
+    Opened {
+        /// The path of the database.
         path: PathBuf,
     },
     /// A file could not be read or written.
@@ -48,46 +54,69 @@ pub enum BackupError {
     },
 }
 
-/// Copies the store under `store` to `to`, which must not exist. On one file system the copy shares the files.
-///
-/// # Errors
-/// Returns [`BackupError`] on failure. The store is left unchanged, and a partial target is removed.
-pub fn backup(store: &Path, to: &Path) -> Result<(), BackupError> {
-    let database = existing_database(store)?;
-    require_absent(to)?;
-    std::fs::create_dir_all(to).map_err(file_error(to))?;
-    let copy = || -> Result<(), StoreFault> {
-        let mut options = database_options();
-        options.create_if_missing(false);
-        // Opening takes the lock that a running node holds.
-        let db = DB::open_cf_descriptors(&options, &database, family_descriptors(BLOCK_CACHE_BYTES))
-            .map_err(crate::rocks::fault::rocksdb_error("opening the store"))?;
-        Checkpoint::new(&db)
-            .and_then(|checkpoint| checkpoint.create_checkpoint(to.join(DATABASE_DIRECTORY)))
-            .map_err(crate::rocks::fault::rocksdb_error("copying the store"))
-    };
-    copy().map_err(|fault| {
-        if let Err(error) = std::fs::remove_dir_all(to) {
-            tracing::warn!(%error, "a partial backup could not be removed");
-        }
-        BackupError::Store(fault)
-    })
+/// The files of a store that no process has open for writing. It takes no lock, so it never keeps a node from starting.
+#[derive(Debug)]
+pub struct ClosedStore {
+    database: PathBuf,
+    manifest_name: Vec<u8>,
+    /// The files that a backup needs, relative to the store's directory.
+    pub files: Vec<PathBuf>,
 }
 
-/// Restores the backup under `from` to `store`, which must not exist.
+impl ClosedStore {
+    /// Lists the files of the store in the directory `store`.
+    ///
+    /// # Errors
+    /// [`BackupError::NoStore`], [`BackupError::InUse`] or [`BackupError::File`].
+    pub fn list(store: &Path) -> Result<Self, BackupError> {
+        let database = existing_database(store)?;
+        let manifest_name = manifest_name(&database)?;
+        if is_in_use(store)? {
+            return Err(BackupError::InUse { path: database });
+        }
+        let mut directories = vec![PathBuf::from(DATABASE_DIRECTORY)];
+        if store.join(FROZEN_DIRECTORY).is_dir() {
+            // Other names belong to frozen states that are incomplete.
+            let is_log_index = |name: &String| name.parse::<u64>().is_ok();
+            let frozen = names_in(&store.join(FROZEN_DIRECTORY))?
+                .into_iter()
+                .filter(is_log_index);
+            directories.extend(frozen.map(|name| Path::new(FROZEN_DIRECTORY).join(name)));
+        }
+        let mut files = Vec::new();
+        for directory in directories {
+            // RocksDB writes its diagnostic messages to `LOG` and `LOG.old.*`.
+            let holds_data = |name: &String| name != LOCK_FILE && !name.starts_with("LOG");
+            let names = names_in(&store.join(&directory))?.into_iter().filter(holds_data);
+            files.extend(names.map(|name| directory.join(name)));
+        }
+        Ok(Self {
+            database,
+            manifest_name,
+            files,
+        })
+    }
+
+    /// Checks that no process has opened the store since its files were listed. Call this after copying them.
+    ///
+    /// # Errors
+    /// [`BackupError::Opened`] or [`BackupError::File`].
+    pub fn require_unchanged(&self) -> Result<(), BackupError> {
+        if is_locked(&self.database)? || manifest_name(&self.database)? != self.manifest_name {
+            return Err(BackupError::Opened {
+                path: self.database.clone(),
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether another process has the store in the directory `store` open for writing.
 ///
 /// # Errors
-/// [`BackupError`]; a partial target is removed.
-pub fn restore(from: &Path, store: &Path) -> Result<(), BackupError> {
-    let database = existing_database(from)?;
-    require_absent(store)?;
-    require_not_in_use(&database)?;
-    let target = store.join(DATABASE_DIRECTORY);
-    copy_directory(&database, &target).inspect_err(|_| {
-        if let Err(error) = std::fs::remove_dir_all(store) {
-            tracing::warn!(%error, "a partial store could not be removed");
-        }
-    })
+/// [`BackupError::File`].
+pub fn is_in_use(store: &Path) -> Result<bool, BackupError> {
+    is_locked(&store.join(DATABASE_DIRECTORY))
 }
 
 /// The amount of data that [`check`] read from a backup.
@@ -132,42 +161,44 @@ pub fn check(from: &Path) -> Result<CheckSummary, BackupError> {
 
 fn existing_database(store: &Path) -> Result<PathBuf, BackupError> {
     let database = store.join(DATABASE_DIRECTORY);
-    if database.join("CURRENT").is_file() {
+    if database.join(CURRENT_FILE).is_file() {
         Ok(database)
     } else {
         Err(BackupError::NoStore { path: store.to_owned() })
     }
 }
 
-/// Fails if a running node has the database open, because its files would change while they are copied. This is
-/// detected by the lock that RocksDB holds on the `LOCK` file.
-fn require_not_in_use(database: &Path) -> Result<(), BackupError> {
-    let Ok(lock) = std::fs::File::options().write(true).open(database.join("LOCK")) else {
-        return Ok(());
+fn is_locked(database: &Path) -> Result<bool, BackupError> {
+    let path = database.join(LOCK_FILE);
+    let lock_file = match std::fs::File::open(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(false),
+        result => result.map_err(file_error(&path))?,
     };
-    let whole_file_lock = nix::libc::flock {
-        l_type: nix::libc::F_WRLCK as i16,
-        l_whence: nix::libc::SEEK_SET as i16,
+    let mut whole_file_lock = libc::flock {
+        l_type: libc::F_WRLCK as i16,
+        l_whence: libc::SEEK_SET as i16,
         l_start: 0,
         l_len: 0,
         l_pid: 0,
     };
-    match nix::fcntl::fcntl(&lock, nix::fcntl::FcntlArg::F_SETLK(&whole_file_lock)) {
-        Ok(_) => Ok(()),
-        Err(_) => Err(BackupError::InUse {
-            path: database.to_owned(),
-        }),
-    }
+    fcntl(&lock_file, FcntlArg::F_OFD_GETLK(&mut whole_file_lock)).map_err(|errno| file_error(&path)(errno.into()))?;
+    Ok(whole_file_lock.l_type != libc::F_UNLCK as i16)
 }
 
-fn require_absent(target: &Path) -> Result<(), BackupError> {
-    if target.exists() {
-        Err(BackupError::TargetExists {
-            path: target.to_owned(),
-        })
-    } else {
-        Ok(())
+fn manifest_name(database: &Path) -> Result<Vec<u8>, BackupError> {
+    let path = database.join(CURRENT_FILE);
+    std::fs::read(&path).map_err(file_error(&path))
+}
+
+/// Returns the sorted names of a directory's entries.
+fn names_in(directory: &Path) -> Result<Vec<String>, BackupError> {
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir(directory).map_err(file_error(directory))? {
+        let name = entry.map_err(file_error(directory))?.file_name();
+        names.push(name.to_string_lossy().into_owned());
     }
+    names.sort_unstable();
+    Ok(names)
 }
 
 fn file_error(path: &Path) -> impl Fn(std::io::Error) -> BackupError {
@@ -176,25 +207,4 @@ fn file_error(path: &Path) -> impl Fn(std::io::Error) -> BackupError {
         path: path.clone(),
         source,
     }
-}
-
-/// Copies the files of a directory durably, except `LOCK`. It does not use hard links, because a store must not share
-/// files with a backup that has to outlive it.
-fn copy_directory(from: &Path, to: &Path) -> Result<(), BackupError> {
-    std::fs::create_dir_all(to).map_err(file_error(to))?;
-    for entry in std::fs::read_dir(from).map_err(file_error(from))? {
-        let source = entry.map_err(file_error(from))?.path();
-        let Some(name) = source.file_name() else { continue };
-        if name == "LOCK" {
-            continue;
-        }
-        let target = to.join(name);
-        std::fs::copy(&source, &target).map_err(file_error(&source))?;
-        std::fs::File::open(&target)
-            .and_then(|file| file.sync_all())
-            .map_err(file_error(&target))?;
-    }
-    std::fs::File::open(to)
-        .and_then(|directory| directory.sync_all())
-        .map_err(file_error(to))
 }

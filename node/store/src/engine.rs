@@ -123,7 +123,7 @@ pub(crate) trait Engine: Read + 'static {
     /// this index exists, returns that copy.
     fn freeze(&self, index: u64) -> Result<Arc<dyn Read>, StoreFault>;
 
-    /// Copies the current database to `to`, which must not exist; on one file system the copy shares files.
+    /// Copies the current database and its frozen states into the empty directory `to`, through hard links.
     fn copy(&self, to: &Path) -> Result<(), StoreFault>;
 
     /// Returns all read-only copies of the database that are kept for Raft snapshots, in ascending order of log index.

@@ -6,7 +6,7 @@
 //! | [`barrier`] | every value sealed, every name hashed, under keys that come from the state key |
 //! | [`Store`] | log, state, chain, snapshots (for `symbolon-consensus`), and records of the node's own ([`LocalRecords`]) |
 //! | [`AuditLog`] | the node's audit log: leaves, tiles, the latest checkpoint |
-//! | [`backup`] | offline copies |
+//! | [`backup`] | the files that a backup needs |
 //!
 //! All of it is in one database with one write-ahead log, so that one sync makes a log entry and an audit leaf durable
 //! together. Syncs are grouped: everything that arrives during one sync shares the next.

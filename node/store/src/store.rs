@@ -191,14 +191,14 @@ impl Store {
         AuditLog::open(Arc::clone(&self.inner))
     }
 
-    /// Copies the current store to `to`, which must not exist. The copy is like a backup that [`crate::backup::backup`]
-    /// makes of a closed store.
+    /// Copies the current store and its frozen states to `to`, which must not exist. `to` must be on the store's file
+    /// system, because the copy shares the store's files through hard links.
     ///
     /// # Errors
     /// Returns the error that the database reports.
     pub fn copy(&self, to: &Path) -> Result<(), StoreFault> {
         std::fs::create_dir_all(to).map_err(crate::rocks::fault::filesystem_error("copying the store"))?;
-        self.inner.engine.copy(&to.join(crate::rocks::DATABASE_DIRECTORY))
+        self.inner.engine.copy(to)
     }
 
     /// Returns how many times the database has been synced to disk.

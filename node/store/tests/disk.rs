@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::common::{NAME_KIND, Net, PARENT, members, open, options, propose, put, start};
 use bytes::Bytes;
 use symbolon_consensus::{Durability, View, WriteKind};
-use symbolon_store::backup::{BackupError, backup, restore};
+use symbolon_store::backup::{BackupError, ClosedStore, check};
 use symbolon_store::{LocalOp, Store, StoreFault};
 
 const VALUE: &str = "a-value-that-nobody-may-find-on-disk";
@@ -162,12 +162,18 @@ async fn a_backup_is_put_back_as_it_was() {
     let directory = tempfile::tempdir().unwrap();
     let store = directory.path().join("store");
     let copy = directory.path().join("copy");
-    let restored_path = directory.path().join("back");
     create_filled_store(&store).await;
-    backup(&store, &copy).unwrap();
-    restore(&copy, &restored_path).unwrap();
+    let before = read_all_files(&store);
+    let closed = ClosedStore::list(&store).unwrap();
+    for file in &closed.files {
+        std::fs::create_dir_all(copy.join(file).parent().unwrap()).unwrap();
+        std::fs::copy(store.join(file), copy.join(file)).unwrap();
+    }
+    assert_eq!(check(&store).unwrap(), check(&copy).unwrap());
+    closed.require_unchanged().unwrap();
+    assert!(read_all_files(&store) == before, "a backup changes no file");
     assert!(!contains_bytes(VALUE.as_bytes(), &read_all_files(&copy)));
-    let restored = open(&restored_path, 1);
+    let restored = open(&copy, 1);
     assert_eq!(
         restored.reader().get(b"record-key-in-the-clear").unwrap().unwrap(),
         VALUE
@@ -175,37 +181,17 @@ async fn a_backup_is_put_back_as_it_was() {
     assert_eq!(restored.reader().names(NAME_KIND, PARENT, None, 9).unwrap().len(), 1);
     assert_eq!(restored.audit().unwrap().leaves(0, 9).unwrap(), [LEAF.as_bytes()]);
     assert_eq!(restored.local().get(b"own").unwrap().unwrap(), LOCAL_RECORD);
-    // Changes to the restored store do not affect the backup.
-    drop(restored);
-    restore(&copy, &directory.path().join("again")).unwrap();
 }
 
 #[test]
-fn a_store_in_use_is_not_backed_up() {
+fn a_store_that_is_or_was_in_use_is_not_backed_up() {
     let directory = tempfile::tempdir().unwrap();
     let store = directory.path().join("store");
-    let copy = directory.path().join("copy");
+    assert!(matches!(ClosedStore::list(&store), Err(BackupError::NoStore { .. })));
     let running = open(&store, 1);
-    assert!(matches!(
-        backup(&store, &copy),
-        Err(BackupError::Store(StoreFault::Locked))
-    ));
-    assert!(!copy.exists(), "no partial backup is left");
+    assert!(matches!(ClosedStore::list(&store), Err(BackupError::InUse { .. })));
     drop(running);
-    backup(&store, &copy).unwrap();
-}
-
-#[test]
-fn nothing_is_overwritten_by_a_backup_or_restore() {
-    let directory = tempfile::tempdir().unwrap();
-    let store = directory.path().join("store");
-    let copy = directory.path().join("copy");
+    let closed = ClosedStore::list(&store).unwrap();
     drop(open(&store, 1));
-    backup(&store, &copy).unwrap();
-    assert!(matches!(backup(&store, &copy), Err(BackupError::TargetExists { .. })));
-    assert!(matches!(restore(&copy, &store), Err(BackupError::TargetExists { .. })));
-    assert!(matches!(
-        restore(&directory.path().join("none"), &directory.path().join("x")),
-        Err(BackupError::NoStore { .. })
-    ));
+    assert!(matches!(closed.require_unchanged(), Err(BackupError::Opened { .. })));
 }

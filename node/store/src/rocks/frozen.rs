@@ -141,6 +141,28 @@ impl FrozenDatabases {
         Ok(frozen)
     }
 
+    /// Runs `copy_database`, and links the files of all frozen states into the store directory `to`. No state is frozen
+    /// or removed meanwhile, so the copy has exactly the states that a crash at that moment would have left.
+    pub(crate) fn copy_with(
+        &self,
+        to: &Path,
+        copy_database: impl FnOnce() -> Result<(), StoreFault>,
+    ) -> Result<(), StoreFault> {
+        let states = self.states.lock();
+        copy_database()?;
+        let link = |index: &u64, frozen: &FrozenDatabase| {
+            let target = to.join(FROZEN_DIRECTORY).join(index.to_string());
+            std::fs::create_dir_all(&target)?;
+            for entry in std::fs::read_dir(&frozen.path)? {
+                let entry = entry?;
+                std::fs::hard_link(entry.path(), target.join(entry.file_name()))?;
+            }
+            Ok(())
+        };
+        let mut states = states.iter();
+        states.try_for_each(|(index, frozen)| link(index, frozen).map_err(filesystem_error("copying a saved state")))
+    }
+
     pub(crate) fn all(&self) -> Vec<RetainedState> {
         self.states
             .lock()

@@ -27,6 +27,7 @@ use crate::limits::{
 };
 use directory::create_dir_durably;
 use fault::{missing_family_error, rocksdb_error};
+pub(crate) use frozen::FROZEN_DIRECTORY;
 use frozen::FrozenDatabases;
 use open::Database;
 use queue::SyncQueue;
@@ -308,9 +309,11 @@ impl Engine for RocksEngine {
     }
 
     fn copy(&self, to: &Path) -> Result<(), StoreFault> {
-        Checkpoint::new(&self.db)
-            .and_then(|checkpoint| checkpoint.create_checkpoint(to))
-            .map_err(fault::rocksdb_error("copying the store"))
+        self.frozen_databases.copy_with(to, || {
+            Checkpoint::new(&self.db)
+                .and_then(|checkpoint| checkpoint.create_checkpoint(to.join(DATABASE_DIRECTORY)))
+                .map_err(fault::rocksdb_error("copying the store"))
+        })
     }
 
     fn frozen_states(&self) -> Result<Vec<RetainedState>, StoreFault> {

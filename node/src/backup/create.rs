@@ -1,0 +1,247 @@
+//! Creates backups. The files are streamed from the node's disk to their destination. Nothing but the time of the backup
+//! is written to the data directory, and the database is never opened for writing.
+
+use super::archive::{self, Contents, HashingWriter, MANIFEST_FILE, Manifest};
+use super::times::Event;
+use super::{BackupCommandError, KEY_FILE, Room, STORE_DIR, file_error, is_stream, sync};
+use crate::config::Config;
+use crate::{clocks, live_copy, ownership, token};
+use std::fs::File;
+use std::io::{self, IsTerminal};
+use std::num::NonZeroUsize;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+/// The extensions of names that promise a compressed or encrypted file.
+const COMPRESSED_EXTENSIONS: [&str; 11] = [
+    "gz", "tgz", "bz2", "tbz2", "xz", "txz", "zst", "lz4", "zip", "gpg", "age",
+];
+/// The extension of a backup in a directory of daily backups while it is being written.
+const PARTIAL_EXTENSION: &str = "partial";
+
+/// Where a backup is written.
+enum Destination<'a> {
+    StandardOutput,
+    TarFile(&'a Path),
+    Directory(&'a Path),
+}
+
+/// Backs up a node to a tar file, a directory or standard output. Returns a summary for the user.
+pub(crate) fn backup(config: &Config, to: &Path) -> Result<String, BackupCommandError> {
+    let extension = to.extension().unwrap_or_default().to_ascii_lowercase();
+    let destination = match extension.to_str().unwrap_or_default() {
+        _ if is_stream(to) => Destination::StandardOutput,
+        "tar" => Destination::TarFile(to),
+        extension if COMPRESSED_EXTENSIONS.contains(&extension) => {
+            return Err(BackupCommandError::CompressedName { path: to.to_owned() });
+        }
+        _ => Destination::Directory(to),
+    };
+    write_backup(config, &destination, to, || Ok(()))
+}
+
+/// Adds a backup whose name has the node and the time to `directory`. Only if that succeeds, it removes this node's
+/// oldest backups there, so that `keep` remain. Returns a summary for the user.
+pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize) -> Result<String, BackupCommandError> {
+    require_outside_data(config, directory)?;
+    token::create_data_directory(directory).map_err(file_error(directory))?;
+    let prefix = format!("node-{}-", config.node);
+    let time = format_time(clocks::wall_ms()).replace(['-', ':'], "");
+    let path = directory.join(format!("{prefix}{time}.tar"));
+    if path.exists() {
+        return Err(BackupCommandError::Exists { path });
+    }
+    for interrupted in dated_files(directory, &prefix, PARTIAL_EXTENSION)? {
+        std::fs::remove_file(&interrupted).map_err(file_error(&interrupted))?;
+    }
+    let partial = path.with_extension(PARTIAL_EXTENSION);
+    let mut summary = write_backup(config, &Destination::TarFile(&partial), &path, || {
+        std::fs::rename(&partial, &path).map_err(file_error(&path))?;
+        sync(directory)
+    })?;
+
+    // The new backup stays even if a wrong clock has given it an early name.
+    let mut earlier = dated_files(directory, &prefix, "tar")?;
+    earlier.retain(|other| *other != path);
+    for old in earlier.iter().rev().skip(keep.get() - 1) {
+        std::fs::remove_file(old).map_err(file_error(old))?;
+        summary += &format!("removed {}\n", old.display());
+    }
+    Ok(summary)
+}
+
+/// Returns the files in `directory` whose names are exactly those that [`backup_into`] gives, oldest first.
+fn dated_files(directory: &Path, prefix: &str, extension: &str) -> Result<Vec<PathBuf>, BackupCommandError> {
+    let mut files = Vec::new();
+    for entry in directory.read_dir().map_err(file_error(directory))? {
+        let path = entry.map_err(file_error(directory))?.path();
+        let time = path.file_stem().and_then(|stem| stem.to_str()?.strip_prefix(prefix));
+        let shape = time.map(|time| time.replace(|character: char| character.is_ascii_digit(), "0"));
+        if shape.as_deref() == Some("00000000T000000Z") && path.extension().is_some_and(|found| found == extension) {
+            files.push(path);
+        }
+    }
+    files.sort_unstable();
+    Ok(files)
+}
+
+/// Writes and verifies a backup, runs `publish`, and records the time. `name` is the backup's final name.
+fn write_backup(
+    config: &Config,
+    destination: &Destination<'_>,
+    name: &Path,
+    publish: impl FnOnce() -> Result<(), BackupCommandError>,
+) -> Result<String, BackupCommandError> {
+    let room = destination.check(config)?;
+    let taken_ms = clocks::wall_ms();
+    let live_copy = live_copy::request_copy(&config.data).map_err(file_error(&config.data))?;
+    let store = match &live_copy {
+        Some(copy) => copy.store.clone(),
+        None => config.data.join(STORE_DIR),
+    };
+    let mut contents = Contents::list(&config.data, &store)?;
+    room.as_ref().map_or(Ok(()), |room| room.require(contents.bytes()))?;
+
+    let mut copy = || {
+        let checked = symbolon_store::backup::check(&store)?;
+        contents.add_manifest(config.node, taken_ms)?;
+        destination.write(&contents, config)?;
+        Ok(checked)
+    };
+    let checked = copy().or_else(|error: BackupCommandError| match &live_copy {
+        Some(copy) if !copy.store.exists() => Err(file_error(&config.data)(io::Error::other(live_copy::WITHDRAWN))),
+        // If the node has started meanwhile, that is the cause.
+        _ => contents.require_unchanged().and(Err(error)),
+    })?;
+    publish()?;
+
+    // The running node reads this time when its copy is released.
+    let recorded = ownership::act_as_owner(config)
+        .map_err(file_error(&config.data))
+        .and_then(|_owner| Event::Backup.record(&config.data, taken_ms));
+    if let Err(error) = recorded {
+        eprintln!("warning: the backup is complete, but `symbolon status` will not show it: {error}");
+    }
+    drop(live_copy);
+
+    let mut summary = format!(
+        "copied node {} to {} at {}\nVerified the checksum of every block: {} records, {} MB.\n\
+         It opens only with this node's token. No backup survives the loss of more than n - t tokens.\n",
+        config.node,
+        name.display(),
+        format_time(taken_ms),
+        checked.records,
+        checked.bytes / 1_000_000
+    );
+    if room.is_some_and(|room| room.shares_disk_with_node()) {
+        summary += "It is on the same disk as the node's data, so copy it elsewhere.\n";
+    }
+    Ok(summary)
+}
+
+/// Formats a time in milliseconds since 1970 as RFC 3339.
+pub(super) fn format_time(time_ms: u64) -> String {
+    // RFC 3339 has no form for years after 9999.
+    let seconds = (time_ms / 1000).min(253_402_300_799);
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds)).to_string()
+}
+
+/// Fails if a backup at `path` would be lost together with the data directory, or would leave root's files there.
+fn require_outside_data(config: &Config, path: &Path) -> Result<(), BackupCommandError> {
+    let data = config.data.canonicalize().map_err(file_error(&config.data))?;
+    let path = std::path::absolute(path).map_err(file_error(path))?;
+    let existing = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
+    match existing.is_some_and(|existing| existing.starts_with(data)) {
+        true => Err(BackupCommandError::BadDestination {
+            place: "the node's data directory",
+        }),
+        false => Ok(()),
+    }
+}
+
+impl Destination<'_> {
+    /// Checks that the backup would overwrite nothing. Returns the disk to which it goes, if that is known.
+    fn check(&self, config: &Config) -> Result<Option<Room>, BackupCommandError> {
+        let (path, new_paths) = match *self {
+            Self::StandardOutput if io::stdout().is_terminal() => {
+                return Err(BackupCommandError::BadDestination { place: "a terminal" });
+            }
+            Self::StandardOutput => {
+                let file = Path::new("/dev/stdout")
+                    .canonicalize()
+                    .ok()
+                    .filter(|path| path.is_file());
+                return file.map(|file| Room::at(&file, config)).transpose();
+            }
+            Self::TarFile(path) => (path, vec![path.to_owned()]),
+            Self::Directory(path) => (path, top_level_paths(path).into()),
+        };
+        if let Some(path) = new_paths.into_iter().find(|path| path.symlink_metadata().is_ok()) {
+            return Err(BackupCommandError::Exists { path });
+        }
+        require_outside_data(config, path)?;
+        Room::at(path, config).map(Some)
+    }
+
+    /// Writes the backup, and reads it back where that is possible. It removes what it has written if it fails, because
+    /// a broken file must not pass for a backup. If the removal fails too, the caller still gets the first error.
+    fn write(&self, contents: &Contents, config: &Config) -> Result<(), BackupCommandError> {
+        match *self {
+            Self::StandardOutput => {
+                contents.write(io::stdout().lock(), Path::new("standard output"))?;
+                contents.require_unchanged()
+            }
+            Self::TarFile(path) => {
+                let mut options = File::options();
+                let file = options.write(true).create_new(true).mode(0o600).open(path);
+                let file = file.map_err(file_error(path))?;
+                write_tar_file(contents, &file, path).inspect_err(|_| drop(std::fs::remove_file(path)))
+            }
+            Self::Directory(path) => {
+                token::create_data_directory(path).map_err(file_error(path))?;
+                write_directory(contents, path, &Room::at(path, config)?).inspect_err(|_| {
+                    for written in top_level_paths(path) {
+                        let _ = std::fs::remove_dir_all(&written).or_else(|_| std::fs::remove_file(&written));
+                    }
+                })
+            }
+        }
+    }
+}
+
+/// Returns the paths that a backup creates in `directory`.
+fn top_level_paths(directory: &Path) -> [PathBuf; 4] {
+    let [store, keys, manifest] = [STORE_DIR, KEY_FILE, MANIFEST_FILE].map(|name| directory.join(name));
+    [store, keys, manifest, crate::rosters::path(directory)]
+}
+
+fn write_tar_file(contents: &Contents, file: &File, path: &Path) -> Result<(), BackupCommandError> {
+    let mut out = HashingWriter::new(file);
+    contents.write(&mut out, path)?;
+    contents.require_unchanged()?;
+    file.sync_all().map_err(file_error(path))?;
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    sync(parent.unwrap_or(Path::new(".")))?;
+    if archive::hash_file(path)? != out.finish() {
+        let reason = io::Error::other("the backup differs from what was written; the disk may be faulty");
+        return Err(file_error(path)(reason));
+    }
+    Ok(())
+}
+
+fn write_directory(contents: &Contents, path: &Path, room: &Room) -> Result<(), BackupCommandError> {
+    let (reader, writer) = io::pipe().map_err(file_error(path))?;
+    std::thread::scope(|scope| {
+        let unpacking = scope.spawn(|| archive::unpack(reader, path, room));
+        let written = contents.write(writer, path);
+        let unpacked = unpacking.join().unwrap_or(Err(BackupCommandError::Truncated));
+        match unpacked {
+            // The archive ended early because the writer failed.
+            Err(BackupCommandError::Truncated) => written.and(unpacked),
+            unpacked => unpacked.and(written),
+        }
+    })?;
+    contents.require_unchanged()?;
+    Manifest::read(path)?.ok_or(BackupCommandError::Truncated)?.verify(path)
+}

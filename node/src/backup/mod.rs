@@ -1,0 +1,165 @@
+//! Backs up and restores the store and the wrapped keys of a running or stopped node. A backup opens only with this
+//! node's HSM token, and a restored node has forgotten what it acknowledged after the backup.
+//! `docs/operations/backup.md` says when that is safe.
+
+mod archive;
+mod create;
+mod restore;
+mod space;
+pub(crate) mod times;
+
+pub(crate) use create::{backup, backup_into};
+pub(crate) use restore::{Source, restore, restore_data};
+pub(crate) use space::Room;
+
+use nix::errno::Errno;
+use nix::sys::signal::kill;
+use nix::unistd::Pid;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use symbolon_store::backup::BackupError;
+
+/// The name of the store's directory, in a backup and in the data directory.
+pub(crate) const STORE_DIR: &str = "db";
+/// The name of the key file, in a backup and in the data directory.
+const KEY_FILE: &str = "keys";
+
+/// An error in creating or restoring a backup.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BackupCommandError {
+    #[error(transparent)]
+    Store(#[from] BackupError),
+    #[error("{}: {reason}", path.display())]
+    File {
+        /// The file that could not be read or written.
+        path: PathBuf,
+        /// The underlying I/O error.
+        reason: io::Error,
+    },
+    /// The backup file is truncated.
+    #[error(
+        "the backup is incomplete, because it ends too early or lacks a file: copy it again, or use another backup"
+    )]
+    Truncated,
+    /// A file in the backup differs from the checksum in the backup's manifest.
+    #[error("the backup is damaged, because {name} does not match its checksum: copy it again, or use another backup")]
+    Damaged {
+        /// The file's name inside the backup.
+        name: String,
+    },
+    /// The input is not an archive that `backup` has written.
+    #[error(
+        "this is not a backup, or it is damaged ({reason}). If it is compressed or encrypted, pass the plain .tar file, \
+         or pipe it to --from -"
+    )]
+    NotABackup {
+        /// What was wrong with the input.
+        reason: String,
+    },
+    /// The backup's keys belong to another HSM token.
+    #[error("this is not a backup of node {node}: its keys do not open with this node's token")]
+    OtherNode {
+        /// The node to restore.
+        node: u16,
+    },
+    /// The node's data directory already contains data, which a restore never overwrites.
+    #[error(
+        "{} already holds a node's data, which a restore never overwrites. Move it away, and keep it until the node serves: \
+         mv {0} {0}.before", data.display()
+    )]
+    HasData {
+        /// The node's data directory.
+        data: PathBuf,
+    },
+    /// The backup's destination already exists.
+    #[error("{} already exists; choose a new path", path.display())]
+    Exists {
+        /// The destination.
+        path: PathBuf,
+    },
+    /// The destination's name promises a format that `backup` does not write.
+    #[error(
+        "{} would not be compressed, because a backup is a plain .tar file or a directory. Its data is encrypted, so \
+         it would hardly shrink; to compress it anyway: symbolon-node backup --to - | gzip > FILE", path.display()
+    )]
+    CompressedName {
+        /// The destination.
+        path: PathBuf,
+    },
+    /// The destination is inside the data directory, or is a terminal.
+    #[error("a backup cannot be written to {place}; choose a file on another disk")]
+    BadDestination {
+        /// A description of the destination.
+        place: &'static str,
+    },
+    /// A disk has too little free space.
+    #[error(
+        "{} has {free_mib} MiB free, but {needed_mib} MiB are needed{}; use a directory on another disk (--to for a \
+         backup, --scratch for a drill), or make room",
+        path.display(),
+        if *includes_reserve { ", including the node's reserve" } else { "" }
+    )]
+    NoRoom {
+        /// The directory on that disk.
+        path: PathBuf,
+        /// The free space.
+        free_mib: u64,
+        /// The space that is needed.
+        needed_mib: u64,
+        /// Whether the disk also holds the node's data.
+        includes_reserve: bool,
+    },
+}
+
+fn file_error(path: &Path) -> impl Fn(io::Error) -> BackupCommandError {
+    let path = path.to_owned();
+    move |reason| BackupCommandError::File {
+        path: path.clone(),
+        reason,
+    }
+}
+
+/// Makes a file's content, or a directory's entries, durable.
+fn sync(path: &Path) -> Result<(), BackupCommandError> {
+    File::open(path)
+        .and_then(|file| file.sync_all())
+        .map_err(file_error(path))
+}
+
+/// Returns whether a path stands for standard input or output.
+fn is_stream(path: &Path) -> bool {
+    path == Path::new("-")
+}
+
+/// Returns a working directory for this process inside `parent`, because two commands may run concurrently. Removes the
+/// working directories that killed commands left behind.
+pub(crate) fn working_directory(parent: &Path, name: &str) -> Result<PathBuf, BackupCommandError> {
+    let entries = match std::fs::read_dir(parent) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        entries => Some(entries.map_err(file_error(parent))?),
+    };
+    for entry in entries.into_iter().flatten() {
+        let directory = entry.map_err(file_error(parent))?.path();
+        let has_name = directory.file_stem().is_some_and(|stem| stem == name);
+        let process = directory.extension().and_then(|id| id.to_str()?.parse().ok());
+        if let Some(process) = process.filter(|_| has_name)
+            && kill(Pid::from_raw(process), None) == Err(Errno::ESRCH)
+            && let Err(error) = remove_working_directory(&directory)
+        {
+            // The directory may belong to root, and it only wastes space.
+            eprintln!("warning: an interrupted command left files behind: {error}");
+        }
+    }
+    let directory = parent.join(format!("{name}.{}", std::process::id()));
+    remove_working_directory(&directory)?;
+    Ok(directory)
+}
+
+/// Removes a working directory, if it exists.
+pub(crate) fn remove_working_directory(staging: &Path) -> Result<(), BackupCommandError> {
+    match std::fs::remove_dir_all(staging) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error(staging)(error)),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,119 @@
+//! Restores backups. A backup is unpacked and verified beside the data, and then moved into place.
+
+use super::archive::{self, Contents, Manifest};
+use super::create::format_time;
+use super::times::Event;
+use super::{
+    BackupCommandError, KEY_FILE, Room, STORE_DIR, file_error, is_stream, remove_working_directory, sync,
+    working_directory,
+};
+use crate::config::Config;
+use crate::key_file::KeyFile;
+use crate::token::{self, Token, TokenError};
+use crate::{clocks, rosters};
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+use symbolon_store::backup::{self, BackupError};
+
+/// The name of the temporary directory into which a backup is unpacked, inside the data directory.
+const STAGING_DIR: &str = "backup";
+
+/// An open backup, as a tar archive. Root opens it before it acts as the node's user, who may not be allowed to.
+pub(crate) struct Source(pub(crate) File);
+
+impl Source {
+    /// Opens a tar file, a directory, or standard input.
+    pub(crate) fn open(path: &Path) -> Result<Self, BackupCommandError> {
+        if is_stream(path) {
+            let input = io::stdin().as_fd().try_clone_to_owned();
+            return Ok(Self(input.map_err(file_error(path))?.into()));
+        }
+        if !path.is_dir() {
+            return File::open(path).map(Self).map_err(file_error(path));
+        }
+        let contents = Contents::of_backup(path)?;
+        let (reader, writer) = io::pipe().map_err(file_error(path))?;
+        let path = path.to_owned();
+        std::thread::spawn(move || match contents.write(&writer, &path) {
+            Err(BackupCommandError::File { reason, .. }) if reason.kind() == io::ErrorKind::BrokenPipe => {}
+            // The reader then finds the backup incomplete, and fails.
+            Err(error) => eprintln!("error: {error}"),
+            Ok(()) => {}
+        });
+        Ok(Self(OwnedFd::from(reader).into()))
+    }
+}
+
+/// Restores a backup as a stopped node's data. Returns a summary for the user.
+pub(crate) fn restore(config: &Config, source: Source) -> Result<String, BackupCommandError> {
+    if config.data.join(STORE_DIR).exists() {
+        return Err(BackupCommandError::HasData {
+            data: config.data.clone(),
+        });
+    }
+    let taken_ms = restore_data(config, source, &Room::at(&config.data, config)?)?;
+    let backup = match taken_ms {
+        Some(taken_ms) => format!("its backup of {}", format_time(taken_ms)),
+        None => "its backup".to_owned(),
+    };
+    Ok(format!(
+        "restored node {} from {backup}\n\
+         It has forgotten what it acknowledged since. Start it, and then follow the advice of: symbolon status\n",
+        config.node
+    ))
+}
+
+/// Creates the node's data from a backup. Returns when the backup was taken, if it says so.
+pub(crate) fn restore_data(config: &Config, source: Source, room: &Room) -> Result<Option<u64>, BackupCommandError> {
+    let staging = working_directory(&config.data, STAGING_DIR)?;
+    token::create_data_directory(&staging).map_err(file_error(&staging))?;
+    let restored = archive::unpack(source.0, &staging, room).and_then(|()| {
+        let taken_ms = verify(config, &staging)?;
+        move_into_place(&staging, &config.data, taken_ms).map(|()| taken_ms)
+    });
+    remove_working_directory(&staging)?;
+    restored
+}
+
+/// Checks that an unpacked backup is complete, intact and this node's. Returns when it was taken, if it says so.
+fn verify(config: &Config, backup: &Path) -> Result<Option<u64>, BackupCommandError> {
+    let manifest = Manifest::read(backup)?;
+    if let Some(manifest) = &manifest {
+        if manifest.node != config.node {
+            return Err(BackupCommandError::OtherNode { node: config.node });
+        }
+        manifest.verify(backup)?;
+    }
+    if !backup.join(KEY_FILE).exists() {
+        return Err(BackupCommandError::Truncated);
+    }
+    // Without the token this cannot check whose keys they are; the first start does.
+    if let Ok(token) = Token::open(config)
+        && let Ok(KeyFile { k_token: Some(key), .. }) = KeyFile::read(backup)
+        && let Err(TokenError::WrongToken) = token.unwrap_k_token(&key)
+    {
+        return Err(BackupCommandError::OtherNode { node: config.node });
+    }
+    match backup::check(&backup.join(STORE_DIR)) {
+        Err(BackupError::NoStore { .. }) => Err(BackupCommandError::Truncated),
+        checked => Ok(checked.map(|_| manifest.map(|manifest| manifest.taken_ms))?),
+    }
+}
+
+/// Moves the store last, so that an interrupted restore leaves no data that a node could start with.
+fn move_into_place(backup: &Path, data: &Path, taken_ms: Option<u64>) -> Result<(), BackupCommandError> {
+    let rename = |from: &Path, to: &Path| std::fs::rename(from, to).map_err(file_error(to));
+    let now_ms = clocks::wall_ms();
+    Event::Restore.record(data, now_ms)?;
+    Event::UnopenedRestore.record(data, now_ms)?;
+    Event::Backup.record(data, taken_ms.unwrap_or_default())?;
+    if rosters::path(backup).exists() {
+        rename(&rosters::path(backup), &rosters::path(data))?;
+    }
+    rename(&backup.join(KEY_FILE), &data.join(KEY_FILE))?;
+    sync(data)?;
+    rename(&backup.join(STORE_DIR), &data.join(STORE_DIR))?;
+    sync(data)
+}

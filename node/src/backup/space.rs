@@ -1,0 +1,51 @@
+//! Keeps backups and drills from using the disk space that the node needs.
+
+use super::{BackupCommandError, file_error};
+use crate::config::Config;
+use nix::sys::statvfs::statvfs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// A directory to which files are written, and the space that must stay free on its disk.
+pub(crate) struct Room {
+    directory: PathBuf,
+    reserve_bytes: u64,
+}
+
+impl Room {
+    /// Describes the disk of `path`, which need not exist yet. If the node's database is on the same disk, the node's
+    /// reserve must stay free.
+    pub(crate) fn at(path: &Path, config: &Config) -> Result<Self, BackupCommandError> {
+        let path = std::path::absolute(path).map_err(file_error(path))?;
+        let directory = path.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(&path);
+        let device = directory.metadata().map_err(file_error(directory))?.dev();
+        let database = config.data.join(super::STORE_DIR).metadata();
+        let shares_disk = database.is_ok_and(|database| database.dev() == device);
+        Ok(Self {
+            directory: directory.to_owned(),
+            reserve_bytes: if shares_disk { config.reserve_mib << 20 } else { 0 },
+        })
+    }
+
+    /// Returns whether the node's database is on the same disk.
+    pub(super) fn shares_disk_with_node(&self) -> bool {
+        self.reserve_bytes > 0
+    }
+
+    /// Fails unless `bytes` more can be written.
+    pub(super) fn require(&self, bytes: u64) -> Result<(), BackupCommandError> {
+        let disk = statvfs(&self.directory).map_err(|errno| file_error(&self.directory)(errno.into()))?;
+        let free_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());
+        let needed_bytes = bytes.saturating_add(self.reserve_bytes);
+        // Some network file systems report no size.
+        if disk.blocks() == 0 || free_bytes >= needed_bytes {
+            return Ok(());
+        }
+        Err(BackupCommandError::NoRoom {
+            path: self.directory.clone(),
+            free_mib: free_bytes >> 20,
+            needed_mib: needed_bytes.div_ceil(1 << 20),
+            includes_reserve: self.shares_disk_with_node(),
+        })
+    }
+}
