@@ -1,5 +1,5 @@
 # Two commands for a fresh machine: `make demo` and `make test`. Each installs what it lacks.
-.PHONY: sdk demo-sdk bench-sdk bench-data bench-console bench-anomalies bench-report demo demo-agent demo-ceremony demo-regions demo-members bench-proxy test test-clients test-servers test-siem soak recording package check bench build sabotaged setup setup-build fuzz constant-time
+.PHONY: sdk demo-sdk bench-sdk bench-data bench-console bench-anomalies bench-report demo demo-agent demo-ceremony demo-regions demo-members bench-proxy test test-all test-clients test-servers test-siem soak recording package check bench build sabotaged setup setup-build fuzz constant-time
 
 # Build tools, a PKCS#11 token in software, and gcore for the demo's core dumps.
 setup-build:
@@ -66,6 +66,10 @@ test: sabotaged
 	$(TEST)
 	testing/third-party/sdk/run target/sabotaged/debug
 
+# Every suite, including those that are too long for CI. It continues after a failure, and names the suites that failed.
+test-all:
+	$(MAKE) --keep-going test test-clients test-servers test-siem soak
+
 # Clients through the proxy of `symbolon run`, against APIs on loopback: those of this machine, then libraries and an agent
 # from PyPI and npm. Then cloud libraries and verifiers with our JWTs and certificates, .env files under real tools and loaders, ten MCP servers whose keys are taken out of a client's settings, and MCP's conformance suite, with and without symbolon between client and server.
 test-clients: setup build
@@ -83,7 +87,7 @@ test-clients: setup build
 # The same tests with long campaigns: more operations, seeds, kills and strangers, and every crash point.
 soak: sabotaged
 	SYMBOLON_OPERATIONS=100000 SYMBOLON_KILLS=100 SYMBOLON_SEEDS=2000 SYMBOLON_STRANGERS=10000 \
-		SYMBOLON_CRASH_STRIDE=1 SYMBOLON_CRASH_SEEDS=20 SYMBOLON_PAUSE_S=70 SYMBOLON_TOWNS=20 $(TEST)
+		SYMBOLON_CRASH_STRIDE=1 SYMBOLON_CRASH_SEEDS=20 SYMBOLON_PAUSE_S=70 SYMBOLON_TOWNS=20 SYMBOLON_MODEL_TERMS=2 $(TEST)
 
 # Rotations and leases on versions of servers that this release of Debian does not have, and crashes of real gateways on all.
 # Before that, whether five drivers verify the server of their lease.

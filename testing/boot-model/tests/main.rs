@@ -1,5 +1,5 @@
-//! Checks the boot protocol by visiting every state of three models: three nodes of which one has a faulty disk, five
-//! nodes of which two have old disks, and three nodes of which one is replaced.
+//! Checks the boot protocol by visiting every state of four models: three nodes of which one has a faulty disk, five
+//! nodes of which two have old disks, three nodes that are all restored, and three nodes of which one is replaced.
 //!
 //! The tests check that no acknowledged write is lost, that no term has two leaders, and that no two processes of one
 //! node both count as members. They also show that each rule is needed: without it, the search finds the shortest path
@@ -18,12 +18,14 @@
 mod five;
 mod model;
 mod seats;
+mod whole;
 
 use five::{CountingRule, FiveNodeModel, Node};
 use model::{Bounds, Fault, State, Step};
 use seats::{ReplacementModel, ReplacementRule};
 use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
+use whole::WholeRestoreModel;
 
 /// A deliberate flaw in the protocol, each of which leaves out one rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -363,6 +365,33 @@ fn forgetting_fences_at_a_boot_breaks() {
         "two processes of one node count",
         bounds(Fault::CloneOfSilentNode, 1, 1, 2),
     );
+}
+
+#[test]
+fn backups_of_running_nodes_restore_all_that_one_of_them_knew_as_acknowledged() {
+    // Two terms before the restore give seven million states, so only `make soak` visits them.
+    let term_max = std::env::var("SYMBOLON_MODEL_TERMS").map_or(1, |terms| terms.parse().unwrap());
+    assert_sound(&WholeRestoreModel {
+        term_max,
+        log_max: 2,
+        variant: None,
+    });
+}
+
+#[test]
+fn a_restored_cluster_needs_every_answer_and_the_longest_log() {
+    for flaw in [Flaw::OneAnswer, Flaw::NoLogFloor, Flaw::NoAnswer] {
+        let model = WholeRestoreModel {
+            term_max: 1,
+            log_max: 2,
+            variant: Some(flaw),
+        };
+        let SearchResult::Violation(violation, trace) = search(&model, true) else {
+            panic!("the model is blind to {flaw:?}");
+        };
+        println!("{flaw:?}: {violation}: {trace:#?}");
+        assert_eq!(violation, "an acknowledged write is lost");
+    }
 }
 
 /// Returns the model in which nodes 3, 4 and 5 have committed an entry, and the disks of 4 and 5 were then restored to

@@ -79,7 +79,12 @@ impl Log {
         log
     }
 
-    fn starts_with(&self, other: &Log) -> bool {
+    pub(crate) fn common_prefix(&self, other: &Log) -> Log {
+        let same = (1..=self.len.min(other.len)).take_while(|index| self.term(*index) == other.term(*index));
+        self.up_to(same.last().unwrap_or(0))
+    }
+
+    pub(crate) fn starts_with(&self, other: &Log) -> bool {
         self.len >= other.len && self.up_to(other.len) == *other
     }
 }
@@ -501,7 +506,7 @@ impl State {
         }
     }
 
-    fn after_boot(&self, p: usize, mut disk: Disk, variant: Variant) -> State {
+    pub(crate) fn after_boot(&self, p: usize, mut disk: Disk, variant: Variant) -> State {
         let mut state = *self;
         let own_node = node_of(p);
         let counter = disk.fences[own_node].0 + 1;
