@@ -51,7 +51,7 @@ const HELP_GROUPS: [(&str, &[&str]); 9] = [
     (
         "Cluster administration",
         &[
-            "dev", "demo", "status", "doctor", "init", "node", "operator", "ceremony", "command",
+            "dev", "demo", "status", "doctor", "init", "node", "recover", "operator", "ceremony", "command",
         ],
     ),
     ("Help", &["explain", "completions", "man", "help"]),
@@ -95,6 +95,8 @@ pub(crate) enum Verb {
                       symbolon node replace 3 node-4.toml      # replaces node 3 with node 4"
     )]
     Node(verbs::node::Node),
+    /// Repeat the revocations that a restored cluster has lost
+    Recover(symbolon_recovery::Recover),
     /// Create unseal keys, and unseal nodes with other operators
     #[command(
         subcommand,

@@ -47,6 +47,9 @@ pub struct AuditPage {
     /// The hashes of archived leaves. The node sends these instead of the leaves if it does not currently have the
     /// archive.
     pub archived: Vec<Hash>,
+    /// The gaps that restores have left in the log, whether or not operators have recorded them, according to the node.
+    /// Only [`Client::audit_entries`] returns them, and only for [`AuditRange::Tail`].
+    pub gaps: Vec<v1::AuditGap>,
 }
 
 impl Client {
@@ -72,6 +75,19 @@ impl Client {
     /// The node's own errors; [`Code::NotTheNode`] if a boot statement does not verify; [`Code::Usage`] for a node that
     /// the roster does not have.
     pub async fn audit(&self, node: u16, range: AuditRange) -> Result<AuditPage, Error> {
+        self.audit_page(node, range, false).await
+    }
+
+    /// Like [`Client::audit`], for readers that do not verify the log, so the page may lack the checkpoint and the boots.
+    /// A restored node answers even before operators have recorded its gap, and a frozen node answers operators.
+    ///
+    /// # Errors
+    /// As for [`Client::audit`].
+    pub async fn audit_entries(&self, node: u16, range: AuditRange) -> Result<AuditPage, Error> {
+        self.audit_page(node, range, true).await
+    }
+
+    async fn audit_page(&self, node: u16, range: AuditRange, entries_only: bool) -> Result<AuditPage, Error> {
         let inner = self.inner();
         let unknown_node_error = || Error::new(Code::Usage, format!("the roster has no node {node}"));
         let target = inner.node(node).ok_or_else(unknown_node_error)?;
@@ -80,11 +96,13 @@ impl Client {
                 from: index,
                 limit: limit.min(AUDIT_PAGE_MAX),
                 tail: false,
+                entries_only,
             },
             AuditRange::Tail { limit } => v1::AuditRequest {
                 from: 0,
                 limit: limit.min(AUDIT_PAGE_MAX),
                 tail: true,
+                entries_only,
             },
         };
         let reply: v1::AuditReply = ask(target, encode(Kind::Audit(request)), inner.net.options.request_timeout)
@@ -115,6 +133,7 @@ impl Client {
             boots,
             statements: reply.boots,
             archived,
+            gaps: reply.gaps,
         })
     }
 }

@@ -38,6 +38,7 @@ mod error;
 mod failure_summary;
 mod hedging;
 mod hello;
+mod history;
 mod identity;
 mod invitation;
 pub mod limits;

@@ -77,6 +77,7 @@ from_answer! {
     v1::OutcomesReply = Outcomes;
     v1::OperatorsReply = Operators;
     v1::IssuersReply = Issuers;
+    v1::RevokedReply = Revoked;
     v1::AuthoritiesReply = Authorities;
     v1::IssueReply = Issue;
     v1::CaReply = Ca;
@@ -96,6 +97,7 @@ replicated_reply! {
     v1::PrincipalsReply;
     v1::OperatorsReply;
     v1::IssuersReply;
+    v1::RevokedReply;
     v1::AuthoritiesReply;
     v1::CaReply;
     v1::CertificatesReply;
@@ -207,7 +209,7 @@ impl Client {
     /// # Errors
     /// Node errors as for [`Client::get`].
     pub async fn policies(&self) -> Result<v1::PoliciesReply, Error> {
-        let build_request = |_, min_index| Kind::Policies(v1::PoliciesRequest { min_index });
+        let build_request = |_, min_index| Kind::Policies(v1::PoliciesRequest { min_index, version: 0 });
         self.inner().ask_quorum("show the policies", build_request).await
     }
 

@@ -531,6 +531,18 @@ impl Consensus {
         !self.inner.progress.is_installing_snapshot() && self.inner.log.check_unapplied_entries(sample, check)
     }
 
+    /// Returns whether `check` holds for the kind and the bytes of every log entry after the index `after`, up to the
+    /// applied index `upto`. Returns `false` if one is purged, or if they have more than about `bytes_max` bytes.
+    pub fn check_applied_entries(
+        &self,
+        (after, upto): (u64, u64),
+        bytes_max: usize,
+        check: impl FnMut(u16, &Bytes) -> bool,
+    ) -> bool {
+        let range = (after.saturating_add(1), upto.saturating_add(1));
+        self.inner.log.check_entries(range, bytes_max, check)
+    }
+
     /// Returns the value of the log's hash chain at `index`, if this member has applied that entry and still keeps the
     /// value.
     ///

@@ -8,6 +8,7 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::{Stream, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
@@ -127,6 +128,31 @@ impl LogAdapter {
         // Read under the lock: entries applied and evicted in between would otherwise seem to be missing.
         let applied = self.shared.progress.applied();
         tail.check_unapplied_entries(applied, &mut |entry| entry.index > sample.accepted || check(&entry))
+    }
+
+    /// Returns whether `check` holds for the kind and the bytes of every entry in `from..until`. Also returns `false` if
+    /// one of them is purged or unreadable, or if they have more than about `bytes_max` bytes.
+    pub(crate) fn check_entries(
+        &self,
+        (mut from, until): (u64, u64),
+        mut bytes_max: usize,
+        mut check: impl FnMut(u16, &Bytes) -> bool,
+    ) -> bool {
+        while from < until {
+            let entries = self.read(from, until, bytes_max).unwrap_or_default();
+            if bytes_max == 0 || entries.first().is_none_or(|entry| entry.log_id.index != from) {
+                return false;
+            }
+            for entry in entries {
+                let (kind, bytes) = crate::entry::kind_and_bytes(&entry.payload);
+                if !check(kind, &bytes) {
+                    return false;
+                }
+                bytes_max = bytes_max.saturating_sub(bytes.len());
+                from = from.saturating_add(1);
+            }
+        }
+        true
     }
 
     /// Submits log operations to the store, and waits until they are durable.

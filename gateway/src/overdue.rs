@@ -66,6 +66,8 @@ pub struct OverdueReport {
 #[must_use]
 pub fn restored_ms(replies: &[(u16, Result<StatusReply, Error>)]) -> u64 {
     let statuses = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
+    // A node that was restored while the others ran has lost nothing of the cluster's. Earlier builds cannot tell.
+    let statuses = statuses.filter(|status| status.restore.is_none_or(|restore| restore.with_cluster));
     let mut restore_times: Vec<u64> = statuses.map(|status| status.restored_ms).collect();
     restore_times.sort_unstable_by_key(|at_ms| std::cmp::Reverse(*at_ms));
     restore_times.get(replies.len() / 2).copied().unwrap_or_default()
@@ -364,5 +366,10 @@ pub(crate) mod tests {
         assert_eq!(restored_ms(&[node(1, 5), node(2, 0), node(3, 0)]), 0);
         assert_eq!(restored_ms(&[node(1, 5), node(2, 6), node(3, 0)]), 5);
         assert_eq!(restored_ms(&[node(1, 5), node(2, 6), node(3, 7)]), 6);
+        let mut in_turn = [node(1, 5), node(2, 6), node(3, 7)];
+        for status in in_turn.iter_mut().filter_map(|(_, status)| status.as_mut().ok()) {
+            status.restore = Some(symbolon_wire::v1::RestoreStatus::default());
+        }
+        assert_eq!(restored_ms(&in_turn), 0, "each was restored alone");
     }
 }

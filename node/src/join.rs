@@ -130,6 +130,7 @@ async fn sign_next_roster(config: &Config, token: &Token, client: &Client, next:
     let signature = token.root.sign(&token.identity, &roster_signature(&next.hash))?;
     let signed = v1::SuccessorSigned {
         version,
+        build_level: symbolon_state::levels::max_supported(),
         signature: Some(v1::NodeSignature {
             node: config.node.into(),
             signature: Bytes::copy_from_slice(&signature),

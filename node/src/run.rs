@@ -37,6 +37,7 @@ use symbolon_node_core::fences::Fences;
 use symbolon_node_core::succession::{Handover, known_rosters};
 use symbolon_node_core::{
     Archive, ArchiveError, Boot, Member, MemberParts, ServingState, StartError, increment_boot_counter, keep_own_boots,
+    record_restore,
 };
 use symbolon_state::levels;
 use symbolon_store::{AuditFault, LocalOp, Options, Store};
@@ -54,6 +55,8 @@ const CERTIFICATE_VALIDITY_S: u64 = 10 * 366 * 24 * 60 * 60;
 /// How long a node waits for its listen address to become free.
 const BIND_TIMEOUT: Duration = Duration::from_secs(15);
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How many further boots a restored node tries before it exits. Each other node may know of a different later boot.
+const BOOTS_AFTER_RESTORE_MAX: u32 = 6;
 /// The prefix of the database key under which the node stores E_e, the key that encrypts its fragments of an epoch. E_e
 /// is stored wrapped by the HSM token's wrapping key W_e.
 const EPOCH_KEY_PREFIX: u8 = 0x03;
@@ -138,6 +141,8 @@ pub(crate) enum RunError {
     Lockdown(#[from] crate::hardening::HardeningError),
     #[error(transparent)]
     Ownership(#[from] crate::ownership::ForeignFile),
+    #[error(transparent)]
+    Backup(#[from] backup::BackupCommandError),
 }
 
 impl RunError {
@@ -365,14 +370,7 @@ pub(crate) fn endpoint(
     quic_secret: &Secret<32>,
     socket: std::net::UdpSocket,
 ) -> Result<quinn::Endpoint, RunError> {
-    let crypto = tls::server_config(tls::Identity {
-        certificate: leaf.certificate.clone(),
-        key: leaf.key.clone_key(),
-    })?;
-    let crypto = QuicServerConfig::try_from(crypto).map_err(|_| RunError::BootKeys)?;
-    let mut server = quinn::ServerConfig::with_crypto(Arc::new(crypto));
-    server.transport_config(Arc::new(server::transport()));
-    server::limit_pending_connections(&mut server);
+    let server = server_config(leaf)?;
     let reset_key = own::sub_key(quic_secret, "symbolon/v1/quic-reset", &[]);
     let reset_key = hmac::Key::new(hmac::HMAC_SHA256, reset_key.expose());
     let connection_id_key = own::sub_key(quic_secret, "symbolon/v1/quic-ids", &[]);
@@ -384,6 +382,18 @@ pub(crate) fn endpoint(
     endpoint.cid_generator(move || Box::new(quinn_proto::HashedConnectionIdGenerator::from_key(connection_id_key)));
     let runtime = Arc::new(quinn::TokioRuntime);
     quinn::Endpoint::new(endpoint, Some(server), socket, runtime).map_err(RunError::Runtime)
+}
+
+fn server_config(leaf: &tls::Identity) -> Result<quinn::ServerConfig, RunError> {
+    let crypto = tls::server_config(tls::Identity {
+        certificate: leaf.certificate.clone(),
+        key: leaf.key.clone_key(),
+    })?;
+    let crypto = QuicServerConfig::try_from(crypto).map_err(|_| RunError::BootKeys)?;
+    let mut server = quinn::ServerConfig::with_crypto(Arc::new(crypto));
+    server.transport_config(Arc::new(server::transport()));
+    server::limit_pending_connections(&mut server);
+    Ok(server)
 }
 
 fn create_peers(
@@ -451,6 +461,12 @@ enum MemberExit {
     Stopped,
     /// The cluster's nodes have changed, so the node's core service restarts with this setup.
     RosterChanged(Box<MemberSetup>),
+    /// The node was restored, and has learned of its later boot `counter`. It continues with a new boot in this process,
+    /// so that operators need not unseal it again.
+    BootOutdated {
+        counter: u64,
+        rosters: Box<Rosters>,
+    },
 }
 
 /// Runs the node until it is told to stop.
@@ -500,23 +516,17 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
         return Err(StartError::Replaced.into());
     }
 
-    let signer = Signer {
-        cluster: roster.cluster,
-        node: config.node,
-        boot_counter: increment_boot_counter(&store, config.node).await?,
-    };
-    let (boot, leaf) = make_boot(roster, &token, signer)?;
-    let earlier_statement = |boot_counter| {
-        let signer = Signer { boot_counter, ..signer };
-        make_boot(roster, &token, signer).map(|(boot, _)| boot.statement)
-    };
-    keep_own_boots(&store, &boot.statement, earlier_statement).await?;
+    if Event::UnopenedRestore.time_ms(&config.data) != 0 {
+        record_restore(&store, Event::Restore.time_ms(&config.data)).await?;
+        Event::UnopenedRestore.forget(&config.data)?;
+    }
+    let (boot, leaf) = next_boot(&store, roster, &token, config.node).await?;
 
     let socket = match socket {
         Some(socket) => socket,
         None => listen(&config).await?,
     };
-    let resources = NodeResources {
+    let mut resources = NodeResources {
         endpoint: endpoint(&leaf, &quic_secret, socket)?,
         provider: Arc::new(Remembering::new(AwsLc, SIGNATURE_CACHE_SIZE)),
         leaf,
@@ -531,13 +541,49 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
         boot,
         handover: None,
     };
+    let mut spare_boots = BOOTS_AFTER_RESTORE_MAX;
     loop {
         rosters::save(&resources.config.data, &setup.rosters)?;
         match resources.run_member(setup).await? {
             MemberExit::Stopped => return Ok(()),
             MemberExit::RosterChanged(next) => setup = *next,
+            MemberExit::BootOutdated { counter, .. } if spare_boots == 0 => {
+                return Err(StartError::Superseded { counter }.into());
+            }
+            MemberExit::BootOutdated { rosters, .. } => {
+                spare_boots -= 1;
+                let (boot, leaf) = next_boot(&resources.store, rosters.newest(), &token, resources.config.node).await?;
+                resources.endpoint.set_server_config(Some(server_config(&leaf)?));
+                resources.leaf = leaf;
+                setup = MemberSetup {
+                    rosters: *rosters,
+                    boot,
+                    handover: None,
+                };
+            }
         }
     }
+}
+
+/// Takes the next boot counter, generates the boot's keys, and stores its statement.
+async fn next_boot(
+    store: &Store,
+    roster: &Roster,
+    token: &Token,
+    node: u16,
+) -> Result<(Boot, tls::Identity), RunError> {
+    let signer = Signer {
+        cluster: roster.cluster,
+        node,
+        boot_counter: increment_boot_counter(store, node).await?,
+    };
+    let (boot, leaf) = make_boot(roster, token, signer)?;
+    let earlier_statement = |boot_counter| {
+        let signer = Signer { boot_counter, ..signer };
+        make_boot(roster, token, signer).map(|(boot, _)| boot.statement)
+    };
+    keep_own_boots(store, &boot.statement, earlier_statement).await?;
+    Ok((boot, leaf))
 }
 
 /// Returns the newer of two roster histories: the one in the node's store, and `from_file`, which comes from the roster
@@ -649,6 +695,13 @@ impl NodeResources {
                     server.inbound.close_all();
                     let handover = Some(handover);
                     return Ok(MemberExit::RosterChanged(Box::new(MemberSetup { rosters, boot, handover })));
+                }
+                Err(StartError::Superseded { counter }) if member.is_rejoining() => {
+                    tracing::warn!(counter, "this restored node had a later boot; it continues from there");
+                    let (rosters, ..) = member.hand_over(&self.genesis_chain).await?;
+                    server.inbound.close_all();
+                    let rosters = Box::new(rosters);
+                    return Ok(MemberExit::BootOutdated { counter, rosters });
                 }
                 result => result?,
             },

@@ -6,7 +6,7 @@ use symbolon_settings::errors::usage;
 use symbolon_wire::v1::AuditLeaf;
 
 /// The actions that appear in audit logs but are not policy actions.
-const OTHER_ACTIONS: [&str; 24] = [
+const OTHER_ACTIONS: [&str; 26] = [
     "changeNodes",
     "refuse",
     "withdraw",
@@ -31,6 +31,8 @@ const OTHER_ACTIONS: [&str; 24] = [
     "setOperators",
     "override",
     "loseNode",
+    "recordGap",
+    "confirmRestore",
 ];
 
 /// Returns the name of every action that audit logs contain.

@@ -1,6 +1,9 @@
 //! A part of an audit log that a follower could not read.
 
 use std::fmt;
+use std::time::{Duration, UNIX_EPOCH};
+
+use symbolon_wire::v1::AuditGap;
 
 /// Why entries are missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,4 +76,24 @@ impl fmt::Display for Gap {
             ),
         }
     }
+}
+
+/// Describes what a restore has removed from a log, in a sentence that begins with the node.
+#[must_use]
+pub fn describe_loss(gap: &AuditGap) -> String {
+    let time = |time_ms: u64| {
+        // RFC 3339 has no form for years after 9999.
+        let seconds = (time_ms / 1000).min(253_402_300_799);
+        humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds))
+    };
+    let since = match gap.from_ms {
+        0 => String::new(),
+        from_ms => format!(", the last of which is from {}", time(from_ms)),
+    };
+    format!(
+        "node {} was restored at {}, and its log lacks whatever it had logged after its first {} entries{since}",
+        gap.node,
+        time(gap.until_ms),
+        gap.surviving_size
+    )
 }

@@ -1,6 +1,7 @@
 //! Reads and follows the nodes' audit logs, and sends notifications. No node waits for any of it.
 #![forbid(unsafe_code)]
 
+pub mod changes;
 pub mod events;
 pub mod filter;
 pub mod follow;

@@ -142,13 +142,18 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     async fn fetch(&self, index: u64, limit: u32) -> Result<AuditPage, Error> {
-        self.client.audit(self.node, AuditRange::From { index, limit }).await
+        self.client
+            .audit_entries(self.node, AuditRange::From { index, limit })
+            .await
     }
 
     /// Returns the length of the log. Unlike a node's status, this fails while the node has not opened its log.
     async fn length(&self) -> Result<u64, Error> {
         Ok(end_of(
-            &self.client.audit(self.node, AuditRange::Tail { limit: 1 }).await?,
+            &self
+                .client
+                .audit_entries(self.node, AuditRange::Tail { limit: 1 })
+                .await?,
         ))
     }
 
@@ -156,7 +161,7 @@ impl Reader<'_> {
         match start {
             Start::Beginning => self.page.position.restored_ms = Some(0),
             Start::Last(limit) => {
-                let newest = self.client.audit(self.node, AuditRange::Tail { limit }).await?;
+                let newest = self.client.audit_entries(self.node, AuditRange::Tail { limit }).await?;
                 self.page.position.next = newest.from;
                 self.take(newest)?;
             }

@@ -22,7 +22,7 @@ pub type Request = Vec<Entry>;
 /// Groups audit entries by request, and sorts the requests by time. `nodes` is the size of the cluster, and `threshold`
 /// is the number of nodes that a read needs.
 pub fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usize) -> Vec<Request> {
-    let (applied_changes, mut other_entries): (Vec<Entry>, Vec<Entry>) = entries
+    let (mut applied_changes, mut other_entries): (Vec<Entry>, Vec<Entry>) = entries
         .into_iter()
         .partition(|entry| is_change(&entry.leaf) && entry.leaf.source.is_empty());
     // Keyed by who changed what, and by log index. A node that restarts may record a change twice.
@@ -31,6 +31,8 @@ pub fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usize) -> 
         let subject = (leaf.principal.clone(), leaf.action.clone(), leaf.resource.clone());
         (subject, leaf.state_index)
     };
+    // A node that was down or restored applies changes late, and the first entry dates the request.
+    applied_changes.sort_by_key(|entry| entry.leaf.local_time_ms);
     for entry in applied_changes {
         changes.entry(key(&entry.leaf)).or_default().push(entry);
     }

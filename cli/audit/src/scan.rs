@@ -7,6 +7,7 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use symbolon_client::audit::verify_dir;
 use symbolon_client::{AuditRange, Client, Error};
 use symbolon_crypto::Hash;
 use symbolon_crypto::merkle::leaf_hash;
@@ -17,7 +18,7 @@ use symbolon_wire::framed::read_framed;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::rosters::Rosters;
-use symbolon_wire::v1::AuditLeaf;
+use symbolon_wire::v1::{AuditGap, AuditLeaf};
 
 use crate::follow::{Entry, decode};
 
@@ -42,13 +43,15 @@ pub struct ScanRange {
 
 /// The counts from one pass over a node's audit log: how many entries were read, and how many were skipped because
 /// their archive was unavailable.
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Default, Clone)]
 pub struct ScanCounts {
     /// The number of entries that were read.
     pub entries: u64,
     /// The number of audit entries that were skipped, because they are archived and neither the node nor the given
     /// archive directories have them.
     pub unavailable: u64,
+    /// The gaps that restores have left in the log, as far as they overlap the time range.
+    pub gaps: Vec<AuditGap>,
 }
 
 /// The paths of the audit archive files, keyed by node and by the index of the file's first entry.
@@ -133,8 +136,10 @@ pub async fn scan(
 ) -> Result<ScanCounts, Error> {
     let mut counts = ScanCounts::default();
     // Fix the end now: nodes log each page that an auditor who is not an operator reads, so the log grows meanwhile.
-    let newest = client.audit(node, AuditRange::Tail { limit: 1 }).await?;
+    let newest = client.audit_entries(node, AuditRange::Tail { limit: 1 }).await?;
     let end = newest.from + (newest.leaves.len() + newest.archived.len()) as u64;
+    counts.gaps = newest.gaps;
+    counts.gaps.retain(|gap| gap.overlaps(span.since_ms, span.until_ms));
     let mut next = 0;
     if span.since_ms > 0 {
         next = first_index_since(client, node, end, span.since_ms, archives).await?;
@@ -171,6 +176,56 @@ pub async fn scan(
     Ok(counts)
 }
 
+/// Verifies the exported log in `directory` against the hash of the genesis roster, and then passes each of its entries
+/// within `span` to `on_entry`, oldest first. Returns the log's node too.
+pub fn scan_export(
+    directory: &Path,
+    genesis: &Hash,
+    span: ScanRange,
+    mut on_entry: impl FnMut(Entry) -> Result<(), Error>,
+) -> Result<(u16, ScanCounts), Error> {
+    let verified = verify_dir(directory, genesis)?;
+    let node = verified.node;
+    let gaps = verified.gaps.into_iter().map(|signed| signed.gap);
+    let mut counts = ScanCounts {
+        gaps: gaps.filter(|gap| gap.overlaps(span.since_ms, span.until_ms)).collect(),
+        ..ScanCounts::default()
+    };
+    let path = directory.join("leaves");
+    let read_error = |error| file(&path, &error);
+    let mut reader = BufReader::new(File::open(&path).map_err(read_error)?);
+    while let Some(leaf) = read_framed(&mut reader, LEAF_BYTES_MAX).map_err(read_error)? {
+        let index = counts.entries + counts.unavailable;
+        if leaf.is_empty() {
+            counts.unavailable += 1;
+            continue;
+        }
+        counts.entries += 1;
+        let leaf = decode(node, index, leaf)?;
+        if (span.since_ms..=span.until_ms).contains(&leaf.local_time_ms) {
+            on_entry(Entry { node, index, leaf })?;
+        }
+    }
+    Ok((node, counts))
+}
+
+/// Returns the exported logs that `directory` is or directly contains, or those of the report that it is.
+pub fn find_exports(directory: &Path) -> Result<Vec<PathBuf>, Error> {
+    let is_export = |path: &Path| path.join("checkpoint").exists() || path.join("leaves").exists();
+    if is_export(directory) {
+        return Ok(vec![directory.to_owned()]);
+    }
+    let report_logs = directory.join("logs");
+    let parent = if report_logs.is_dir() { &report_logs } else { directory };
+    let mut exports = Vec::new();
+    for entry in parent.read_dir().map_err(|error| file(parent, &error))? {
+        exports.push(entry.map_err(|error| file(parent, &error))?.path());
+    }
+    exports.retain(|path| is_export(path));
+    exports.sort_unstable();
+    Ok(exports)
+}
+
 /// Reads up to `limit` entries of a node's audit log, starting at index `from`. If those entries are archived and
 /// unavailable, the inner `Err` holds the number of unavailable entries.
 async fn read_page(
@@ -180,7 +235,9 @@ async fn read_page(
     limit: u32,
     archives: &Archives,
 ) -> Result<Result<Vec<Bytes>, u64>, Error> {
-    let page = client.audit(node, AuditRange::From { index: from, limit }).await?;
+    let page = client
+        .audit_entries(node, AuditRange::From { index: from, limit })
+        .await?;
     if page.archived.is_empty() {
         return Ok(Ok(page.leaves));
     }

@@ -11,11 +11,11 @@ use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::{Readers, Settings, new_file};
 use symbolon_client::audit::{PROOF_FORMAT, ProofFile, Wanted, prove};
-use symbolon_client::{AuditRange, Client};
+use symbolon_client::{AuditRange, Client, v1};
 use symbolon_wire::Code;
 
 use crate::RuleSet;
-use crate::people::People;
+use crate::people::{People, create_key};
 
 /// How far before the last read the audit logs are searched for it. It allows for the nodes' clocks.
 const SEARCHED_MS: u64 = 120_000;
@@ -52,13 +52,8 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
         confirm(&format!("Erase {person} from {rule_set} permanently?"))?;
     }
 
-    // The destroyed secret remains, and keeps a key from being created for this person again.
+    erase_key(client, &key_path).await?;
     let people = People::new(client.clone(), rule_set.clone(), purpose.clone());
-    people.create(person).await?;
-    client.destroy(&key_path, &[]).await?;
-    for path in client.secrets_below(&values_folder).await? {
-        client.destroy(path.as_str(), &[]).await?;
-    }
     match people.read(person).await {
         Err(error) if error.code == Code::NotFound => {}
         Err(error) => return Err(error.because("the key was destroyed, but that could not be checked")),
@@ -89,12 +84,39 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
     }
 }
 
+/// Returns the folder with a person's stored values, if `path` is where a rule set keeps that person's key.
+pub fn values_folder_of_key(path: &str) -> Option<String> {
+    match path.split('/').collect::<Vec<_>>().as_slice() {
+        ["data", rule_set, "people", person] => Some(format!("data/{rule_set}/values/{person}")),
+        _ => None,
+    }
+}
+
+/// Returns whether the metadata of a person's key shows an erasure. Only the first version of such a key counts.
+pub fn is_erased(key: &v1::MetadataReply) -> bool {
+    let first = key.versions.iter().find(|version| version.version == 1);
+    first.is_none_or(|version| version.destroyed)
+}
+
+/// Destroys the person's key at `key_path`, and their stored values. It can be repeated if it is interrupted.
+pub async fn erase_key(client: &Client, key_path: &str) -> Result<(), Error> {
+    // The destroyed secret remains, and keeps a key from being created for this person again.
+    create_key(client, key_path).await?;
+    client.destroy(key_path, &[]).await?;
+    if let Some(folder) = values_folder_of_key(key_path) {
+        for path in client.secrets_below(&folder).await? {
+            client.destroy(path.as_str(), &[]).await?;
+        }
+    }
+    Ok(())
+}
+
 async fn check_can_prove(client: &Client, path: &Path) -> Result<(), Error> {
     if path.exists() {
         return Err(usage(format!("{} already exists", path.display())).next("pass a new file name to --proof"));
     }
     for node in &client.roster().nodes {
-        match client.audit(node.index, AuditRange::Tail { limit: 1 }).await {
+        match client.audit_entries(node.index, AuditRange::Tail { limit: 1 }).await {
             Ok(_) => break,
             Err(error) if error.code == Code::Denied => {
                 return Err(error.because("--proof needs the audit log; nothing was erased"));

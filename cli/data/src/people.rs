@@ -125,15 +125,7 @@ impl People {
 
     /// Stores a random key for a person, unless they have or have had one.
     pub(crate) async fn create(&self, token: PersonToken) -> Result<(), Error> {
-        let key = Secret::<32>::random(&mut rand::rng());
-        self.put_once(&self.rule_set.person_path(token), key.expose()).await
-    }
-
-    async fn put_once(&self, path: &str, value: &[u8]) -> Result<(), Error> {
-        match self.client.put(path, value, first_version()).await {
-            Err(error) if error.code != Code::Conflict => Err(error),
-            _ => Ok(()),
-        }
+        create_key(&self.client, &self.rule_set.person_path(token)).await
     }
 
     /// Reads a person's key. Only version 1 counts, so nobody can give an erased person a new one.
@@ -165,7 +157,7 @@ impl People {
             let tokens: Vec<String> = values.keys().cloned().collect();
             let path = format!("{folder}/{}", person.storage_name(&tokens.join(" ")));
             if !existing.iter().any(|existing| existing.as_str() == path) {
-                self.put_once(&path, &encrypt(&person, &values)?).await?;
+                put_once(&self.client, &path, &encrypt(&person, &values)?).await?;
             }
             if let Some(cached) = cache.lock().get_mut(&person.token()) {
                 cached.stored_tokens.extend(tokens);
@@ -192,6 +184,19 @@ impl People {
             );
         }
         Ok(values)
+    }
+}
+
+/// Stores a random key for a person at `path`, unless there is or was one.
+pub(crate) async fn create_key(client: &Client, path: &str) -> Result<(), Error> {
+    let key = Secret::<32>::random(&mut rand::rng());
+    put_once(client, path, key.expose()).await
+}
+
+async fn put_once(client: &Client, path: &str, value: &[u8]) -> Result<(), Error> {
+    match client.put(path, value, first_version()).await {
+        Err(error) if error.code != Code::Conflict => Err(error),
+        _ => Ok(()),
     }
 }
 

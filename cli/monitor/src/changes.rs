@@ -2,11 +2,10 @@
 //! and a suspension only while it lasts, so the logs supply the rest.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
+use symbolon_audit::changes::{parse_suspension, parse_time};
 use symbolon_audit::follow::Entry;
-use symbolon_cli_common::times::ms;
 use symbolon_wire::rights::MINUTES_MAX;
 use symbolon_wire::v1::{Approval, Approved, AuditLeaf, Suspension};
 
@@ -230,19 +229,7 @@ fn parse_change(request: &LoggedRequest) -> Option<Change> {
             author: request.principal.clone(),
             items: parse_items(text.split("; ").next()?),
         }),
-        "suspendAgent" if text.is_empty() => Some(Change::Suspension(Suspension::default())),
-        "suspendAgent" => {
-            let (scope, until) = text.strip_prefix("from ")?.split_once(", until ")?;
-            let until = until.split("; ").next()?;
-            Some(Change::Suspension(Suspension {
-                path: if scope == "everything" { "" } else { scope }.to_owned(),
-                until_ms: if until == "it is resumed" {
-                    0
-                } else {
-                    parse_time(until)?
-                },
-            }))
-        }
+        "suspendAgent" => parse_suspension(text).map(Change::Suspension),
         "changeAgent" => text.starts_with("resumed").then_some(Change::Resumption),
         _ => None,
     }
@@ -262,11 +249,6 @@ fn parse_items(text: &str) -> Vec<Approved> {
         });
     }
     items
-}
-
-fn parse_time(text: &str) -> Option<u64> {
-    let time = humantime::parse_rfc3339(text).ok()?;
-    Some(ms(time.duration_since(UNIX_EPOCH).ok()?))
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ pub mod nodes;
 mod read_only;
 mod recent_logs;
 pub mod request;
+pub mod restore;
 mod schedule;
 pub mod search;
 pub mod secrets;

@@ -122,7 +122,7 @@ impl ReadOnly {
     }
 
     pub(crate) async fn audit(&self, node: u16, range: AuditRange) -> Result<AuditPage, Error> {
-        self.0.audit(node, range).await
+        self.0.audit_entries(node, range).await
     }
 
     /// Returns the index of the first entry before `end` that may have been written at `since_ms` or later.

@@ -5,6 +5,7 @@ use std::io::{BufWriter, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use symbolon_audit::gap::describe_loss;
 use symbolon_baseline::limits::DAY_MS;
 use symbolon_baseline::{Detector, NetworkNames, Status};
 use symbolon_cli_common::failure::{Error, file, local};
@@ -190,11 +191,11 @@ async fn copy_logs(client: &Client, report: &Path, options: &Options<'_>) -> Res
         let result = async {
             let status = status?;
             let proof = save_proof(client, report, node, &status).await;
-            audit::export(client, node, &directory).await?;
-            Ok::<_, Error>((status, proof))
+            let exported = audit::export(client, node, &directory).await?;
+            Ok::<_, Error>((status, proof, exported.gaps))
         };
         match result.await {
-            Ok((status, proof)) => {
+            Ok((status, proof, recorded_gaps)) => {
                 nodes.push(node);
                 if let Err(error) = proof {
                     add_gap(
@@ -205,7 +206,13 @@ async fn copy_logs(client: &Client, report: &Path, options: &Options<'_>) -> Res
                         0..0,
                     );
                 }
-                if status.restored_ms > period.since_ms {
+                let lost = recorded_gaps.into_iter().map(|signed| signed.gap);
+                let lost: Vec<v1::AuditGap> = lost.chain(status.unrecorded_gap).collect();
+                for gap in lost.iter().filter(|gap| gap.overlaps(period.since_ms, period.until_ms)) {
+                    add_gap(describe_loss(gap), gap.from_ms..gap.until_ms);
+                }
+                // Earlier builds report only the time of their last restore.
+                if lost.is_empty() && status.restored_ms > period.since_ms {
                     let time = format_timestamp(status.restored_ms);
                     add_gap(
                         format!("node {node} was restored at {time}, and has lost the entries after its backup"),

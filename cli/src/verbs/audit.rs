@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use symbolon_audit::follow::{Cursor, Entry, Follower};
 use symbolon_audit::labels::{decision, resource};
 use symbolon_audit::position::Start;
-use symbolon_audit::scan::{replaced_nodes, scan};
+use symbolon_audit::scan::{find_exports, replaced_nodes, scan};
 use symbolon_cli_common::failure::{DONE, Error, file, usage};
 use symbolon_cli_common::limits::FOLLOW_INTERVAL;
 use symbolon_cli_common::output::{Record, format_count, json_line, printable, say, write_all};
@@ -27,6 +27,7 @@ use symbolon_wire::limits::AUDIT_PAGE_MAX;
 use tokio::task::JoinSet;
 
 use super::audit_baseline::{self, BaselineArgs};
+use super::audit_gap::{self, AuditGap};
 use super::audit_mcp::{self, McpArgs};
 use super::audit_report::{self, ReportArgs};
 use super::audit_saved_logs;
@@ -70,11 +71,20 @@ pub(crate) enum Audit {
                       symbolon audit verify --proof key.proof       # works offline"
     )]
     Prove(Prove),
-    /// Verify and export one node's log with its proofs, or export entries for a SIEM
-    #[command(after_help = "Example:\n  symbolon audit export --node 2 --to exported/\n  \
+    /// Verify and export the nodes' logs with their proofs, or export entries for a SIEM
+    #[command(
+        after_help = "Example:\n  symbolon audit export --to exported/      # each node's log in a subdirectory\n  \
+                            symbolon audit export --node 2 --to exported/\n  \
                             symbolon audit export --format jsonl --since 1d --to audit.jsonl   # from all nodes\n  \
-                            symbolon audit export --format ocsf --cursor siem.cursor --to audit.jsonl --follow   # for a SIEM")]
+                            symbolon audit export --format ocsf --cursor siem.cursor --to audit.jsonl --follow   # for a SIEM"
+    )]
     Export(Export),
+    /// List or record the gaps that restores have left in the logs
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon audit gap list\n  symbolon audit gap record 3      # after you have restored node 3"
+    )]
+    Gap(AuditGap),
     /// Write a report for auditors, or verify one offline
     #[command(
         after_help = "Example:\n  symbolon audit report --since 2027-01-01 --until 2027-04-01 --to report\n  \
@@ -137,7 +147,7 @@ pub(super) fn pinned_genesis(given: Option<Hash>, settings: &Settings) -> Result
 
 #[derive(Debug, Args)]
 pub(crate) struct Export {
-    /// Node to export [default for jsonl and ocsf: all]
+    /// Node to export [default: all]
     #[arg(long, value_name = "N")]
     node: Option<u16>,
     /// Directory to create; for jsonl, a new file; for ocsf, a file to append to [default for both: standard output]
@@ -168,6 +178,7 @@ pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error
         Audit::Search(search) => audit_search::search(search, settings).await,
         Audit::Baseline(args) => audit_baseline::baseline(args, settings).await,
         Audit::Report(args) => audit_report::report(args, settings).await,
+        Audit::Gap(verb) => audit_gap::gap(verb, settings).await,
         Audit::Mcp(args) => audit_mcp::serve(args, settings).await,
         Audit::Export(export) => {
             if export.format == ExportFormat::Ocsf {
@@ -182,33 +193,55 @@ pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error
             if export.format == ExportFormat::Jsonl {
                 return export_jsonl(export, settings).await;
             }
-            let (Some(node), Some(to)) = (export.node, &export.to) else {
-                let message = "a log is exported in full, from one node into a new directory";
-                return Err(usage(message).next("symbolon audit export --node 1 --to FOLDER, or --format jsonl"));
-            };
-            if export.when.is_given() {
-                let message = "--since, --until and --archive are for --format jsonl: a log is exported in full";
-                return Err(usage(message));
-            }
-            let client = connect_without_deadline(settings).await?;
-            if replaced_nodes(&client)?.contains(&node) {
-                let saved_directory = audit_saved_logs::log_directory(&client, node, settings);
-                return Err(
-                    usage(format!("node {node} was replaced and can no longer be queried")).next(format!(
-                        "the operator who signed last has its log in {}, if the node was still reachable",
-                        saved_directory.display()
-                    )),
-                );
-            }
-            let result = while_waiting("fetching and verifying", audit::export(&client, node, to)).await?;
-            say(&format!(
-                "symbolon audit verify --dir {} checks it again, offline",
-                to.display()
-            ));
-            settings.output.one(&verification_record(&result))?;
-            Ok(DONE)
+            export_logs(export, settings).await
         }
     }
+}
+
+/// Exports the whole log of one node, or of each node, with its proofs.
+async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> {
+    let Some(to) = &export.to else {
+        let message = "logs are exported in full, into a new directory";
+        return Err(usage(message).next("symbolon audit export --to DIRECTORY, or --format jsonl"));
+    };
+    if export.when.is_given() {
+        let message = "--since, --until and --archive are for --format jsonl: a log is exported in full";
+        return Err(usage(message));
+    }
+    let client = connect_without_deadline(settings).await?;
+    let print_hint = || {
+        say(&format!(
+            "symbolon audit verify --dir {} checks it again, offline",
+            to.display()
+        ))
+    };
+    let Some(node) = export.node else {
+        std::fs::create_dir(to).map_err(|error| file(to, &error))?;
+        let mut results = Vec::new();
+        for node in selected_nodes(&client, None).await? {
+            let directory = to.join(format!("node-{node}"));
+            let result = while_waiting("fetching and verifying", audit::export(&client, node, &directory)).await;
+            // An incomplete log would keep the others from being used.
+            if result.is_err() && directory.exists() {
+                std::fs::remove_dir_all(&directory).map_err(|error| file(&directory, &error))?;
+            }
+            results.push(result.map_err(|error| error.because(format!("the export lacks the log of node {node}"))));
+        }
+        print_hint();
+        return print_verifications(results, settings);
+    };
+    if replaced_nodes(&client)?.contains(&node) {
+        let saved_directory = audit_saved_logs::log_directory(&client, node, settings);
+        return Err(
+            usage(format!("node {node} was replaced and can no longer be queried")).next(format!(
+                "the operator who signed last has its log in {}, if the node was still reachable",
+                saved_directory.display()
+            )),
+        );
+    }
+    let result = while_waiting("fetching and verifying", audit::export(&client, node, to)).await?;
+    print_hint();
+    print_verification(&result, settings)
 }
 
 /// Exports audit entries as JSON lines, one node after another.
@@ -249,7 +282,7 @@ async fn export_jsonl(export: &Export, settings: &Settings) -> Result<u8, Error>
             false => while_waiting("writing entries", scan(&client, node, span, &archives, write)).await,
         };
         match scan_result {
-            Ok(scanned) => audit_search::note_archived_entries(node, scanned),
+            Ok(scanned) => audit_search::note_missing_entries(node, &scanned),
             // The reader has closed the pipe.
             Err(_) if pipe_closed => return Ok(DONE),
             Err(error) if write_failed => return Err(error),
@@ -292,25 +325,27 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
             .next(format!("symbolon audit report --dir {}", report.display())));
         }
         let genesis = pinned_genesis(verify.genesis, settings)?;
-        let result = audit::verify_dir(dir, &genesis).map_err(|error| match error.code {
-            Code::AuditBroken => error.because(format!(
-                "unless {} was changed since it was exported: symbolon audit verify asks the node itself",
-                dir.display()
-            )),
-            _ => error,
-        })?;
-        settings.output.one(&verification_record(&result))?;
-        return Ok(DONE);
+        let verify_export = |dir: &PathBuf| {
+            audit::verify_dir(dir, &genesis).map_err(|error| match error.code {
+                Code::AuditBroken => error.because(format!(
+                    "unless {} was changed since it was exported: symbolon audit verify asks the node itself",
+                    dir.display()
+                )),
+                _ => error,
+            })
+        };
+        let exports = find_exports(dir)?;
+        return match exports.is_empty() || exports.contains(dir) {
+            true => print_verification(&verify_export(dir)?, settings),
+            false => print_verifications(exports.iter().map(verify_export), settings),
+        };
     }
     if verify.genesis.is_some() {
         return Err(usage("--genesis is for a log or a proof in files").next("add --dir FOLDER or --proof FILE"));
     }
 
     let client = connect_without_deadline(settings).await?;
-    let mut records = Vec::new();
-    // Check all nodes, so that every error is shown. A bad log outweighs an unreachable node.
-    let mut worst_error: Option<Error> = None;
-    // Check them in parallel, so that the waits for unreachable nodes do not add up.
+    // Check all nodes in parallel, so that the waits for unreachable nodes do not add up.
     let mut tasks = JoinSet::new();
     for node in selected_nodes(&client, verify.node).await? {
         let client = client.clone();
@@ -318,9 +353,28 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
     }
     let mut results = while_waiting("verifying the logs", tasks.join_all()).await;
     results.sort_by_key(|(node, _)| *node);
-    for (_, result) in results {
+    print_verifications(results.into_iter().map(|(_, result)| result), settings)
+}
+
+fn print_verification(result: &Audited, settings: &Settings) -> Result<u8, Error> {
+    audit_gap::note_gaps(result);
+    settings.output.one(&verification_record(result))?;
+    Ok(DONE)
+}
+
+/// Prints every result, and returns the exit code of the worst. A bad log outweighs an unreachable node.
+fn print_verifications(
+    results: impl IntoIterator<Item = Result<Audited, Error>>,
+    settings: &Settings,
+) -> Result<u8, Error> {
+    let mut records = Vec::new();
+    let mut worst_error: Option<Error> = None;
+    for result in results {
         match result {
-            Ok(verification) => records.push(verification_record(&verification)),
+            Ok(verification) => {
+                audit_gap::note_gaps(&verification);
+                records.push(verification_record(&verification));
+            }
             Err(error) => {
                 symbolon_cli_common::failure::show(&error);
                 if worst_error.as_ref().is_none_or(|worst| worst.code != Code::AuditBroken) {
@@ -342,6 +396,7 @@ fn verification_record(result: &Audited) -> Record {
         .with("archived", result.archived)
         .with("boots", result.boots)
         .with("root", hex::encode(result.root))
+        .with("gaps", result.gaps.len())
 }
 
 /// Returns the nodes whose audit logs to read, as two lists: current nodes, and replaced nodes, whose logs must be read

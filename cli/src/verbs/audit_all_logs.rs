@@ -1,6 +1,7 @@
 //! Reads a period of all audit logs, for conclusions that depend on nothing being missing.
 
 use symbolon_audit::follow::Entry;
+use symbolon_audit::gap::describe_loss;
 use symbolon_audit::scan::{Archives, ScanRange, first_index_since, replaced_nodes, scan};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::with_thousands_separators;
@@ -24,7 +25,7 @@ pub(super) async fn scan_all(
 ) -> Result<Vec<String>, Error> {
     let progress_line = StepProgress::new("Ctrl-C stops it.");
     let (mut entry_count, mut visit_error) = (0, None);
-    let mut gaps = Vec::new();
+    let (mut gaps, mut nodes_with_gaps) = (Vec::new(), Vec::new());
     let mut replaced = replaced_nodes(client)?;
     if !replaced.is_empty() && all_served_before(client, span.since_ms).await {
         replaced.clear();
@@ -47,6 +48,10 @@ pub(super) async fn scan_all(
         if let Some(error) = visit_error.take() {
             return Err(error);
         }
+        if let Ok(Some(counts)) = &result {
+            gaps.extend(counts.gaps.iter().map(describe_loss));
+            nodes_with_gaps.extend((!counts.gaps.is_empty()).then_some(node));
+        }
         match result {
             Err(error) if matches!(error.code, Code::Denied | Code::UnknownKey) => return Err(error),
             Err(error) => gaps.push(format!("the log of node {node} cannot be read: {}", error.message)),
@@ -60,8 +65,10 @@ pub(super) async fn scan_all(
             Ok(Some(_)) => {}
         }
     }
+    // Earlier builds report only the time of their last restore.
     for (node, status) in client.status().await {
         if let Ok(status) = status
+            && !nodes_with_gaps.contains(&node)
             && status.restored_ms > span.since_ms
         {
             let time = format_timestamp(status.restored_ms);

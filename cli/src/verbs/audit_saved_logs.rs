@@ -1,20 +1,18 @@
 //! The audit logs of replaced nodes. `node replace` saves them beside the user's configuration, and searches read them there.
 
-use std::fs::{DirBuilder, File};
-use std::io::{BufReader, ErrorKind};
+use std::fs::DirBuilder;
+use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use symbolon_audit::follow::{Entry, decode};
-use symbolon_audit::scan::{ScanCounts, ScanRange};
+use symbolon_audit::follow::Entry;
+use symbolon_audit::scan::{ScanCounts, ScanRange, scan_export};
 use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, audit};
 use symbolon_wire::Code;
-use symbolon_wire::audit::LEAF_BYTES_MAX;
-use symbolon_wire::framed::read_framed;
 
 /// Returns the local directory for the copy of a node's audit log that is saved before the node leaves the cluster.
 pub(super) fn log_directory(client: &Client, node: u16, settings: &Settings) -> PathBuf {
@@ -84,29 +82,14 @@ pub(super) fn scan(
         ));
         return Ok(None);
     }
-    audit::verify_dir(&directory, client.endpoint().genesis())?;
-    let path = directory.join("leaves");
-    let read_error = |error| file(&path, &error);
-    let mut reader = BufReader::new(File::open(&path).map_err(read_error)?);
-    let mut scanned = ScanCounts::default();
-    while let Some(leaf) = read_framed(&mut reader, LEAF_BYTES_MAX).map_err(read_error)? {
-        let index = scanned.entries + scanned.unavailable;
-        if leaf.is_empty() {
-            scanned.unavailable += 1;
-            continue;
+    let (found, scanned) = scan_export(&directory, client.endpoint().genesis(), span, |entry| {
+        match entry.node == node {
+            true => visit(entry),
+            false => Ok(()),
         }
-        scanned.entries += 1;
-        let leaf = decode(node, index, leaf)?;
-        if leaf.node != u32::from(node) {
-            return Err(local(format!(
-                "{} holds the log of node {}",
-                directory.display(),
-                leaf.node
-            )));
-        }
-        if (span.since_ms..=span.until_ms).contains(&leaf.local_time_ms) {
-            visit(Entry { node, index, leaf })?;
-        }
+    })?;
+    if found != node {
+        return Err(local(format!("{} holds the log of node {found}", directory.display())));
     }
     Ok(Some(scanned))
 }

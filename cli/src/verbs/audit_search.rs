@@ -10,13 +10,15 @@ use symbolon_audit::filter::Filter;
 use symbolon_audit::follow::Entry;
 use symbolon_audit::labels::resource;
 use symbolon_audit::requests::{Request, describe_decisions, group_by_request, grouping_key, is_lookup};
-use symbolon_audit::scan::{Archives, ScanCounts, ScanRange, scan};
+use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanCounts, ScanRange, scan};
 use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Output, Record, format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{format_short_time as brief_time, now_ms, parse_past, timestamp_json};
+use symbolon_cli_common::times::{
+    format_short_time as brief_time, format_timestamp, now_ms, parse_past, timestamp_json,
+};
 use symbolon_client::Client;
 use symbolon_monitor::request::LoggedRequest;
 use symbolon_wire::v1::AuditLeaf;
@@ -232,7 +234,7 @@ pub(super) async fn scan_all_nodes(
     results.sort_by_key(|(node, _)| *node);
     for (node, result) in &results {
         match result {
-            Ok(scanned) => note_archived_entries(*node, *scanned),
+            Ok(scanned) => note_missing_entries(*node, scanned),
             Err(error) => say(&format!(
                 "warning: the log of node {node} was not searched completely: {}",
                 error.message
@@ -248,9 +250,12 @@ pub(super) async fn scan_all_nodes(
     Ok(())
 }
 
-/// Prints a note if older entries of a node's audit log could not be read, because the node has archived them
-/// elsewhere.
-pub(super) fn note_archived_entries(node: u16, scanned: ScanCounts) {
+/// Prints a note if entries of a node's audit log could not be read, because the node has lost them in a restore, or has
+/// archived them elsewhere.
+pub(super) fn note_missing_entries(node: u16, scanned: &ScanCounts) {
+    for gap in &scanned.gaps {
+        say(&format!("note: {}", symbolon_audit::gap::describe_loss(gap)));
+    }
     if scanned.unavailable > 0 {
         let entries = format_count(
             usize::try_from(scanned.unavailable).unwrap_or(usize::MAX),
@@ -307,8 +312,10 @@ fn table_row(request: &Request, now_ms: u64) -> Option<(Record, String)> {
         .with("resource", resource(leaf))
         .with("decision", describe_decisions(request));
     let purpose = (!leaf.purpose.is_empty()).then(|| format!("for {:?}", leaf.purpose));
+    let is_late = leaf.source.is_empty() && leaf.local_time_ms.saturating_sub(leaf.log_time_ms) > CLOCK_SKEW_MAX_MS;
     let details = [
         purpose,
+        is_late.then(|| format!("log time {}", format_timestamp(leaf.log_time_ms))),
         Some(leaf.policies.join("; ")),
         Some(format!(
             "entries {}",

@@ -146,6 +146,14 @@ pub(super) fn describe_command(command: &ParsedCommand) -> (&'static str, String
         ),
         Payload::Certify(_) => ("cert", "records a new certificate".to_owned()),
         Payload::RevokeCertificate(revoke) => ("cert revoke", hex::encode(&revoke.serial)),
+        Payload::RecordGaps(record) => ("audit gap record", super::audit_gap::describe(&record.gaps)),
+        Payload::ConfirmRestore(confirmation) => (
+            "recover --done",
+            format!(
+                "the restore of {} is complete",
+                format_timestamp(confirmation.restored_ms)
+            ),
+        ),
         Payload::LoseNode(lose) => (
             "lost",
             format!("node {} is permanently lost and can never rejoin", lose.node),

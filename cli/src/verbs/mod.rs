@@ -9,6 +9,7 @@ pub(crate) mod approve;
 pub(crate) mod audit;
 mod audit_all_logs;
 mod audit_baseline;
+mod audit_gap;
 mod audit_mcp;
 mod audit_pin;
 mod audit_report;
@@ -114,6 +115,7 @@ async fn dispatch(verb: Verb, settings: &Settings) -> Result<u8, Error> {
         Verb::Init(init) => init::init(init, settings),
         Verb::Operator(operator) => operators::operator(operator, settings).await,
         Verb::Node(verb) => node::node(&verb, settings).await,
+        Verb::Recover(recover) => symbolon_recovery::recover(&recover, settings).await,
         Verb::Ceremony(ceremony) => ceremony::ceremony(ceremony, settings).await,
         Verb::Identity(verb) => identity::identity(verb, settings),
         Verb::Put(put) => secrets::put(&put, settings).await,

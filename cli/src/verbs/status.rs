@@ -9,6 +9,7 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{format_short_time, now_ms, timestamp_json};
 use symbolon_client::{Client, Code};
 use symbolon_monitor::nodes::{Answer, identity_rejection, lost_nodes, serving_count};
+use symbolon_monitor::restore::describe_backups;
 use symbolon_monitor::{Monitor, ReadOnly, Snapshot, attention, unseal_keys};
 use symbolon_wire::codes::Exit;
 
@@ -28,6 +29,9 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
         return Err(error.clone());
     }
     let serving = show(&client, &answers, status.wide, settings)?;
+    if let Some(backups) = describe_backups(&answers).filter(|_| settings.output.is_human_readable()) {
+        say(&backups);
+    }
     if serving < usize::from(client.roster().threshold) {
         return Ok(Exit::Unavailable as u8);
     }
@@ -132,7 +136,9 @@ fn record((node, answer): &Answer, lost: bool) -> Record {
             .with("mark", status.mark)
             .with("fragments_missing", status.fragments_missing)
             .with("fragments_unproven", status.fragments_unproven)
-            .with("reason", status.reason.as_str()),
+            .with("reason", status.reason.as_str())
+            .with("backed_up", timestamp_json(status.backed_up_ms))
+            .with("audit_gaps", status.audit_gaps),
         Err(error) => {
             let null = || serde_json::Value::Null;
             let empty_columns = [
@@ -164,7 +170,10 @@ fn record((node, answer): &Answer, lost: bool) -> Record {
             let record = empty_columns
                 .iter()
                 .fold(record, |record, name| record.with(name, null()));
-            record.with("reason", reason)
+            record
+                .with("reason", reason)
+                .with("backed_up", null())
+                .with("audit_gaps", null())
         }
     }
 }

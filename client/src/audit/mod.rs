@@ -3,10 +3,12 @@
 //! 9162, C2SP tlog-checkpoint). Errors name a bad entry by its index.
 
 mod export;
+mod gaps;
 mod proof;
 mod prove;
 
 pub use export::{export, verify_dir};
+pub use gaps::{SignedGap, gaps};
 pub use proof::{
     Anchored, BadProof, PROOF_FORMAT, Proof, ProofFile, Proven, RECEIPT_FORMAT, ReceiptFile, SignedReply, Statement,
     verify_proof, verify_proofs,
@@ -24,6 +26,7 @@ use symbolon_crypto::Hash;
 use symbolon_crypto::checkpoint::{BadCheckpoint, Checkpoint};
 use symbolon_crypto::merkle::{Frontier, leaf_hash};
 use symbolon_crypto::provider::AwsLc;
+use symbolon_wire::audit_gaps::GAPS_MAX;
 use symbolon_wire::ids::ClusterId;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
 use symbolon_wire::{Code, audit};
@@ -149,6 +152,8 @@ pub struct Audited {
     /// The number of entries that an anchor in the replicated log covers, according to t nodes. `None` if the log was
     /// verified offline, or if fewer than t nodes answered.
     pub anchored: Option<u64>,
+    /// The gaps that restores have left in the log, oldest first. Offline, these are the ones that the log itself records.
+    pub gaps: Vec<SignedGap>,
 }
 
 /// A verifier that checks one node's audit log entry by entry. Each entry is a leaf of the log's Merkle tree.
@@ -160,6 +165,7 @@ pub struct Verifier {
     boots: BTreeMap<u64, Boot>,
     last_boot: u64,
     archived: u64,
+    gaps: Vec<SignedGap>,
     frontier: Frontier,
 }
 
@@ -173,6 +179,7 @@ impl Verifier {
             boots: BTreeMap::new(),
             last_boot: 0,
             archived: 0,
+            gaps: Vec::new(),
             frontier: Frontier::new(),
         }
     }
@@ -218,6 +225,12 @@ impl Verifier {
             });
         }
         self.last_boot = found;
+        for signed in gaps::in_entry(self.node, &decoded) {
+            // A node that restarts may record a change twice.
+            if self.gaps.last() != Some(&signed) && (self.gaps.len() as u64) < GAPS_MAX {
+                self.gaps.push(signed);
+            }
+        }
         self.frontier.append(hash, |_, _, _| {});
         Ok(hash)
     }
@@ -267,6 +280,7 @@ impl Verifier {
             boots: self.boots.len(),
             archived: self.archived,
             anchored: None,
+            gaps: self.gaps.clone(),
         })
     }
 }
@@ -283,26 +297,43 @@ pub async fn verify(client: &Client, node: u16) -> Result<Audited, Error> {
         .map(|fetched_log| fetched_log.audited)
 }
 
-/// Fetches the anchors of `node`'s audit log from all nodes. Returns the anchored log size, if t nodes agree on it.
-/// Also returns every Merkle root that `node` has signed and any node reports, keyed by log size. The nodes are asked
-/// several times, because the anchor may be advancing.
-async fn fetch_anchored_roots(client: &Client, node: u16) -> (Option<u64>, BTreeMap<u64, BTreeSet<Hash>>) {
-    let mut signed_roots: BTreeMap<u64, BTreeSet<Hash>> = BTreeMap::new();
+/// What the nodes report about one node's audit log.
+#[derive(Default)]
+struct AnchorReports {
+    /// The anchored log size, if t nodes agree on it.
+    anchored_size: Option<u64>,
+    /// Every Merkle root that binds the log, keyed by log size.
+    roots: BTreeMap<u64, BTreeSet<Hash>>,
+    gaps: Vec<SignedGap>,
+}
+
+/// Fetches the anchors of `node`'s audit log from all nodes. They are asked several times, because the anchor may be
+/// advancing.
+async fn fetch_anchor_reports(client: &Client, node: u16) -> AnchorReports {
+    let mut reports = AnchorReports::default();
     for _ in 0..ANCHOR_ATTEMPTS {
         let anchors = prove::fetch_anchors(client, node).await;
+        let confirmed_count = |gaps: &[SignedGap]| gaps.iter().filter(|gap| gap.is_confirmed).count();
+        if confirmed_count(&anchors.gaps) > confirmed_count(&reports.gaps) {
+            reports.roots.clear();
+        }
+        reports.gaps = anchors.gaps;
         // A signed note from any one node is enough to bind the log, so the log's own node cannot revoke the note by
         // staying silent.
         for head in anchors.signed_heads {
-            signed_roots.entry(head.size).or_default().insert(head.root);
+            reports.roots.entry(head.size).or_default().insert(head.root);
         }
         match anchors.confirmed {
-            Ok(Some(agreed)) => return (Some(agreed.size), signed_roots),
+            Ok(Some(agreed)) => {
+                reports.anchored_size = Some(agreed.size);
+                break;
+            }
             Ok(None) => tokio::time::sleep(PROOF_PAUSE).await,
             // Too few nodes answer for an anchor; the result shows that there was none.
             Err(_) => break,
         }
     }
-    (None, signed_roots)
+    reports
 }
 
 /// An audit log that was fetched and verified.
@@ -329,7 +360,8 @@ async fn fetch_and_verify(
     let to_error = |defect: Defect| defect.to_error(node);
     let mut verifier = Verifier::new(client.roster().cluster, node);
     // Fetch the anchor before the checkpoint, which must then cover it.
-    let (anchored, signed_roots) = fetch_anchored_roots(client, node).await;
+    let reports = fetch_anchor_reports(client, node).await;
+    let signed_roots = reports.roots;
     let fetch = |index| {
         client.audit(
             node,
@@ -375,6 +407,7 @@ async fn fetch_and_verify(
     if let Some((size, _)) = signed_roots.last_key_value().filter(|(size, _)| **size > audited.size) {
         return Err(to_error(Defect::Anchor { size: *size }));
     }
-    audited.anchored = anchored;
+    audited.anchored = reports.anchored_size;
+    audited.gaps = reports.gaps;
     Ok(VerifiedLog { audited, first_page })
 }

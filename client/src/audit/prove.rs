@@ -2,6 +2,7 @@
 //! inclusion proof. If a node's log lacks an entry that the node signed for, the error names the node, with its signed
 //! reply.
 
+use super::gaps::{self, SignedGap};
 use super::proof::{Anchored, Proof, Proven, SignedReply, Statement, verify_under};
 use crate::client::Client;
 use crate::error::{Culprit, Error, Evidence, Misdeed, Who};
@@ -65,7 +66,10 @@ pub async fn prove(client: &Client, wanted: &Wanted, within: Duration) -> Result
         entry,
         receipt,
     };
-    request.run(within).await
+    match request.run(within).await {
+        Err(error) if !error.culprits.is_empty() => Err(request.gap_error().await.unwrap_or(error)),
+        result => result,
+    }
 }
 
 /// The state needed to fetch and verify the proof of one entry in a node's audit log.
@@ -122,6 +126,29 @@ impl ProofFetcher<'_> {
             }
             tokio::time::sleep(PROOF_PAUSE).await;
         }
+    }
+
+    /// Returns the error for a receipt whose entry is inside a gap that operators have recorded, which blames no node.
+    async fn gap_error(&self) -> Option<Error> {
+        let receipt = self.receipt?;
+        let (entry, _) = self.verify_receipt(receipt).ok()?;
+        let reply = v1::ReadReply::decode(hex::decode(&receipt.reply).ok()?.as_slice()).ok()?;
+        let gaps = fetch_anchors(self.client, self.node).await.gaps;
+        let SignedGap { gap, signers, .. } = gaps.into_iter().find(|signed| {
+            signed.is_confirmed && entry >= signed.gap.surviving_size && reply.boot_counter < signed.gap.boot_counter
+        })?;
+        let message = format!(
+            "entry {entry} of node {} was lost when that node was restored",
+            self.node
+        );
+        let error = Error::new(Code::AuditBroken, message)
+            .because(format!(
+                "it is inside gap {}, which {} signed",
+                gap.number,
+                signers.join(" and ")
+            ))
+            .next("keep the receipt, because it still shows that the node logged this read");
+        Some(error)
     }
 
     /// Returns the error for an audit entry that cannot be proved because the node has archived it, and keeps only its
@@ -288,8 +315,11 @@ pub(super) struct Anchors {
     /// The newest anchor that t nodes confirm, as [`fetch_confirmed_anchor`] returns it.
     pub(super) confirmed: Result<Option<ConfirmedAnchor>, Error>,
     /// The size and Merkle root from each reported checkpoint that the audit log's own node has signed. That node is
-    /// accountable for them, no matter which node reported them.
+    /// accountable for them, no matter which node reported them, unless operators have recorded a gap since. The tree
+    /// from which the log then continues is included instead.
     pub(super) signed_heads: Vec<TreeHead>,
+    /// The recorded gaps of the log.
+    pub(super) gaps: Vec<SignedGap>,
 }
 
 /// Asks all nodes for the anchor of `log_node`'s audit log. Returns the newest one that t nodes confirm, and every
@@ -305,6 +335,18 @@ pub(super) async fn fetch_anchors(client: &Client, log_node: u16) -> Anchors {
         .await;
     let threshold = usize::from(client.roster().threshold);
     let mut candidates: BTreeMap<(u64, u64, Hash), ConfirmedAnchor> = BTreeMap::new();
+    let replies = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let reported_gaps: Vec<_> = replies.map(|reply| reply.gaps.as_slice()).collect();
+    let gaps = gaps::combine(&reported_gaps, threshold);
+    let last_gap = gaps
+        .iter()
+        .rfind(|signed| signed.is_confirmed)
+        .map(|signed| &signed.gap);
+    let continued_head = last_gap.filter(|gap| gap.size > 0).and_then(|gap| {
+        let root = gap.root.as_ref().try_into().ok()?;
+        Some(TreeHead { size: gap.size, root })
+    });
+    let mut signed_heads: Vec<TreeHead> = continued_head.into_iter().collect();
     let (mut reply_count, mut failures) = (0, Vec::new());
     for (node, answer) in answers {
         let reply = match answer {
@@ -320,8 +362,12 @@ pub(super) async fn fetch_anchors(client: &Client, log_node: u16) -> Anchors {
         };
         // Skip a reply with invalid signatures, so that one lying node cannot invalidate the statements of honest
         // nodes.
-        if !is_anchor_reply_signed(&client.inner().net.rosters, log_node, node, &reply, &checkpoint) {
+        let Some(signing_boot) = verify_anchor_reply(&client.inner().net.rosters, log_node, node, &reply, &checkpoint)
+        else {
             continue;
+        };
+        if last_gap.is_none_or(|gap| signing_boot >= gap.boot_counter) {
+            signed_heads.push(checkpoint.head());
         }
         let key = (checkpoint.size(), reply.log_index, *checkpoint.root());
         let anchor = candidates.entry(key).or_insert_with(|| ConfirmedAnchor {
@@ -339,39 +385,40 @@ pub(super) async fn fetch_anchors(client: &Client, log_node: u16) -> Anchors {
         });
         anchor.boots.extend(reply.boots);
     }
-    let head = |anchor: &ConfirmedAnchor| TreeHead {
-        size: anchor.size,
-        root: anchor.root,
-    };
-    let signed = candidates.values().map(head).collect();
     let agreed = match failures.into_iter().next() {
         Some(error) if reply_count < threshold => Err(error),
         _ => Ok(candidates
             .into_values()
             .rfind(|anchor| anchor.statements.len() >= threshold)),
     };
+    // An anchor that t nodes still hold binds the log even if it is older than the last gap.
+    signed_heads.extend(agreed.iter().flatten().map(|anchor| TreeHead {
+        size: anchor.size,
+        root: anchor.root,
+    }));
     Anchors {
         confirmed: agreed,
-        signed_heads: signed,
+        signed_heads,
+        gaps,
     }
 }
 
-/// Returns whether both signatures in `reply` are valid. `node` must have signed that it has applied the anchor.
-/// `log_node`, which owns the anchored audit log, must have signed that log's size and Merkle root.
-fn is_anchor_reply_signed(
+/// Verifies both signatures in `reply`. `node` must have signed that it has applied the anchor. `log_node`, which owns
+/// the anchored audit log, must have signed that log's size and Merkle root. Returns the counter of its boot that did.
+fn verify_anchor_reply(
     rosters: &Rosters,
     log_node: u16,
     node: u16,
     reply: &v1::AnchorReply,
     checkpoint: &Checkpoint,
-) -> bool {
+) -> Option<u64> {
     let verify_boot = |statement: &v1::BootKeys| {
         let boot_node = u16::try_from(statement.node).ok()?;
         Boot::verify_under(rosters, boot_node, statement).ok()
     };
     let boots: Option<Vec<Boot>> = reply.boots.iter().map(verify_boot).collect();
     let (Some(boots), Ok(signature)) = (boots, reply.signature.as_ref().try_into()) else {
-        return false;
+        return None;
     };
     let is_replying_boot = |boot: &&Boot| boot.signer.node == node && boot.signer.boot_counter == reply.boot_counter;
     let is_statement_signed = boots.iter().find(is_replying_boot).is_some_and(|boot| {
@@ -380,8 +427,11 @@ fn is_anchor_reply_signed(
         AwsLc.p256(&boot.signing_key, &signed_bytes, &signature).is_ok()
     });
     let origin = audit::origin(rosters.newest().cluster, log_node);
-    let log_node_boots = boots.iter().filter(|boot| boot.signer.node == log_node);
+    let mut log_node_boots = boots.iter().filter(|boot| boot.signer.node == log_node);
     let has_signed_checkpoint =
-        |boot: &Boot| Checkpoint::verify(&reply.checkpoint, &origin, &boot.checkpoint_key, &AwsLc).is_ok();
-    is_statement_signed && log_node_boots.into_iter().any(has_signed_checkpoint)
+        |boot: &&Boot| Checkpoint::verify(&reply.checkpoint, &origin, &boot.checkpoint_key, &AwsLc).is_ok();
+    let signing_boot = log_node_boots
+        .find(has_signed_checkpoint)
+        .filter(|_| is_statement_signed)?;
+    Some(signing_boot.signer.boot_counter)
 }

@@ -570,6 +570,7 @@ impl FakeNode {
             .cloned()
             .collect();
         Answer::Audit(v1::AuditReply {
+            gaps: Vec::new(),
             from: from as u64,
             leaves: page,
             checkpoint: note.into(),
@@ -730,6 +731,7 @@ fn describe(kind: &Kind) -> (&'static str, u64) {
         Kind::Policies(policies) => ("policies", policies.min_index),
         Kind::Principals(principals) => ("principals", principals.min_index),
         Kind::Report(_) => ("report", 0),
+        Kind::Revoked(_) => ("revoked", 0),
         Kind::Anchor(anchor) => ("anchor", anchor.min_index),
         Kind::Proof(_) => ("proof", 0),
         Kind::Watch(_) => ("watch", 0),

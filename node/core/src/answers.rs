@@ -1,10 +1,7 @@
-//! Requests whose responses contain no key material: listings, metadata, the information that a writer needs, status
-//! and the audit log. Policy decides each request, and the decision is recorded like that of a read.
+//! Requests whose responses contain no key material: listings, metadata, the information that a writer needs, and
+//! status. Policy decides each request, and the decision is recorded like that of a read.
 
-use crate::audit::Entries;
-use crate::machine::ViewAdapter;
 use crate::member::{Member, error, unknown_key_error};
-use crate::own_boots;
 use crate::release::{catch_up, unreadable_state_error};
 use crate::requests::Client;
 use crate::status::status;
@@ -21,7 +18,7 @@ use symbolon_policy::Action;
 use symbolon_state::query::{self, Child};
 use symbolon_state::records::{PrincipalRecord, SecretRecord};
 use symbolon_state::{Fault, levels};
-use symbolon_wire::limits::{AUDIT_PAGE_MAX, LIST_MAX, RESPONSE_BYTES_MAX, VERSIONS_MAX};
+use symbolon_wire::limits::{LIST_MAX, RESPONSE_BYTES_MAX, REVOKED_IDS_MAX, VERSIONS_MAX};
 use symbolon_wire::path::Path;
 use symbolon_wire::v1::{self, response};
 use symbolon_wire::{Code, tls};
@@ -301,14 +298,21 @@ impl RequestContext<'_> {
     pub(crate) async fn policies(&self, request: v1::PoliciesRequest) -> Answer {
         self.wait_until_current(request.min_index).await?;
         let reply = self.as_operator_or(Action::ReadPolicy, |context| {
-            let record = query::policies(context.view)?;
+            let (record, hash) = match query::policies_at(context.view, request.version)? {
+                // Only the current policies are compiled, so only they have a hash.
+                Some(earlier) => (earlier, Bytes::new()),
+                None => (
+                    query::policies(context.view)?,
+                    Bytes::copy_from_slice(&context.policies.hash()),
+                ),
+            };
             let sources = record.sources.into_iter().map(|source| v1::PolicySource {
                 name: source.name,
                 text: source.text,
             });
             Ok(v1::PoliciesReply {
                 version: record.version,
-                hash: Bytes::copy_from_slice(&context.policies.hash()),
+                hash,
                 sources: sources.collect(),
                 state_index: context.state_index,
             })
@@ -347,6 +351,28 @@ impl RequestContext<'_> {
         Ok(response::Result::Principals(reply.await?))
     }
 
+    /// Returns those of the request's ids and keys that were removed or replaced.
+    pub(crate) async fn revoked(&self, request: v1::RevokedRequest) -> Answer {
+        if request.ids.len() > REVOKED_IDS_MAX {
+            let message = format!("at most {REVOKED_IDS_MAX} ids are answered");
+            return Err(error(Code::TooLarge, message, "ask for fewer at once"));
+        }
+        self.wait_until_current(request.min_index).await?;
+        let reply = self.as_operator_or(Action::ReadPolicy, |context| {
+            let mut ids = Vec::new();
+            for id in request.ids {
+                if query::is_revoked(context.view, &id)? {
+                    ids.push(id);
+                }
+            }
+            Ok(v1::RevokedReply {
+                ids,
+                state_index: context.state_index,
+            })
+        });
+        Ok(response::Result::Revoked(reply.await?))
+    }
+
     /// Returns all changes to the set of operators. Any client may ask, because clients verify them from the genesis
     /// roster.
     pub(crate) async fn operators(&self, request: v1::OperatorsRequest) -> Answer {
@@ -373,7 +399,7 @@ impl RequestContext<'_> {
         self.answer_if_operator_or_still_allowed(action, answer).await
     }
 
-    fn is_operator(&self) -> bool {
+    pub(crate) fn is_operator(&self) -> bool {
         let operators = self.member.published.load().operators(&self.member.roster);
         operators
             .list
@@ -383,7 +409,7 @@ impl RequestContext<'_> {
 
     /// Calls `answer` if the client is an operator, or if policy still allows the client `action`. This is a second
     /// check: [`Self::as_operator_or`] must already have authorized the request.
-    async fn answer_if_operator_or_still_allowed<T>(
+    pub(crate) async fn answer_if_operator_or_still_allowed<T>(
         &self,
         action: Action,
         answer: impl FnOnce(&DecisionContext<'_>) -> Result<T, Fault>,
@@ -395,48 +421,6 @@ impl RequestContext<'_> {
                     .await
             }
         }
-    }
-
-    /// Returns one page of this node's audit log.
-    pub(crate) async fn audit(&self, request: v1::AuditRequest) -> Answer {
-        self.wait_until_current(0).await?;
-        self.as_operator_or(Action::ReadAudit, |_| Ok(())).await?;
-        let limit = u64::from(request.limit.clamp(1, AUDIT_PAGE_MAX));
-        let internal_error = |reason: String| error(Code::Internal, reason, "see the node's log");
-        self.require_intact_audit_log()?;
-        let audit = &self.member.audit;
-        let checkpoint = audit
-            .checkpoint(&self.member.boot)
-            .await
-            .map_err(|fault| internal_error(fault.to_string()))?;
-        let size = audit.durable_size();
-        let from = if request.tail {
-            size.saturating_sub(limit)
-        } else {
-            request.from
-        };
-        let entries = audit.entries(from, limit.min(size.saturating_sub(from)));
-        let mut from = from;
-        let (leaves, archived) = match entries.map_err(|fault| internal_error(fault.to_string()))? {
-            Entries::Leaves(leaves) => {
-                let (skipped, leaves) = fit_audit_page(leaves, request.tail);
-                from += skipped;
-                (leaves, Vec::new())
-            }
-            Entries::Archived(hashes) => (Vec::new(), hashes),
-        };
-        self.answer_if_operator_or_still_allowed(Action::ReadAudit, |_| Ok(()))
-            .await?;
-        let reader = self.member.store.reader();
-        let boots = own_boots::all(&self.member.local, &ViewAdapter::new(&reader), self.member.node);
-        let boots = boots.map_err(unreadable_state_error)?;
-        Ok(response::Result::Audit(v1::AuditReply {
-            from,
-            leaves,
-            checkpoint,
-            boots,
-            archived,
-        }))
     }
 
     /// Returns the secret versions whose fragments this node has lost. If `unproven` is set, returns instead those
@@ -538,7 +522,7 @@ const AUDIT_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 2;
 
 /// Truncates `leaves` to the audit entries that fit in one response: the first ones or, if `tail` is set, the last
 /// ones. Returns the number of entries skipped at the start, and the remaining entries.
-fn fit_audit_page(mut leaves: Vec<Bytes>, tail: bool) -> (u64, Vec<Bytes>) {
+pub(crate) fn fit_audit_page(mut leaves: Vec<Bytes>, tail: bool) -> (u64, Vec<Bytes>) {
     let mut bytes = 0;
     let mut fits = |leaf: &Bytes| {
         bytes += leaf.len();

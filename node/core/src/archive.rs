@@ -7,6 +7,7 @@ use crate::member::Member;
 use bytes::Bytes;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, BufReader, BufWriter};
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -142,8 +143,36 @@ impl Archive {
                 index: first + offset as u64,
             });
         }
+        self.set_aside_lost_entries(first, leaves)?;
         let renamed = fs::rename(&partial_path, &path).and_then(|()| File::open(&self.directory)?.sync_all());
         renamed.map_err(|reason| self.file_error(&path, reason))
+    }
+
+    /// Renames the files that overlap `leaves`, which start at index `first`, unless `leaves` repeats all their entries.
+    /// Such files were written before the node was restored, and may hold the only copy of the entries that it has lost.
+    /// A file that is repeated is removed, because it would hide the rest of the new one from readers.
+    fn set_aside_lost_entries(&self, first: u64, leaves: &[Bytes]) -> Result<(), ArchiveError> {
+        let files = self
+            .files()
+            .map_err(|reason| self.file_error(&self.directory, reason))?;
+        let end = first + leaves.len() as u64;
+        for (path, range) in files
+            .into_iter()
+            .filter(|(_, range)| (first..end).contains(&range.start))
+        {
+            let set_aside = || {
+                let content = fs::read(&path)?;
+                let offset = usize::try_from(range.start - first).unwrap_or(usize::MAX);
+                let repeated = leaves.get(offset..).unwrap_or_default();
+                if read_archive_file(&path).is_ok_and(|earlier| repeated.starts_with(&earlier)) {
+                    return fs::remove_file(&path);
+                }
+                let hash = hex::encode(symbolon_crypto::enc::sha256(&content));
+                fs::rename(&path, path.with_extension(format!("before-restore-{hash:.8}")))
+            };
+            set_aside().map_err(|reason| self.file_error(&path, reason))?;
+        }
+        Ok(())
     }
 
     /// Reads archived audit entries from the archive file that contains index `first`. Stops at the end of that file,
@@ -169,16 +198,22 @@ impl Archive {
 
     /// Returns the archive file that holds the audit log entry `index`, and the index of that file's first entry.
     fn file_containing(&self, index: u64) -> io::Result<(PathBuf, u64)> {
+        let file = self.files()?.into_iter().find(|(_, range)| range.contains(&index));
+        let (path, range) = file.ok_or(io::ErrorKind::NotFound)?;
+        Ok((path, range.start))
+    }
+
+    /// Returns the archive's files, each with the indices of its entries.
+    fn files(&self) -> io::Result<Vec<(PathBuf, Range<u64>)>> {
+        let mut files = Vec::new();
         for file in self.directory.read_dir()? {
             let path = file?.path();
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             let range = name.strip_prefix("entries-").and_then(|range| range.split_once('-'));
-            let range = range.and_then(|(first, end)| Some((first.parse::<u64>().ok()?, end.parse::<u64>().ok()?)));
-            if let Some((first, _)) = range.filter(|(first, end)| (*first..*end).contains(&index)) {
-                return Ok((path, first));
-            }
+            let range = range.and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
+            files.extend(range.map(|range| (path, range)));
         }
-        Err(io::Error::from(io::ErrorKind::NotFound))
+        Ok(files)
     }
 }
 
@@ -220,8 +255,11 @@ fn archivable_until(member: &Member, archive: &Archive) -> Result<u64, ArchiveEr
     let Some(cutoff_ms) = member.published.load().log_time_ms.checked_sub(retention_ms) else {
         return Ok(kept_from);
     };
-    let anchored_size = cosign::newest_anchor(member, member.node)?.map_or(0, |anchor| anchor.head.size);
-    let anchored_size = anchored_size.min(member.audit.durable_size());
+    let anchored_size = match cosign::newest_anchor(member, member.node)? {
+        // The anchor of a restored node may be one of the entries that it has lost.
+        Some(anchor) if member.audit.has_prefix(anchor.head)? => anchor.head.size.min(member.audit.durable_size()),
+        _ => 0,
+    };
     let mut until = kept_from;
     while until + TILE_WIDTH <= anchored_size {
         let last = member.audit.database_entries(until + TILE_WIDTH - 1, 1)?.pop();
@@ -273,6 +311,25 @@ mod tests {
         assert_eq!(archive.entries(256, &hashes[256..]), Vec::<Bytes>::new());
         std::fs::remove_file(&second).unwrap();
         assert_eq!(archive.entries(300, &hashes[300..]), Vec::<Bytes>::new());
+    }
+
+    #[test]
+    fn files_from_before_a_restore_are_kept_and_hide_no_new_entries() {
+        let folder = tempfile::tempdir().unwrap();
+        let (archive, (mut leaves, mut hashes)) = (archive(folder.path()), entries());
+        archive.write(0, &leaves[..256], &hashes[..256]).unwrap();
+        archive.write(256, &leaves[256..], &hashes[256..]).unwrap();
+        let lost_entries = leaves[256..].to_vec();
+        leaves[300] = "after the restore".into();
+        hashes[300] = leaf_hash(&leaves[300]);
+        archive.write(0, &leaves, &hashes).unwrap();
+        assert_eq!(archive.entries(0, &hashes), leaves);
+        assert_eq!(archive.entries(300, &hashes[300..]), leaves[300..]);
+        let paths = folder.path().join("archive").read_dir().unwrap();
+        let mut paths: Vec<PathBuf> = paths.map(|file| file.unwrap().path()).collect();
+        paths.retain(|path| path.extension().is_some());
+        assert_eq!(paths.len(), 1, "{paths:?}");
+        assert_eq!(read_archive_file(&paths[0]).unwrap(), lost_entries);
     }
 
     #[test]

@@ -174,6 +174,11 @@ impl NodeAudit {
         sign_note(boot, size, root)
     }
 
+    /// Returns the Merkle root of the first `size` entries.
+    pub(crate) fn root(&self, size: u64) -> Result<Hash, AuditFault> {
+        self.log.root(size)
+    }
+
     /// Returns whether this audit log begins with the entries whose count and Merkle root are in `head`.
     pub(crate) fn has_prefix(&self, head: TreeHead) -> Result<bool, AuditFault> {
         #[cfg(feature = "sabotage")]

@@ -35,6 +35,7 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
     // The nodes that reject this boot because an earlier boot still answers them.
     let mut rejections = BTreeMap::new();
     let (answers, mut answer_receiver) = mpsc::unbounded_channel();
+    let mut highest_applied = member.published.load().applied;
     let mut queries = tokio::task::JoinSet::new();
     for node in member.peers.nodes() {
         queries.spawn(poll_log_position(Arc::clone(member), node, answers.clone()));
@@ -83,6 +84,10 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
                 member.fences.raise(fenced_node, statement).await?;
             }
         }
+        highest_applied = highest_applied.max(answer.applied);
+        if answer.rejoining {
+            member.note_rejoining_peer(node).await;
+        }
         // If this node's term is far behind, frames from the other nodes raise it step by step.
         let term_max = member.consensus.max_plausible_term().await?;
         let result = admission.record_answer(node, &answer, term_max, &member.roster, member.provider.as_ref());
@@ -101,6 +106,12 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
         term: position.term,
         last: position.last,
     };
+    // A node may exaggerate what it has applied, but one that exaggerates its log keeps the cluster from starting.
+    let log_end = position
+        .last
+        .map_or(0, |(_, index)| index)
+        .max(member.published.load().applied);
+    member.note_surviving_index(highest_applied.min(log_end)).await;
     member.consensus.admit(report).await?;
     tracing::info!(term = position.term, last = ?position.last, "admitted: all other nodes have answered");
     member.set_serving_state(ServingState::Booting(WAITING_FOR_BOOT_KEYS.to_owned()));
@@ -187,6 +198,7 @@ async fn admission_question(member: &Member) -> v1::AdmissionQuestion {
     v1::AdmissionQuestion {
         boot: Some(member.boot.statement.clone()),
         last: last.map(|(term, index)| v1::LogPlace { term, index }),
+        rejoining: member.is_rejoining(),
     }
 }
 
@@ -223,26 +235,21 @@ async fn poll_log_position(member: Arc<Member>, node: u16, answers: mpsc::Unboun
 }
 
 /// Answers `node`, which is booting and wants to join consensus, with this node's Raft term and last log position.
-/// `requester` is the requesting boot, and `last` is the end of its log. From then on this node accepts nothing from
-/// earlier boots of `node`.
+/// `requester` is the requesting boot. From then on this node accepts nothing from earlier boots of `node`.
 pub(crate) async fn answer(
     member: &Arc<Member>,
     node: u16,
     requester: &v1::BootKeys,
-    last: Option<v1::LogPlace>,
+    question: &v1::AdmissionQuestion,
 ) -> peer_response::Result {
     if let Some(code) = member.serving_state().stopped_code() {
         let message = format!("node {} {}", member.node, member.serving_state().reason());
         return peer_response::Result::Error(error(code, message, ""));
     }
     if member.fences.newest(node).as_ref() != Some(requester)
-        && duplicate_processes::is_duplicate(member, node, requester).await
+        && let Err(rejection) = duplicate_processes::reject_duplicate(member, node, requester).await
     {
-        let message = format!(
-            "the process of node {node} that started first answers node {}",
-            member.node
-        );
-        return peer_response::Result::Error(error(Code::Conflict, message, "stop one of the two"));
+        return peer_response::Result::Error(rejection);
     }
     match member.fences.raise(node, requester).await {
         Ok(None) => {}
@@ -250,6 +257,9 @@ pub(crate) async fn answer(
         Err(fault) => return peer_response::Result::Error(error(Code::DiskFull, fault.to_string(), "")),
     }
     member.peers.disconnect_old_boot(node).await;
+    if question.rejoining {
+        member.note_rejoining_peer(node).await;
+    }
     let signed_answer = async {
         let position = member
             .consensus
@@ -261,7 +271,7 @@ pub(crate) async fn answer(
             last: position.last,
             admitted: member
                 .consensus
-                .counts_for_admission(last.map(|last| (last.term, last.index))),
+                .counts_for_admission(question.last.map(|last| (last.term, last.index))),
         };
         let (boot, signing_key) = (&member.boot, &member.boot.signing);
         admission::answer(&boot.signer, &boot.statement, requester, &position, |message| {
@@ -277,7 +287,12 @@ pub(crate) async fn answer(
                 true => Vec::new(),
                 false => fences,
             };
-            peer_response::Result::Admission(v1::AdmissionAnswer { fences, ..answer })
+            peer_response::Result::Admission(v1::AdmissionAnswer {
+                fences,
+                rejoining: member.is_rejoining(),
+                applied: member.published.load().applied,
+                ..answer
+            })
         }
         Err(reason) => peer_response::Result::Error(error(Code::Internal, reason, "")),
     }
@@ -286,11 +301,23 @@ pub(crate) async fn answer(
 /// Waits for a boot statement that proves that a newer boot of this node has replaced this one. If this process has
 /// joined consensus by then, it stays up, and rejects requests with that reason. Otherwise it exits. It stores the
 /// newer boot counter first, so that its next start continues from there.
+///
+/// A restored node that has not served yet always stops, because it has merely forgotten its later boots.
 pub(crate) async fn watch(
     member: &Arc<Member>,
     mut superseding_boots: mpsc::UnboundedReceiver<v1::BootKeys>,
 ) -> Result<(), StartError> {
-    while let Some(statement) = superseding_boots.recv().await {
+    let mut serving_state = member.serving_state.subscribe();
+    loop {
+        if let (ServingState::Superseded(counter), true) = (member.serving_state(), member.is_rejoining()) {
+            return Err(StartError::Superseded { counter });
+        }
+        let statement = tokio::select! {
+            biased;
+            Some(statement) = superseding_boots.recv() => statement,
+            // The member holds the sender, so this never fails.
+            _ = serving_state.changed() => continue,
+        };
         let checked = check_boot(&member.rosters, member.provider.as_ref(), &statement);
         let own_boot = BootId::of(&member.boot.statement);
         let is_newer = checked.is_some_and(|(node, _)| node == member.node) && BootId::of(&statement) > own_boot;
@@ -305,7 +332,6 @@ pub(crate) async fn watch(
             return Err(StartError::Superseded { counter });
         }
     }
-    std::future::pending().await
 }
 
 /// Leaves consensus if the log records another boot of this node whose counter is at least as high as this boot's.

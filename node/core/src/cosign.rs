@@ -5,6 +5,7 @@
 //! While no node makes a decision, nothing is written and no node is contacted.
 
 use crate::audit::{CheckpointError, NodeAudit};
+use crate::audit_gap;
 use crate::machine::ViewAdapter;
 use crate::member::{Member, error};
 use crate::own_boots;
@@ -25,6 +26,7 @@ use symbolon_custody::witness::{
     Answer, CosignError, CosignatureCollector, Cosigner, NoteNotStored, Witness, WitnessStorage,
 };
 use symbolon_state::entry::Kind;
+use symbolon_state::records::AnchorRecord;
 use symbolon_state::{Fault, levels, query};
 use symbolon_store::{AuditFault, LocalOp, LocalRecords, Store, StoreFault};
 use symbolon_wire::roster::Roster;
@@ -49,13 +51,34 @@ const COSIGNED_RECORD_KIND: u8 = 0x08;
 /// signed checkpoints that contradict each other.
 const FORKED_RECORD_KIND: u8 = 0x09;
 
+/// The last key byte of the local record beside a cosigned checkpoint that counts the gaps of that log which were
+/// recorded before the checkpoint was stored.
+const GAP_COUNT_SUFFIX: u8 = 1;
+
+/// Evidence that contradicts this node's own audit log.
+#[derive(Debug, Clone)]
+pub(crate) struct Contradiction {
+    pub(crate) description: String,
+    /// The details if the log has lost entries, or `None` if this node's keys have signed two histories.
+    pub(crate) rollback: Option<Rollback>,
+}
+
+/// What is known about a checkpoint that this node has signed, and that its audit log no longer begins with.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Rollback {
+    /// The boot that signed the checkpoint.
+    pub(crate) boot_counter: u64,
+    /// The number of gaps that were recorded when this was noticed. The next one ends the contradiction.
+    gap_count: u64,
+}
+
 /// What this node knows from cosigning the other nodes' audit logs, and the status of its own audit log.
 pub(crate) struct AuditWitnessState {
     witness: tokio::sync::Mutex<Witness>,
     /// The nodes that signed two histories of their audit logs.
     forked: RwLock<BTreeSet<u16>>,
-    /// A description of the evidence that contradicts this node's own audit log, if there is any.
-    contradiction: Mutex<Option<String>>,
+    /// The evidence that contradicts this node's own audit log, if there is any.
+    contradiction: Mutex<Option<Contradiction>>,
     /// The reason why this node's own audit log fails verification, or `None` if no failure was found.
     defect: Mutex<Option<String>>,
     /// The number of entries of this node's audit log that t other nodes have cosigned.
@@ -113,7 +136,7 @@ impl AuditWitnessState {
             if let (Some(first), Some(second)) = fork_notes {
                 forked.push((node, (first, second)));
             }
-            let is_forked = |anchor: &symbolon_state::records::AnchorRecord| !anchor.forked.is_empty();
+            let is_forked = |anchor: &AnchorRecord| !anchor.forked.is_empty();
             if query::audit_anchor(&view, node)?.is_some_and(|anchor| is_forked(&anchor)) {
                 forked_in_log.push(node);
             }
@@ -135,8 +158,8 @@ impl AuditWitnessState {
         self.cosigned.load(Ordering::Relaxed)
     }
 
-    /// Returns a description of the evidence that contradicts this node's own audit log, if there is any.
-    pub(crate) fn contradiction(&self) -> Option<String> {
+    /// Returns the evidence that contradicts this node's own audit log, if there is any.
+    pub(crate) fn contradiction(&self) -> Option<Contradiction> {
         self.contradiction.lock().clone()
     }
 
@@ -148,7 +171,8 @@ impl AuditWitnessState {
     /// Returns the problem that status reports for this node's own audit log: evidence that contradicts it, or else the
     /// reason why it does not verify.
     pub(crate) fn problem(&self) -> Option<String> {
-        self.contradiction().or_else(|| self.defect.lock().clone())
+        let contradiction = self.contradiction().map(|contradiction| contradiction.description);
+        contradiction.or_else(|| self.defect.lock().clone())
     }
 
     /// Returns the nodes that signed two conflicting histories of their audit logs.
@@ -167,16 +191,27 @@ impl AuditWitnessState {
         self.expedite.notify_one();
     }
 
-    /// Records the first evidence that contradicts this node's own audit log. The node then signs no more checkpoints
-    /// of that log.
-    fn record_contradiction(&self, what: String) {
+    /// Records the first evidence that contradicts this node's own audit log, or a fork in any case. The node then signs
+    /// no more checkpoints of that log.
+    fn record_contradiction(&self, description: String, rollback: Option<Rollback>) {
         let mut contradiction = self.contradiction.lock();
-        if contradiction.is_none() {
+        if contradiction.is_none() || rollback.is_none() {
             tracing::error!(
-                what,
-                "this node's audit log is contradicted; it will no longer be signed"
+                what = description,
+                "this node's audit log is contradicted; it is not signed unless operators record a gap"
             );
-            *contradiction = Some(what);
+            *contradiction = Some(Contradiction { description, rollback });
+        }
+    }
+
+    /// Forgets a rollback for which operators have since recorded a gap. The log now has `gap_count` gaps.
+    fn forget_recorded_rollback(&self, gap_count: u64) {
+        let is_recorded = |contradiction: &mut Contradiction| {
+            let rollback = contradiction.rollback;
+            rollback.is_some_and(|rollback| rollback.gap_count < gap_count)
+        };
+        if self.contradiction.lock().take_if(is_recorded).is_some() {
+            tracing::info!("operators have recorded the gap in this node's audit log; it continues");
         }
     }
 }
@@ -203,6 +238,26 @@ impl CosignMemory {
     }
 }
 
+/// Makes `witness` forget its checkpoint of the audit log of node `log`, once for each gap that operators have recorded
+/// in that log. The checkpoint may cover entries that are lost.
+async fn forget_note_before_gap(member: &Member, witness: &mut Witness, log: u16) -> Result<(), RoundError> {
+    let gap_count = anchor_record(member, log)?.gap_count;
+    let count_key = record_key(COSIGNED_RECORD_KIND, log, GAP_COUNT_SUFFIX);
+    let known_count = member.local.get(&count_key).map_err(AuditFault::from)?;
+    let known_count = known_count.and_then(|bytes| bytes.as_ref().try_into().ok());
+    if gap_count <= known_count.map_or(0, u64::from_be_bytes) {
+        return Ok(());
+    }
+    let batch = vec![
+        LocalOp::Delete(record_key(COSIGNED_RECORD_KIND, log, 0)),
+        LocalOp::Put(count_key, Bytes::copy_from_slice(&gap_count.to_be_bytes())),
+    ];
+    let written = member.local.write(batch, Durability::Synced).await;
+    written.map_err(AuditFault::from)?;
+    witness.forget_note(log);
+    Ok(())
+}
+
 impl WitnessStorage for CosignMemory {
     async fn store_note(&self, log: u16, note: Bytes) -> Result<(), NoteNotStored> {
         self.write(vec![LocalOp::Put(record_key(COSIGNED_RECORD_KIND, log, 0), note)])
@@ -218,17 +273,18 @@ impl WitnessStorage for CosignMemory {
     }
 }
 
-/// Returns the newest anchor of the audit log of `node` that this node has applied.
-pub(crate) fn newest_anchor(member: &Member, node: u16) -> Result<Option<Anchor>, Fault> {
+fn anchor_record(member: &Member, node: u16) -> Result<AnchorRecord, Fault> {
     let reader = member.store.reader();
-    let Some(record) = query::audit_anchor(&ViewAdapter::new(&reader), node)? else {
-        return Ok(None);
-    };
-    let checkpoint = Checkpoint::read_unverified(&record.checkpoint).map_err(|_| Fault::InvariantViolated {
-        rule: "an anchor is a checkpoint",
-    })?;
-    Ok(Some(Anchor {
-        head: checkpoint.head(),
+    Ok(query::audit_anchor(&ViewAdapter::new(&reader), node)?.unwrap_or_default())
+}
+
+/// Returns the newest anchor of the audit log of `node` that this node has applied. After a gap, there may be none
+/// until the log is anchored again.
+pub(crate) fn newest_anchor(member: &Member, node: u16) -> Result<Option<Anchor>, Fault> {
+    let record = anchor_record(member, node)?;
+    let head = record.head()?.filter(|_| !record.checkpoint.is_empty());
+    Ok(head.map(|head| Anchor {
+        head,
         note: record.checkpoint,
         log_index: record.log_index,
     }))
@@ -255,6 +311,8 @@ pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) 
     };
     let memory = CosignMemory(member.local.clone());
     let mut witness = member.audit_witness.witness.lock().await;
+    let forgotten = forget_note_before_gap(member, &mut witness, from).await;
+    forgotten.map_err(|failure| error(Code::Internal, failure.to_string(), "see the node's log"))?;
     let result = witness
         .handle_offer(from, &key, offer, cosigner, &memory, member.provider.as_ref())
         .await;
@@ -302,7 +360,7 @@ pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) 
 pub(crate) async fn handle_fork(member: &Member, node: u16) {
     if node == member.node {
         let reason = "this node's keys signed two histories of it; another node may run with this node's keys";
-        member.audit_witness.record_contradiction(reason.to_owned());
+        member.audit_witness.record_contradiction(reason.to_owned(), None);
         return;
     }
     let is_new = member.audit_witness.forked.write().insert(node);
@@ -326,10 +384,7 @@ pub(crate) async fn collect(member: Arc<Member>) {
             () = member.audit_witness.expedite.notified() => {}
         }
         // Until this boot's keys are logged, no node could check its signatures.
-        if member.serving_state().rejection_code().is_some()
-            || !member.is_announced()
-            || member.audit_witness.contradiction().is_some()
-        {
+        if member.serving_state().rejection_code().is_some() || !member.is_announced() {
             continue;
         }
         if let Err(failed) = round(&member).await {
@@ -347,7 +402,7 @@ async fn round(member: &Arc<Member>) -> Result<(), RoundError> {
     if member.audit_witness.contradiction().is_some() {
         return Ok(());
     }
-    let anchored_size = anchor.as_ref().map_or(0, |anchor| anchor.head.size);
+    let anchored_size = anchor.map_or(0, |head| head.size);
     let anchors_enabled = member.published.load().feature_level >= levels::AUDIT_ANCHORS;
     let is_cosigned = member.audit_witness.cosigned_size() >= size;
     if size == 0 || (is_cosigned && (anchored_size >= size || !anchors_enabled)) {
@@ -360,33 +415,45 @@ async fn round(member: &Arc<Member>) -> Result<(), RoundError> {
         cosign(member, &note, head).await?;
     }
     if member.audit_witness.contradiction().is_none() && anchors_enabled && head.size > anchored_size {
-        propose_anchor(member, note, head, anchor.map(|anchor| anchor.head)).await?;
+        propose_anchor(member, note, head, anchor).await?;
     }
     Ok(())
 }
 
-/// Compares this node's audit log with its newest anchor. This must run before the node signs any checkpoint of that
-/// log. A node whose disk was restored has a different log, and a checkpoint of it would contradict the anchor.
-pub(crate) fn compare_anchor(member: &Member) -> Result<Option<Anchor>, RoundError> {
-    let anchor = newest_anchor(member, member.node)?;
-    if let Some(anchor) = &anchor
-        && !member.audit.has_prefix(anchor.head)?
+/// Compares this node's audit log with its newest anchor, and returns the tree that the next anchor must extend. This
+/// must run before the node signs any checkpoint of that log. A node whose disk was restored has a different log, and a
+/// checkpoint of it would contradict the anchor.
+pub(crate) fn compare_anchor(member: &Member) -> Result<Option<TreeHead>, RoundError> {
+    let record = anchor_record(member, member.node)?;
+    member.audit_witness.forget_recorded_rollback(record.gap_count);
+    let anchored_head = record.head()?;
+    if let Some(head) = anchored_head
+        && member.audit_witness.contradiction().is_none()
+        && !member.audit.has_prefix(head)?
     {
-        let size = member.audit.durable_size();
-        contradicted_by(member, "the replicated log holds an anchor", anchor.head, size);
+        let boot_counter = match verify_own_checkpoint(member, &record.checkpoint)? {
+            Some((_, boot_counter)) => boot_counter,
+            None => audit_gap::recorded(member)?.last().map_or(0, |gap| gap.boot_counter),
+        };
+        let rollback = Rollback {
+            boot_counter,
+            gap_count: record.gap_count,
+        };
+        contradicted_by(member, "the replicated log holds an anchor", head, rollback);
     }
-    Ok(anchor)
+    Ok(anchored_head)
 }
 
-/// Records that this node's audit log of `size` entries does not match the size and Merkle root in `head`. `source`
-/// says where `head` came from.
-fn contradicted_by(member: &Member, source: &str, head: TreeHead, size: u64) {
+/// Records that this node's audit log does not match the size and Merkle root in `head`. `source` says where `head`
+/// came from.
+fn contradicted_by(member: &Member, source: &str, head: TreeHead, rollback: Rollback) {
+    let size = member.audit.durable_size();
     let reason = if head.size > size {
         format!("{source} over {} entries; this log has {size}", head.size)
     } else {
         format!("{source} over {} entries that are not those of this log", head.size)
     };
-    member.audit_witness.record_contradiction(reason);
+    member.audit_witness.record_contradiction(reason, Some(rollback));
 }
 
 /// Asks the other nodes to cosign `note`, a signed checkpoint of this node's audit log. `head` is the size and Merkle
@@ -449,7 +516,7 @@ async fn request_cosignature(
     let mut start = Bytes::new();
     let mut consistency = Vec::new();
     if !remembered.known.is_empty() {
-        let Some(known_head) = verify_own_checkpoint(member, &remembered.known)? else {
+        let Some((known_head, signing_boot)) = verify_own_checkpoint(member, &remembered.known)? else {
             tracing::warn!(
                 node,
                 "a node remembers a checkpoint of this log that this node has not signed"
@@ -457,12 +524,20 @@ async fn request_cosignature(
             return Ok(None);
         };
         if !member.audit.has_prefix(known_head)? {
-            contradicted_by(
-                member,
-                &format!("node {node} cosigned a checkpoint"),
-                known_head,
-                head.size,
-            );
+            // A node that has not applied the last gap still remembers a checkpoint from before it.
+            let gaps = audit_gap::recorded(member)?;
+            if gaps.last().is_none_or(|gap| signing_boot >= gap.boot_counter) {
+                let rollback = Rollback {
+                    boot_counter: signing_boot,
+                    gap_count: gaps.len() as u64,
+                };
+                contradicted_by(
+                    member,
+                    &format!("node {node} cosigned a checkpoint"),
+                    known_head,
+                    rollback,
+                );
+            }
             return Ok(None);
         }
         if known_head.size > head.size {
@@ -508,21 +583,19 @@ async fn send_cosign_request(member: &Member, node: u16, offer: v1::Cosign) -> O
     }
 }
 
-/// Returns the audit log size and Merkle root that the checkpoint `note` states, or `None` unless one of this node's
-/// boots signed it.
-fn verify_own_checkpoint(member: &Member, note: &[u8]) -> Result<Option<TreeHead>, RoundError> {
+/// Returns the audit log size and Merkle root that the checkpoint `note` states, and the counter of the boot that signed
+/// it. Returns `None` unless that is one of this node's boots.
+fn verify_own_checkpoint(member: &Member, note: &[u8]) -> Result<Option<(TreeHead, u64)>, RoundError> {
     let origin = audit::origin(member.roster.cluster, member.node);
-    let mut keys = vec![member.boot.checkpoint.verifying_key()];
     let reader = member.store.reader();
-    for statement in own_boots::all(&member.local, &ViewAdapter::new(&reader), member.node)? {
-        let key = <[u8; 32]>::try_from(statement.checkpoint_key.as_ref()).ok();
-        keys.extend(key.and_then(|key| Ed25519VerifyingKey::from_bytes(&key).ok()));
-    }
-    let verified = keys
-        .iter()
-        .rev()
-        .find_map(|key| Checkpoint::verify(note, &origin, key, member.provider.as_ref()).ok());
-    Ok(verified.map(|checkpoint| checkpoint.head()))
+    let statements = own_boots::all(&member.local, &ViewAdapter::new(&reader), member.node)?;
+    let verify = |statement: &v1::BootKeys| {
+        let key = <[u8; 32]>::try_from(statement.checkpoint_key.as_ref()).ok()?;
+        let key = Ed25519VerifyingKey::from_bytes(&key).ok()?;
+        let checkpoint = Checkpoint::verify(note, &origin, &key, member.provider.as_ref()).ok()?;
+        Some((checkpoint.head(), statement.boot_counter))
+    };
+    Ok(statements.iter().chain([&member.boot.statement]).rev().find_map(verify))
 }
 
 /// Proposes a signed `checkpoint` of this node's audit log as an anchor in the replicated log. `head` is the size and

@@ -376,6 +376,7 @@ pub(crate) async fn announce_boot_keys(member: Arc<Member>) {
     loop {
         if member.is_announced() {
             unseal_keys::catch_up(&member).await;
+            member.note_rejoined().await;
             member.set_serving_state(ServingState::Serving);
             return;
         }

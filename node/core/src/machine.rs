@@ -272,6 +272,7 @@ impl StateMachine for NodeMachine {
                     | Effect::Issuers
                     | Effect::Authorities
                     | Effect::WentOn
+                    | Effect::RestoreRecorded
                     | Effect::Lost { .. }
             )
         };

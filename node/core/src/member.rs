@@ -18,6 +18,7 @@ use crate::old_clients::OldClients;
 use crate::peers::{Peers, SilenceFlag, node_at_seat, raft_id};
 use crate::release::{DecisionSender, unreadable_state_error};
 use crate::requests::Client;
+use crate::restore::RestoreState;
 use crate::tasks::Tasks;
 use crate::unseal_keys::UnsealKeys;
 use crate::watchers::Watchers;
@@ -93,7 +94,7 @@ impl ServingState {
             Self::Frozen(index) => format!("contradicted by other nodes at log index {index}"),
             Self::Superseded(counter) => {
                 format!(
-                    "boot {counter} of this node counts instead. If its disk was restored, restart it once; otherwise two \
+                    "boot {counter} of this node counts instead. If its disk was rolled back, restart it once; otherwise two \
                      processes have its keys: stop the wrong one"
                 )
             }
@@ -214,6 +215,8 @@ pub struct Member {
     pub(crate) unseal: Arc<dyn UnsealKeys>,
     /// When this node's data was restored from a backup, in Unix milliseconds, or 0 if it never was.
     pub(crate) restored_ms: u64,
+    /// What this node has found out about that restore.
+    pub(crate) restore: RestoreState,
     /// When the newest complete backup of this node began, in Unix milliseconds, or 0 if none is known.
     pub backed_up_ms: AtomicU64,
     /// The address at which others reach this node, according to its configuration.

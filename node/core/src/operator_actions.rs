@@ -10,6 +10,7 @@ use symbolon_crypto::Hash;
 use symbolon_policy::PolicySet;
 use symbolon_state::rosters::Successor;
 use symbolon_state::{Fault, View, issuers, query};
+use symbolon_wire::audit_gaps::RECORD_GAP_ACTION;
 use symbolon_wire::certificates::CERTS_FOLDER;
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::jwt;
@@ -251,6 +252,15 @@ pub(crate) fn change_entry(
                 entry.policies.clear();
             }
             return Ok(Some(entry));
+        }
+        Payload::RecordGaps(record) => (
+            RECORD_GAP_ACTION,
+            "audit".to_owned(),
+            v1::AuditGap::to_purpose(&record.gaps),
+        ),
+        Payload::ConfirmRestore(confirmation) => {
+            let details = format!("restored at {}", format_timestamp(confirmation.restored_ms));
+            ("confirmRestore", "nodes".to_owned(), details)
         }
         Payload::LoseNode(lose) => ("loseNode", format!("nodes/{}", lose.node), String::new()),
         Payload::Put(_)

@@ -3,6 +3,7 @@
 
 use crate::boot_admission;
 use crate::cosign;
+use crate::duplicate_processes;
 use crate::evidence::VerifiedBootStatement;
 use crate::gossip;
 use crate::member::{Member, count, error};
@@ -75,7 +76,11 @@ pub fn verify_introduction(
     if node != certified_node {
         return Err(IntroductionError::Untrusted);
     }
+    let logged_counter = member.published.load().boots.get(&node).map_or(0, |boot| boot.counter);
+    // A restored node must learn of its later boots, even if this node has only seen them in the log.
+    let logged_successor = || (boot.counter < logged_counter).then(|| member.logged_boot(node))?;
     let newer = member.fences.superseding(node, &BootId::of(statement));
+    let newer = newer.or_else(logged_successor);
     // An earlier build would skip the entry that declared a node lost, and continue from a different state.
     let too_old = boot.feature_level < levels::LOST_NODES && !member.published.load().lost.is_empty();
     let refusal = if member.is_lost(node) {
@@ -93,7 +98,6 @@ pub fn verify_introduction(
     if let Some(refusal) = refusal {
         return Err(IntroductionError::Rejected(refusal));
     }
-    let logged_counter = member.published.load().boots.get(&node).map_or(0, |boot| boot.counter);
     if boot.tls_key != *tls_key || boot.counter < logged_counter || node == member.node || member.is_excluded(node) {
         return Err(IntroductionError::Untrusted);
     }
@@ -106,16 +110,27 @@ pub fn verify_introduction(
 /// All locks are released before the response is sent. Otherwise a node that does not read its response would block the
 /// others.
 pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys), bytes: Bytes) -> Option<Bytes> {
+    let request = decode::<v1::PeerRequest>(bytes, PEER_FRAME_BYTES_MAX).map(|request| request.kind);
+    let screening = match &request {
+        Ok(Some(peer_request::Kind::Admission(_))) => Ok(()),
+        Ok(Some(peer_request::Kind::Repair(_) | peer_request::Kind::MaskKey(_))) => {
+            duplicate_processes::require_logged(member, node, statement).await
+        }
+        _ => duplicate_processes::screen(member, node, statement).await,
+    };
     // While this guard is held, this node does not report its log position to a newer boot of that node.
     let fence_guard = match member.fences.admit_frame(node, &BootId::of(statement)).await {
         Ok(fence_guard) => fence_guard,
         Err(newer) => return Some(boot_admission::encode_superseded(*newer)),
     };
-    let request = decode::<v1::PeerRequest>(bytes, PEER_FRAME_BYTES_MAX).map(|request| request.kind);
+    if let Err(rejection) = screening {
+        let result = Some(peer_response::Result::Error(rejection));
+        return Some(v1::PeerResponse { result }.encode_to_vec().into());
+    }
     let result = match request {
         Ok(Some(peer_request::Kind::Admission(question))) => {
             drop(fence_guard);
-            boot_admission::answer(member, node, statement, question.last).await
+            boot_admission::answer(member, node, statement, &question).await
         }
         Ok(Some(peer_request::Kind::Raft(frame))) => {
             if member.serving_state().stopped_code().is_some() || member.heads.lock().is_outvoted(node) {

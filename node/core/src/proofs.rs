@@ -3,7 +3,7 @@
 
 use crate::answers::{Answer, RequestContext};
 use crate::audit::Entries;
-use crate::cosign;
+use crate::cosign::{self, Contradiction};
 use crate::machine::ViewAdapter;
 use crate::member::{error, unknown_key_error};
 use crate::own_boots;
@@ -14,7 +14,7 @@ use symbolon_crypto::checkpoint::{KeyId, key_id};
 use symbolon_crypto::cosignature::{cosigner_id, signers};
 use symbolon_crypto::sign::Ed25519VerifyingKey;
 use symbolon_policy::Action;
-use symbolon_state::{Fault, query};
+use symbolon_state::{Fault, query, restores};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1::{self, response};
 use symbolon_wire::{Code, audit};
@@ -32,9 +32,18 @@ impl RequestContext<'_> {
         comparison.map_err(|failure| error(Code::Internal, failure.to_string(), "see the node's log"))?;
         match self.member.audit_witness.contradiction() {
             None => Ok(()),
-            Some(evidence) => {
-                let message = format!("the audit log of node {} is contradicted: {evidence}", self.member.node);
-                let next = "keep its disk, because the missing entries were stored there; see: symbolon status";
+            Some(Contradiction { description, rollback }) => {
+                let message = format!(
+                    "the audit log of node {} is contradicted: {description}",
+                    self.member.node
+                );
+                let next = match rollback {
+                    Some(_) => format!(
+                        "if you have restored this node, record the gap: symbolon audit gap record {}",
+                        self.member.node
+                    ),
+                    None => "keep its disk; see: symbolon status".to_owned(),
+                };
                 Err(error(Code::AuditBroken, message, next))
             }
         }
@@ -59,7 +68,10 @@ impl RequestContext<'_> {
             boots: vec![boot.statement.clone()],
             ..v1::AnchorReply::default()
         };
-        if let Some(anchor) = cosign::newest_anchor(self.member, log).map_err(unreadable_state_error)? {
+        // The gaps are read last, so that the reply has every gap that precedes its anchor.
+        let anchor = cosign::newest_anchor(self.member, log).map_err(unreadable_state_error)?;
+        reply.gaps = self.with_context(|context| restores::gaps(context.view, log))?;
+        if let Some(anchor) = anchor {
             let head = anchor.head;
             let statement = boot.signer.anchored(log, head.size, &head.root, anchor.log_index);
             let signature = boot.signing.sign(&statement);

@@ -184,7 +184,12 @@ fn parse(member: &Member, bytes: Bytes) -> Result<(request::Kind, u32), v1::Erro
 async fn dispatch(context: &RequestContext<'_>, kind: request::Kind) -> Result<response::Result, v1::Error> {
     let RequestContext { member, client, .. } = context;
     let state = member.serving_state();
-    if let (Some(code), false) = (state.stopped_code(), matches!(kind, request::Kind::Status(_))) {
+    let is_answered_anyway = match &kind {
+        request::Kind::Status(_) => true,
+        request::Kind::Audit(_) => state.stopped_code() == Some(Code::Frozen),
+        _ => false,
+    };
+    if let (Some(code), false) = (state.stopped_code(), is_answered_anyway) {
         let message = format!("node {}: {}", member.node, state.reason());
         return Err(error(code, message, "see: symbolon status"));
     }
@@ -213,6 +218,7 @@ async fn dispatch(context: &RequestContext<'_>, kind: request::Kind) -> Result<r
         request::Kind::LostFragments(request) => context.lost_fragments(request.unproven).await,
         request::Kind::Policies(policies) => context.policies(policies).await,
         request::Kind::Principals(principals) => context.principals(principals).await,
+        request::Kind::Revoked(request) => context.revoked(request).await,
         request::Kind::Login(login) => context.log_in(login).await,
         request::Kind::Attempts(_) => context.attempts().await,
         request::Kind::Holders(request) => context.holders(request).await,

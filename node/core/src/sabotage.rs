@@ -271,3 +271,52 @@ pub(crate) fn apply(kind: u16) {
         panic!("sabotage: a defect in apply");
     }
 }
+
+/// Acts as a thief with a copy of a node's HSM token, while [`Bug::SkipsAdmission`] is enabled. It never asks to be
+/// admitted, but requests repairs and mask keys, and proposes its own boot. It logs what it gets.
+pub(crate) async fn ask_without_admission(member: &Member) {
+    use symbolon_wire::Message;
+    use symbolon_wire::v1::peer_response::Result as Answer;
+
+    while Bug::SkipsAdmission.on() {
+        let helper = |node: &u16| v1::Helper {
+            node: (*node).into(),
+            boot_counter: member.published.load().boots.get(node).map_or(0, |boot| boot.counter),
+        };
+        let others = member.peers.nodes();
+        for (node, third_node) in others.iter().zip(others.iter().rev()) {
+            let session = Bytes::from_static(&[7; 32]);
+            let repair = v1::Repair {
+                session: session.clone(),
+                helpers: others.iter().map(helper).collect(),
+                ..v1::Repair::default()
+            };
+            let mask_key = v1::MaskKeyQuestion {
+                session,
+                receiver: (*third_node).into(),
+                helpers: [node, &member.node].map(helper).into(),
+            };
+            let own_boot = v1::Propose {
+                kind: Kind::BootKeys.number().into(),
+                payload: member.boot.statement.encode_to_vec().into(),
+            };
+            for request in [
+                Asked::Repair(repair),
+                Asked::MaskKey(mask_key),
+                Asked::Propose(own_boot),
+            ] {
+                match member
+                    .peers
+                    .ask_for_secret(*node, request, Duration::from_secs(2))
+                    .await
+                {
+                    Ok((Answer::Error(rejection), _)) => tracing::warn!(node, why = rejection.message, "was refused"),
+                    Ok(_) => tracing::warn!(node, "was served"),
+                    Err(failure) => tracing::warn!(node, %failure, "got no answer"),
+                }
+            }
+        }
+        tracing::warn!("a lie was told");
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}

@@ -26,6 +26,7 @@ use crate::operator_actions::{self, PendingAuditEntries};
 use crate::peers::{Peers, RaftTransport, SilenceFlag, raft_id};
 use crate::rate_limits;
 use crate::release::{self, DecisionSender};
+use crate::restore::RestoreState;
 use crate::snapshot_marks;
 use crate::snapshot_signatures;
 use crate::succession::{self, Handover};
@@ -96,7 +97,7 @@ pub enum StartError {
     Admit(#[from] AdmitError),
     /// Another boot of this node has replaced this one.
     #[error(
-        "another boot of this node counts: number {counter}. If its disk was restored, restart it, and its boot counter continues \
+        "another boot of this node counts: number {counter}. If its disk was rolled back, restart it, and its boot counter continues \
          from there; if a second process runs with its keys, stop that one first"
     )]
     Superseded {
@@ -316,6 +317,7 @@ impl Member {
         let tasks = Tasks::default();
         let audit = Arc::new(NodeAudit::new(store.audit()?, audit, archive, tasks.clone()));
         let audit_witness = AuditWitnessState::open(&store, &roster, &audit)?;
+        let restore = RestoreState::open(&store.local(), restored_ms)?;
         let (releases, decision_queue) = DecisionSender::new();
         let masks = Secret::try_fill(|seed: &mut [u8; 32]| host.random(seed));
         let masks = MaskSeed::new(masks.map_err(StartError::Randomness)?);
@@ -340,6 +342,7 @@ impl Member {
             duplicates: DuplicateProcesses::default(),
             unseal,
             restored_ms,
+            restore,
             backed_up_ms: AtomicU64::new(0),
             address,
             silent,
@@ -442,6 +445,8 @@ impl Member {
 }
 
 async fn join(member: &Arc<Member>) -> Result<(), StartError> {
+    #[cfg(feature = "sabotage")]
+    crate::sabotage::ask_without_admission(member).await;
     match member.admission_position {
         Some(position) => member.consensus.admit(position).await?,
         None => boot_admission::run(member).await?,
@@ -567,6 +572,7 @@ async fn handle_effects(
             | Effect::Audited(_)
             | Effect::IssuerKeys
             | Effect::WentOn
+            | Effect::RestoreRecorded
             | Effect::Successor
             | Effect::Succeeded
             | Effect::SnapshotMark => {}

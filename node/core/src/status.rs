@@ -1,12 +1,13 @@
 //! The status that a node reports about itself.
 
+use crate::audit_gap;
 use crate::cosign;
 use crate::machine::ViewAdapter;
 use crate::member::{Member, ServingState};
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
 use symbolon_consensus::{Storage, StoreFault, WriteKind};
-use symbolon_state::{Clock, levels};
+use symbolon_state::{Clock, levels, restores};
 use symbolon_wire::{tls, v1};
 
 /// Returns this node's status.
@@ -27,6 +28,10 @@ pub fn status(member: &Member) -> v1::StatusReply {
     let mark = member.consensus.watch_snapshot_marks().borrow().clone();
     let counting = member.inventory.is_counting();
     let [fragments, fragments_missing, fragments_unproven] = member.inventory.counts();
+    let unrecorded_gap = audit_gap::unrecorded(member).unwrap_or_else(|fault| {
+        tracing::error!(%fault, "failed to compare the audit log with its anchor");
+        None
+    });
     v1::StatusReply {
         node: member.node.into(),
         state: state.to_owned(),
@@ -83,6 +88,10 @@ pub fn status(member: &Member) -> v1::StatusReply {
         readings: readings(member),
         restored_ms: member.restored_ms,
         backed_up_ms: member.backed_up_ms.load(Ordering::Relaxed),
+        restore: member.restore.status(),
+        restore_confirmed_ms: restores::confirmed_ms(&ViewAdapter::new(&member.store.reader())).unwrap_or_default(),
+        unrecorded_gap,
+        audit_gaps: audit_gap::recorded(member).map_or(0, |gaps| gaps.len() as u64),
         address: member.address.clone(),
         copies: member
             .duplicates

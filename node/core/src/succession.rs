@@ -200,6 +200,17 @@ pub(crate) async fn submit_signature(
         );
         return Err(error(Code::BadSignature, message, ""));
     }
+    // Such a node would enter the roster, and then fail to apply the log. Builds below this level do not state theirs.
+    let level = member.published.load().feature_level;
+    if level >= levels::RESTORES && signed.build_level < level {
+        let message = format!(
+            "the build of node {} does not support feature level {level}, which is active: install the version that the \
+             other nodes run, and start it again",
+            signature.node
+        );
+        tracing::warn!("{message}");
+        return Err(error(Code::UnknownVersion, message, ""));
+    }
     if next
         .missing_signers()
         .iter()
@@ -237,6 +248,7 @@ async fn sign(member: &Arc<Member>) -> Result<(), String> {
     };
     let signed = v1::SuccessorSigned {
         version: next.roster.version,
+        build_level: levels::max_supported(),
         signature: Some(v1::NodeSignature {
             node: member.node.into(),
             signature: Bytes::copy_from_slice(&signature),

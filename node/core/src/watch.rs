@@ -3,7 +3,7 @@
 //! response is sent.
 
 use crate::answers::{Answer, RequestContext};
-use crate::member::error;
+use crate::member::{Member, error};
 use crate::release::unreadable_state_error;
 use crate::watchers::WatchSlot;
 use std::time::Duration;
@@ -12,12 +12,37 @@ use symbolon_custody::gate::{self, DecisionContext, Recorded, Ruling};
 use symbolon_custody::replies::refusal_error;
 use symbolon_policy::Action;
 use symbolon_state::Fault;
+use symbolon_state::entry::Kind;
 use symbolon_wire::Code;
 use symbolon_wire::change::Target;
+use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::limits::WATCH_WAIT_MS_MAX;
+use symbolon_wire::v1::command_body::Payload;
 use symbolon_wire::v1::{self, response};
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
+
+/// The maximum number of log bytes that are searched for changes which are no longer buffered. It covers what a busy
+/// cluster logs while a watch waits for one response.
+const SEARCHED_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Returns whether the replicated log shows that nothing has changed at `target` within a range of indices. A restart
+/// empties the buffer of changes, and the position of an idle watch is up to one response older than that.
+fn is_untouched(member: &Member, target: &Target, range: (u64, u64)) -> bool {
+    let touches_target = |command: ParsedCommand| match &command.payload {
+        Payload::Put(put) => target.covers(&put.path),
+        Payload::Metadata(change) => target.covers(&change.path),
+        Payload::Delete(versions) | Payload::Undelete(versions) | Payload::Destroy(versions) => {
+            target.covers(&versions.path)
+        }
+        _ => false,
+    };
+    member
+        .consensus
+        .check_applied_entries(range, SEARCHED_BYTES_MAX, |kind, bytes| {
+            kind != Kind::Command.number() || !ParsedCommand::parse(bytes.clone()).is_ok_and(touches_target)
+        })
+}
 
 /// How long a woken watch waits for further changes. They are reported together, which avoids a permission check for
 /// each change.
@@ -151,7 +176,13 @@ impl RequestContext<'_> {
             // This node lags behind what the client has seen on others.
             return Ok((Ok(empty_reply(upto)), false));
         }
-        let page = match self.member.changes.page(target, after, upto) {
+        let page = self.member.changes.page(target, after, upto).or_else(|behind| {
+            match behind.floor <= upto && is_untouched(self.member, target, (after, behind.floor)) {
+                true => self.member.changes.page(target, behind.floor, upto),
+                false => Err(behind),
+            }
+        });
+        let page = match page {
             Ok(page) => page,
             Err(behind) => {
                 let message = format!(

@@ -62,7 +62,7 @@ pub fn answer<E>(
         last: report.last.map(|(term, index)| v1::LogPlace { term, index }),
         admitted: report.admitted,
         signature: Bytes::copy_from_slice(&signature),
-        fences: Vec::new(),
+        ..v1::AdmissionAnswer::default()
     })
 }
 

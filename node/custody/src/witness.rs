@@ -143,6 +143,12 @@ impl Witness {
             .unwrap_or_default()
     }
 
+    /// Forgets the last checkpoint of the audit log of node `log`, because operators have recorded a gap in that log.
+    /// Evidence of a fork is kept.
+    pub fn forget_note(&mut self, log: u16) {
+        self.last_cosigned.remove(&log);
+    }
+
     /// Handles a request (`offer`) to cosign a checkpoint of an audit log. `log` is the index of the node that owns
     /// that log, and its checkpoints must be signed by `key`. Requests are handled one at a time, because `self` stays
     /// borrowed until the offered checkpoint is stored.

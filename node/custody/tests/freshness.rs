@@ -127,6 +127,8 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
             | Payload::SetCaKeys(_)
             | Payload::RevokeCertificate(_)
             | Payload::SetIssuer(_)
+            | Payload::RecordGaps(_)
+            | Payload::ConfirmRestore(_)
             | Payload::RemoveIssuer(_) => false,
         }
     }
@@ -143,6 +145,8 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
                     Payload::Delete(versions.clone()),
                     Payload::Undelete(versions.clone()),
                     Payload::Destroy(versions),
+                    Payload::RecordGaps(Default::default()),
+                    Payload::ConfirmRestore(Default::default()),
                     Payload::Metadata(v1::SetMetadata {
                         path: path.to_owned(),
                         secret: secret.bytes().to_vec().into(),

@@ -39,7 +39,9 @@ impl Event {
     }
 
     /// Removes the record of the event.
-    pub(crate) fn forget(self, data: &Path) -> std::io::Result<()> {
-        std::fs::remove_file(data.join(self.file_name()))
+    pub(crate) fn forget(self, data: &Path) -> Result<(), BackupCommandError> {
+        let path = data.join(self.file_name());
+        std::fs::remove_file(&path).map_err(file_error(&path))?;
+        sync(data)
     }
 }

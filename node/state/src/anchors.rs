@@ -12,13 +12,34 @@ use symbolon_crypto::Hash;
 use symbolon_crypto::checkpoint::Checkpoint;
 use symbolon_crypto::limits::PROOF_HASHES_MAX;
 use symbolon_crypto::sign::Ed25519VerifyingKey;
-use symbolon_crypto::witness::{Judged, judge};
+use symbolon_crypto::witness::{Judged, TreeHead, judge};
 use symbolon_wire::statements::Signer;
 use symbolon_wire::{audit, v1};
 
 /// The maximum size in bytes of a signed checkpoint in an anchor: the audit log's name, size and root hash, and one
 /// signature.
 const NOTE_BYTES_MAX: usize = 512;
+
+impl AnchorRecord {
+    /// Returns the tree that the audit log must begin with: that of the anchored checkpoint, or the one from which the
+    /// log continues after a gap. Returns `None` if nothing binds the log yet.
+    pub fn head(&self) -> Result<Option<TreeHead>, Fault> {
+        const BROKEN: Fault = Fault::InvariantViolated {
+            rule: "an anchor is a checkpoint",
+        };
+        if !self.checkpoint.is_empty() {
+            let checkpoint = Checkpoint::read_unverified(&self.checkpoint).map_err(|_| BROKEN)?;
+            return Ok(Some(checkpoint.head()));
+        }
+        if self.continued_size == 0 {
+            return Ok(None);
+        }
+        Ok(Some(TreeHead {
+            size: self.continued_size,
+            root: Hash::try_from(self.continued_root.as_ref()).map_err(|_| BROKEN)?,
+        }))
+    }
+}
 
 impl Machine {
     /// Applies an anchor of a node's audit log. It is accepted if it extends that log's previous anchor.
@@ -51,17 +72,7 @@ impl Machine {
         if !record.forked.is_empty() || offered.size() == 0 {
             return Ok(Vec::new());
         }
-        let fault = Fault::InvariantViolated {
-            rule: "an anchor is a checkpoint",
-        };
-        let anchored_head = match record.checkpoint.is_empty() {
-            true => None,
-            false => Some(
-                Checkpoint::read_unverified(&record.checkpoint)
-                    .map_err(|_| fault)?
-                    .head(),
-            ),
-        };
+        let anchored_head = record.head()?;
         let key = keys::audit_anchor(signer.node);
         match judge(
             anchored_head,
@@ -73,7 +84,8 @@ impl Machine {
                 let record = AnchorRecord {
                     checkpoint: message.checkpoint.clone(),
                     log_index: index,
-                    forked: Bytes::new(),
+                    gap_count: record.gap_count,
+                    ..AnchorRecord::default()
                 };
                 store(records, key, &record);
                 Ok(vec![Effect::AuditAnchored {

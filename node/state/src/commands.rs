@@ -19,6 +19,7 @@ use crate::metadata;
 use crate::operators;
 use crate::policies;
 use crate::records::{Done, PrincipalUse};
+use crate::restores;
 use crate::secrets;
 use crate::signing_keys;
 use crate::suspensions;
@@ -362,6 +363,8 @@ impl Machine {
                 ..Success::default()
             }),
             Payload::LoseNode(lose) => lost::declare_lost(self, records, position.index, lose),
+            Payload::RecordGaps(record) => restores::record_gaps(self, records, position.index, command, &record.gaps),
+            Payload::ConfirmRestore(confirmation) => Ok(restores::confirm(records, confirmation)),
             Payload::SetOperators(set) => {
                 let next = operators::set(records, &self.roster, &self.operators, command, set)?;
                 self.operators = Arc::new(next);

@@ -70,6 +70,10 @@ pub const CERTIFICATE: u8 = 0x30;
 pub const REVOCATION: u8 = 0x31;
 /// Record kind for the counters of certificates, keyed by holder. The record without a holder has the totals.
 pub const CERTIFICATE_COUNTERS: u8 = 0x32;
+/// Record kind for the gaps of audit logs, keyed by node ‖ number.
+pub const AUDIT_GAP: u8 = 0x33;
+/// Record kind for the operators' last confirmation that a restore of the whole cluster is complete.
+pub const CONFIRMED_RESTORE: u8 = 0x34;
 /// The byte that selects the namespace of secrets in the index of names. Each secret's name is stored under its tenant
 /// and folder.
 pub const NAME_SECRET: u8 = 0x40;
@@ -91,6 +95,21 @@ fn key(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
 /// Returns the key of the record that holds log time and the nodes' clock readings.
 pub fn clock() -> Vec<u8> {
     key(CLOCK, &[])
+}
+
+/// Returns the key prefix of the gaps in a node's audit log.
+pub fn audit_gaps(node: u16) -> Vec<u8> {
+    key(AUDIT_GAP, &[&node.to_be_bytes()])
+}
+
+/// Returns the record key of one gap in a node's audit log.
+pub fn audit_gap(node: u16, number: u64) -> Vec<u8> {
+    key(AUDIT_GAP, &[&node.to_be_bytes(), &number.to_be_bytes()])
+}
+
+/// Returns the record key of the last confirmed restore.
+pub fn confirmed_restore() -> Vec<u8> {
+    key(CONFIRMED_RESTORE, &[])
 }
 
 /// Returns the record key of the feature level.

@@ -72,6 +72,9 @@ pub const DELEGATION: u32 = 12;
 /// The feature level from which policies can permit suspending agents, with the action `suspend`.
 pub const POLICY_SUSPENSIONS: u32 = 13;
 
+/// The feature level from which operators can record gaps in audit logs, and confirm a restore of the whole cluster.
+pub const RESTORES: u32 = 14;
+
 /// The feature level of a simulated future build, for tests of rolling upgrades. From this level on, a secret without
 /// its own limit keeps only its newest [`NEXT_VERSIONS_KEPT`] versions, and each write destroys the version that falls
 /// outside them.
@@ -117,6 +120,7 @@ fn needed_for_kind(payload: &Payload) -> u32 {
         Payload::LoseNode(lose) if lose.last.is_some() => LOST_SINCE,
         Payload::Approve(_) | Payload::Limit(_) => APPROVALS,
         Payload::SuspendByPolicy(_) => POLICY_SUSPENSIONS,
+        Payload::RecordGaps(_) | Payload::ConfirmRestore(_) => RESTORES,
         Payload::LoseNode(_) => LOST_NODES,
         Payload::SetIssuer(_) | Payload::RemoveIssuer(_) | Payload::Invite(_) | Payload::Join(_) => LOGINS,
         Payload::SetAudience(set) if set.audience.as_ref().is_some_and(|audience| audience.for_people) => DELEGATION,

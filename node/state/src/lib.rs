@@ -31,6 +31,7 @@ pub mod operators;
 mod policies;
 mod policy_suspensions;
 pub mod query;
+pub mod restores;
 pub mod rosters;
 mod sealing_sessions;
 mod secrets;

@@ -125,6 +125,8 @@ pub enum Effect {
     /// Operators allowed the cluster to go on without its lost nodes. A booting node no longer waits for them to report
     /// their log positions before it takes part.
     WentOn,
+    /// Operators recorded gaps in audit logs, or confirmed the steps after a restore.
+    RestoreRecorded,
     /// Operators declared a node permanently lost.
     Lost {
         /// The index of the node that operators declared permanently lost.

@@ -100,6 +100,19 @@ pub fn principals(view: &(impl View + ?Sized), after: &[u8], limit: usize) -> Re
     }
 }
 
+/// Returns whether `id` names a removed principal or issuer, or is the hash of a key that was replaced.
+pub fn is_revoked(view: &(impl View + ?Sized), id: &[u8]) -> Result<bool, Fault> {
+    if let Ok(key) = Hash::try_from(id) {
+        return Ok(load::<KeyOwner>(view, &keys::registered_key(&key))?.is_some_and(|owner| owner.retired));
+    }
+    let Ok(principal) = PrincipalId::parse(id) else {
+        return Ok(false);
+    };
+    let principal: Option<PrincipalRecord> = load(view, &keys::principal(principal))?;
+    Ok(principal.is_some_and(|principal| principal.removed)
+        || crate::issuers::issuer(view, id)?.is_some_and(|issuer| issuer.removed))
+}
+
 /// Returns the secret at `path`.
 pub fn secret_at(
     view: &(impl View + ?Sized),
@@ -351,6 +364,11 @@ pub fn all_versions(
 /// Returns the current policy set. Version 0 is the empty set.
 pub fn policies(view: &(impl View + ?Sized)) -> Result<PolicyRecord, Fault> {
     Ok(load(view, &keys::policy_head())?.unwrap_or_default())
+}
+
+/// Returns the policy set with the given version, or `None` if there is no such version.
+pub fn policies_at(view: &(impl View + ?Sized), version: u64) -> Result<Option<PolicyRecord>, Fault> {
+    load(view, &keys::policy(version))
 }
 
 /// Returns the current feature level.

@@ -152,7 +152,9 @@ impl ValidationContext<'_> {
 fn signatures_needed(payload: &Payload, operators: &Operators) -> u32 {
     match payload {
         Payload::SetOperators(_) | Payload::GoOn(_) | Payload::LoseNode(_) => operators.needed,
-        Payload::Policies(_) => operators.policy_signatures,
+        Payload::Policies(_) | Payload::RecordGaps(_) => operators.policy_signatures,
+        // This only silences a reminder.
+        Payload::ConfirmRestore(_) => 1,
         Payload::Register(_)
         | Payload::Remove(_)
         | Payload::Rekey(_)

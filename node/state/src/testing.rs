@@ -415,6 +415,7 @@ impl TestCluster {
     pub fn successor_signed(&self, node: u16, identity: &SigningKey) -> v1::SuccessorSigned {
         let next = self.machine.successor().expect("operators signed one");
         v1::SuccessorSigned {
+            build_level: symbolon_wire::FEATURE_LEVEL,
             version: next.roster.version,
             signature: Some(v1::NodeSignature {
                 node: node.into(),

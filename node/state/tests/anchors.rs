@@ -9,8 +9,9 @@ use symbolon_crypto::witness::TreeHead;
 use symbolon_state::entry::Kind;
 use symbolon_state::records::AnchorRecord;
 use symbolon_state::testing::TestCluster;
-use symbolon_state::{Effect, query};
-use symbolon_wire::{audit, v1};
+use symbolon_state::{Effect, query, restores};
+use symbolon_wire::v1::command_body::Payload;
+use symbolon_wire::{Code, audit, v1};
 
 /// The value of `fork_at` for a log that does not fork.
 const HONEST: u64 = u64::MAX;
@@ -204,4 +205,109 @@ fn anchors_do_not_count_before_every_node_supports_them() {
     let anchor = fixture.anchor(0, 9, HONEST);
     assert_eq!(fixture.apply(&anchor), []);
     assert_eq!(fixture.record(), AnchorRecord::default());
+}
+
+/// Returns a cluster of two operators whose first node has anchored 9 entries, and a gap for that node. Its log has kept 4
+/// of those entries, and has 2 new ones.
+fn restored_log() -> (Fixture, v1::AuditGap) {
+    let mut fixture = Fixture {
+        world: TestCluster::new(40, 3, 2),
+    };
+    let anchor = fixture.anchor(0, 9, HONEST);
+    fixture.apply(&anchor);
+    let signer = fixture.world.signer(0);
+    let gap = v1::AuditGap {
+        node: signer.node.into(),
+        number: 1,
+        surviving_size: 4,
+        anchored_size: 9,
+        anchored_root: Bytes::copy_from_slice(&tree(9, HONEST).root()),
+        size: 6,
+        root: Bytes::copy_from_slice(&tree(6, 4).root()),
+        boot_counter: signer.boot_counter,
+        from_ms: 1,
+        until_ms: 2,
+    };
+    (fixture, gap)
+}
+
+fn record_gap(gap: &v1::AuditGap) -> Payload {
+    Payload::RecordGaps(v1::RecordAuditGaps {
+        gaps: vec![gap.clone()],
+    })
+}
+
+#[test]
+fn a_log_continues_after_a_gap_that_enough_operators_have_signed() {
+    let (mut fixture, gap) = restored_log();
+    let (continued, old_anchor) = (fixture.anchor(6, 12, 4), fixture.record().checkpoint);
+    let world = &mut fixture.world;
+    let command = world.command_with(record_gap(&gap), &[&world.operators[0]], &[1; 32]);
+    assert_eq!(world.submit(&command).code, Code::TooFewSignatures as u32);
+    assert_eq!(fixture.apply(&continued), []);
+
+    assert_eq!(fixture.world.submit_as_operators(record_gap(&gap)).code, 0);
+    let old_history = fixture.anchor(9, 12, HONEST);
+    assert_eq!(fixture.apply(&old_history), []);
+    assert_eq!(fixture.apply(&continued).len(), 1);
+    assert_eq!(fixture.head().size, 12);
+    let recorded = restores::gaps(&fixture.world.records, fixture.world.signer(0).node).unwrap();
+    assert_eq!((recorded.len(), recorded[0].signers.len()), (1, 2));
+    assert_eq!(recorded[0].anchor, old_anchor, "the lost anchor remains as evidence");
+    let repeated = fixture.world.submit_as_operators(record_gap(&gap));
+    assert_eq!(repeated.code, Code::Conflict as u32);
+}
+
+#[test]
+fn a_gap_must_describe_the_current_state_of_its_log() {
+    let (mut fixture, gap) = restored_log();
+    let before = fixture.record();
+    let changes: [fn(&mut v1::AuditGap); 7] = [
+        |gap| gap.node = 9,
+        |gap| gap.number = 2,
+        |gap| gap.anchored_size = 8,
+        |gap| gap.anchored_root = Bytes::from_static(&[0; 32]),
+        |gap| gap.surviving_size = 7,
+        |gap| gap.boot_counter += 1,
+        |gap| gap.root.clear(),
+    ];
+    for change in changes {
+        let mut wrong = gap.clone();
+        change(&mut wrong);
+        assert_ne!(
+            fixture.world.submit_as_operators(record_gap(&wrong)).code,
+            0,
+            "{wrong:?}"
+        );
+        assert_eq!(fixture.record(), before);
+    }
+}
+
+#[test]
+fn no_gap_excuses_a_fork() {
+    let (mut fixture, gap) = restored_log();
+    let fork = fixture.anchor(0, 9, 4);
+    fixture.apply(&fork);
+    assert!(!fixture.record().forked.is_empty());
+    let outcome = fixture.world.submit_as_operators(record_gap(&gap));
+    assert_eq!(outcome.code, Code::Conflict as u32);
+}
+
+#[test]
+fn a_gap_that_names_no_anchor_leaves_the_anchor_in_place() {
+    let (mut fixture, gap) = restored_log();
+    let gap = v1::AuditGap {
+        anchored_size: 0,
+        anchored_root: Bytes::new(),
+        ..gap
+    };
+    assert_eq!(fixture.world.submit_as_operators(record_gap(&gap)).code, 0);
+    let rewritten = fixture.anchor(6, 12, 4);
+    assert_eq!(fixture.apply(&rewritten), []);
+    assert_eq!(fixture.head().size, 9);
+}
+
+#[test]
+fn each_seeded_bug_is_found_by_its_test_here() {
+    symbolon_sabotage::caught_in(file!());
 }

@@ -8,6 +8,7 @@
 
 pub mod audience;
 pub mod audit;
+pub mod audit_gaps;
 pub mod certificates;
 pub mod change;
 pub mod codes;
@@ -69,4 +70,4 @@ impl From<v1::request::Kind> for v1::Request {
 /// it, so that honest nodes apply the log identically during a rolling upgrade.
 ///
 /// `docs/operations/upgrade.md` lists what each level adds.
-pub const FEATURE_LEVEL: u32 = 13;
+pub const FEATURE_LEVEL: u32 = 14;

@@ -284,6 +284,7 @@ fn peer_seeds(boot: &v1::BootKeys) -> Vec<(&'static str, Vec<u8>)> {
             admitted: true,
             signature: Bytes::from_static(&[0; 64]),
             fences: vec![boot.clone()],
+            ..v1::AdmissionAnswer::default()
         }),
         v1::peer_response::Result::Cosigned(v1::Cosigned {
             boot_counter: 1,

@@ -508,6 +508,12 @@ bugs! {
     "A node forgets at its own boot which boots of the others it vouched to."
     FenceNotSynced "fence-not-synced" at "node/core/src/fences.rs" breaks "claim 13"
         Fails "testing/simulation/tests/fences.rs" "fences::a_raised_fence_survives_a_power_cut";
+    "A process with a copy of a node's keys skips admission, and asks for repairs and mask keys."
+    SkipsAdmission "skips-admission" at "node/core/src/sabotage.rs" breaks "claim 17"
+        Found "testing/cluster/tests/clone.rs" "clone::a_copy_that_skips_admission_gets_nothing_and_is_reported";
+    "A gap that names no anchor still releases the audit log from its anchor."
+    AnyGapReplacesAnchor "any-gap-replaces-anchor" at "node/state/src/restores.rs" breaks "claim 12"
+        Fails "node/state/tests/anchors.rs" "anchors::a_gap_that_names_no_anchor_leaves_the_anchor_in_place";
     "A second process of a node is answered although the first one answers."
     CopyAnswered "copy-answered" at "node/core/src/duplicate_processes.rs" breaks "a copied disk does not displace the original"
         Found "testing/cluster/tests/clone.rs" "clone::nodes_that_answer_a_copy_let_it_displace_the_original";

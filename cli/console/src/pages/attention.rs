@@ -98,6 +98,7 @@ fn label(kind: Kind) -> Label {
         Kind::Anomaly => ("Anomaly", Tone::Warning),
         Kind::Denied => ("Denied", Tone::Bad),
         Kind::Replacement => ("Replacing", Tone::Warning),
+        Kind::Restore => ("Restored", Tone::Warning),
         Kind::Repair => ("Repairing", Tone::Warning),
         Kind::NodeWarning => ("Warning", Tone::Warning),
         Kind::Gateway => ("Gateway", Tone::Warning),

@@ -6,6 +6,7 @@ use maud::{Markup, html};
 use symbolon_monitor::Snapshot;
 use symbolon_monitor::attention::Kind;
 use symbolon_monitor::nodes::{NodeLocation, leader, lost_nodes, serving_count};
+use symbolon_monitor::restore::backup_age;
 use symbolon_monitor::text::format_count;
 use symbolon_wire::Code;
 use symbolon_wire::v1::StatusReply;
@@ -103,11 +104,11 @@ pub(super) fn summary(view: &View<'_>) -> Markup {
 }
 
 pub(crate) fn page(view: &View<'_>) -> Page {
-    use Kind::{Development, Integrity, NoQuorum, NodeDown, NodeWarning, Repair, Replacement};
+    use Kind::{Development, Integrity, NoQuorum, NodeDown, NodeWarning, Repair, Replacement, Restore};
     let items = view.select_attention_items(|item| {
         matches!(
             item.kind,
-            NoQuorum | Integrity | NodeDown | Replacement | Repair | NodeWarning | Development
+            NoQuorum | Integrity | NodeDown | Replacement | Restore | Repair | NodeWarning | Development
         )
     });
     let topology = &view.snapshot.topology;
@@ -126,7 +127,7 @@ pub(crate) fn page(view: &View<'_>) -> Page {
 
 fn node_table(view: &View<'_>) -> Markup {
     let headers = html! {
-        th { "Node" } th { "State" } th { "Address" } th { "Version" } th { "Key storage" }
+        th { "Node" } th { "State" } th { "Address" } th { "Version" } th { "Key storage" } th { "Last backup" }
         th.number { "Applied entries" } th.number { "Audit entries" }
     };
     let rows = html! {
@@ -138,10 +139,11 @@ fn node_table(view: &View<'_>) -> Markup {
                 @if let Some(status) = node.status {
                     td { (text::short(&status.software)) small { "feature level " (status.feature_level) } }
                     td.wrap { (text::short(&status.token)) }
+                    td { (backup_age(status)) }
                     td.number { (number(status.applied)) }
                     td.number { (number(status.audit_size)) small { (number(status.audit_cosigned)) " cosigned" } }
                 } @else {
-                    td.quiet colspan="4" { "No status" }
+                    td.quiet colspan="5" { "No status" }
                 }
             }
         }

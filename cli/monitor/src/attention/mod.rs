@@ -2,6 +2,7 @@
 
 pub mod agents;
 pub mod nodes;
+mod restores;
 pub mod services;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,8 @@ pub enum Kind {
     Integrity,
     /// A node does not answer, does not serve, or lags behind.
     NodeDown,
+    /// Steps remain after a node or the cluster was restored.
+    Restore,
     /// A principal waits for an approval.
     Pending,
     /// A principal is suspended for a time, or is suspended and still makes requests.

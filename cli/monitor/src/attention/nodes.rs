@@ -9,7 +9,7 @@ use symbolon_client::Code;
 use symbolon_wire::frame::NO_ROOM;
 use symbolon_wire::v1::StatusReply;
 
-use super::{Item, Kind};
+use super::{Item, Kind, restores};
 use crate::command::Command;
 use crate::nodes::{Answer, lost_nodes, serving_count};
 
@@ -68,7 +68,8 @@ pub fn items(answers: &[Answer], threshold: usize, now_ms: u64) -> Vec<Item> {
             .into_iter()
             .map(move |text| Item::new(kind).report(text).command(command.clone()))
     };
-    warnings.into_iter().flat_map(to_items).collect()
+    let items = warnings.into_iter().flat_map(to_items);
+    items.chain(restores::items(answers, &statuses)).collect()
 }
 
 fn quorum_warning(serving: usize, nodes: usize, threshold: usize) -> Option<String> {
@@ -124,6 +125,12 @@ fn not_serving_warnings(answers: &[Answer], statuses: &[NodeStatus<'_>]) -> Vec<
         match status.state.as_str() {
             "serving" => {}
             "degraded" => warnings.push(format!("node {node} releases nothing: {}", status.reason)),
+            "frozen" => warnings.push(format!(
+                "node {node} is frozen: {}\n  if this lasts, the others may lack a revocation that it has applied. Do not \
+                 restart it; save its log, and follow docs/operations/frozen-node.md: symbolon audit export --node {node} \
+                 --to frozen-{node}",
+                status.reason
+            )),
             state => {
                 let recovery_advice = recovery_advice(&status.reason, answers);
                 warnings.push(format!("node {node} is {state}: {}{recovery_advice}", status.reason));
@@ -373,7 +380,7 @@ fn fragment_warnings(node: u16, status: &StatusReply) -> Vec<String> {
 /// Returns the faults that a node reports in its own audit log and in the logs of others.
 pub fn audit_faults(node: u16, status: &StatusReply) -> Vec<String> {
     let mut faults = Vec::new();
-    if !status.audit_fault.is_empty() {
+    if !status.audit_fault.is_empty() && !restores::awaits_gap_of_restore(status) {
         let fault = symbolon_cli_common::output::printable(&status.audit_fault);
         faults.push(format!("the audit log of node {node} does not verify: {fault}"));
     }

@@ -168,6 +168,7 @@ async fn try_join(
     {
         let signature = machine.identity.sign(&roster_signature(&next.hash));
         let signed = v1::SuccessorSigned {
+            build_level: symbolon_state::levels::max_supported(),
             version: next.version,
             signature: Some(v1::NodeSignature {
                 node: node.into(),

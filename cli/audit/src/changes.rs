@@ -1,0 +1,289 @@
+//! Parses the audit entries that record changes (docs/specs/audit.md, "Events that are recorded"), and finds the changes
+//! on which several logs agree.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::UNIX_EPOCH;
+
+use bytes::Bytes;
+use symbolon_wire::rights::SIGNED_BY;
+use symbolon_wire::v1::{AuditLeaf, Suspension};
+
+use crate::follow::Entry;
+
+/// The actions of the entries that record changes to secrets.
+const SECRET_ACTIONS: [&str; 5] = ["write", "delete", "undelete", "destroy", "writeMetadata"];
+
+/// A change that a node has applied, with everything on which logs must agree. The order is that of the replicated log.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Change {
+    /// The log time of the change, in Unix milliseconds.
+    pub log_time_ms: u64,
+    /// The index of the change in the replicated log.
+    pub log_index: u64,
+    request_hash: Bytes,
+    /// The action, such as `removeAgent`.
+    pub action: String,
+    /// What was changed: a path, or the name of a principal.
+    pub subject: String,
+    /// The node's description of the change.
+    pub details: String,
+    /// The name of the principal that made the change.
+    pub author: String,
+    versions: Versions,
+}
+
+/// The versions of a secret that a change has affected. Its entry names only the first, the last and their number.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Versions {
+    first: u64,
+    last: u64,
+    count: u64,
+}
+
+impl Versions {
+    fn of(leaf: &AuditLeaf) -> Self {
+        let last = leaf.version;
+        let parse = |line: &String| {
+            let (count, range) = line.split_once(" versions from ")?;
+            Some((range.split_once(" to ")?.0.parse().ok()?, count.parse().ok()?))
+        };
+        let several = leaf.policies.iter().find_map(parse);
+        let (first, count) = several.unwrap_or((last, u64::from(last > 0)));
+        Self { first, last, count }
+    }
+
+    /// Returns the range in which all affected versions lie.
+    #[must_use]
+    pub fn range(self) -> RangeInclusive<u64> {
+        self.first..=self.last
+    }
+
+    /// Returns whether `version` was certainly affected.
+    #[must_use]
+    pub fn includes(self, version: u64) -> bool {
+        let is_contiguous = self.last.checked_sub(self.first) == self.count.checked_sub(1);
+        self.range().contains(&version) && (is_contiguous || version == self.first || version == self.last)
+    }
+}
+
+/// What a `changeAgent` entry says has changed, apart from the owner and the purpose.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AgentChange {
+    /// Whether all suspensions were lifted.
+    pub is_resumed: bool,
+    /// Whether the keys were replaced, or the entry was cut off before it could say so.
+    pub has_new_keys: bool,
+    /// The new groups.
+    pub groups: Option<Vec<String>>,
+    /// The new expiry, in Unix milliseconds.
+    pub expires_ms: Option<u64>,
+}
+
+/// What a change did to its subject.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect<'a> {
+    /// An agent was registered or invited.
+    AgentRegistered,
+    /// An agent was removed.
+    AgentRemoved,
+    /// An agent was suspended.
+    AgentSuspended(Suspension),
+    /// An agent's registration was changed.
+    AgentChanged(AgentChange),
+    /// The policies were replaced.
+    PoliciesApplied,
+    /// The operators were replaced by those with these names. `None` if the entry was cut off.
+    OperatorsSet(Option<Vec<&'a str>>),
+    /// The issuer with this name was removed.
+    IssuerRemoved(&'a str),
+    /// The audience with this name was removed.
+    AudienceRemoved(&'a str),
+    /// The certificate with this serial number was revoked.
+    CertificateRevoked(Vec<u8>),
+    /// This version of a secret was written.
+    Written(u64),
+    /// Versions of a secret were deleted.
+    Deleted(Versions),
+    /// Versions of a secret were undeleted.
+    Undeleted(Versions),
+    /// Versions of a secret were destroyed.
+    Destroyed(Versions),
+    /// Any other change, or one whose description cannot be parsed.
+    Other,
+}
+
+impl Change {
+    /// Returns the change that an entry records, or `None` for the entry of a request or of a denied change.
+    #[must_use]
+    pub fn of(leaf: &AuditLeaf) -> Option<Self> {
+        let is_change = SECRET_ACTIONS.contains(&leaf.action.as_str())
+            || leaf.action == "revokeCertificate"
+            || leaf.policies.iter().any(|line| line.starts_with(SIGNED_BY));
+        // An unsealing has signers too, but is not a command.
+        let was_applied = leaf.source.is_empty() && leaf.allowed && !leaf.request_hash.is_empty();
+        (is_change && was_applied && leaf.action != "unseal").then(|| Self {
+            log_time_ms: leaf.log_time_ms,
+            log_index: leaf.state_index,
+            request_hash: Bytes::copy_from_slice(&leaf.request_hash),
+            action: leaf.action.clone(),
+            subject: leaf.resource.clone(),
+            details: leaf.purpose.clone(),
+            author: leaf.principal_name.clone(),
+            versions: Versions::of(leaf),
+        })
+    }
+
+    /// Returns what the change did.
+    #[must_use]
+    pub fn effect(&self) -> Effect<'_> {
+        self.parse_effect().unwrap_or(Effect::Other)
+    }
+
+    fn parse_effect(&self) -> Option<Effect<'_>> {
+        let details = self.details.as_str();
+        Some(match self.action.as_str() {
+            "registerAgent" | "inviteAgent" => Effect::AgentRegistered,
+            "removeAgent" => Effect::AgentRemoved,
+            "suspendAgent" => Effect::AgentSuspended(parse_suspension(details)?),
+            "changeAgent" => Effect::AgentChanged(parse_agent_change(details)),
+            "applyPolicies" => Effect::PoliciesApplied,
+            "setOperators" => {
+                Effect::OperatorsSet(details.split_once("; ").map(|(names, _)| names.split(", ").collect()))
+            }
+            "removeIssuer" => Effect::IssuerRemoved(self.subject.split_once('/')?.1),
+            "removeAudience" => Effect::AudienceRemoved(self.subject.split_once('/')?.1),
+            "revokeCertificate" => {
+                let (serial, _) = details.strip_prefix("serial ")?.split_once(' ')?;
+                Effect::CertificateRevoked(hex::decode(serial).ok()?)
+            }
+            "write" => Effect::Written(self.versions.last),
+            "delete" => Effect::Deleted(self.versions),
+            "undelete" => Effect::Undeleted(self.versions),
+            "destroy" => Effect::Destroyed(self.versions),
+            _ => Effect::Other,
+        })
+    }
+}
+
+/// Parses the `purpose` of a `suspendAgent` entry.
+#[must_use]
+pub fn parse_suspension(text: &str) -> Option<Suspension> {
+    if text.is_empty() {
+        return Some(Suspension::default());
+    }
+    let (scope, until) = text.strip_prefix("from ")?.split_once(", until ")?;
+    Some(Suspension {
+        path: if scope == "everything" { "" } else { scope }.to_owned(),
+        until_ms: match until.split("; ").next()? {
+            "it is resumed" => 0,
+            time => parse_time(time)?,
+        },
+    })
+}
+
+fn parse_agent_change(text: &str) -> AgentChange {
+    // The owner and the purpose are free text, and come after the other parts except for the last.
+    let is_structured = |part: &&str| !part.starts_with("owner ") && !part.starts_with("purpose ");
+    let parts = || text.split("; ").take_while(is_structured);
+    let groups = parts().find_map(|part| part.strip_prefix("groups "));
+    let names = |list: &str| {
+        list.split(", ")
+            .filter(|name| !name.is_empty())
+            .map(str::to_owned)
+            .collect()
+    };
+    AgentChange {
+        is_resumed: parts().next() == Some("resumed"),
+        has_new_keys: text.rsplit("; ").next() == Some("new keys") || text.ends_with('…'),
+        groups: groups.map(names),
+        expires_ms: parts().find_map(|part| parse_time(part.strip_prefix("until ")?)),
+    }
+}
+
+/// Parses an RFC 3339 time into Unix milliseconds.
+#[must_use]
+pub fn parse_time(text: &str) -> Option<u64> {
+    let time = humantime::parse_rfc3339(text).ok()?;
+    time.duration_since(UNIX_EPOCH).ok()?.as_millis().try_into().ok()
+}
+
+/// The changes in several logs, each with the nodes whose logs have it.
+#[derive(Debug, Default)]
+pub struct Tally(BTreeMap<Change, BTreeSet<u16>>);
+
+impl Tally {
+    /// Counts an entry if it records a change for which `is_wanted` holds. A log counts once, however often it repeats
+    /// a change.
+    pub fn add(&mut self, entry: &Entry, is_wanted: impl Fn(&Change) -> bool) {
+        if let Some(change) = Change::of(&entry.leaf).filter(is_wanted) {
+            self.0.entry(change).or_default().insert(entry.node);
+        }
+    }
+
+    /// Returns all changes, oldest first, each with the nodes whose logs have it.
+    pub fn into_changes(self) -> impl DoubleEndedIterator<Item = (Change, BTreeSet<u16>)> {
+        self.0.into_iter()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn leaf(action: &str, purpose: &str, lines: &[&str]) -> AuditLeaf {
+        AuditLeaf {
+            action: action.to_owned(),
+            purpose: purpose.to_owned(),
+            policies: lines.iter().map(|line| (*line).to_owned()).collect(),
+            allowed: true,
+            version: 5,
+            request_hash: Bytes::from_static(&[1; 32]),
+            ..AuditLeaf::default()
+        }
+    }
+
+    #[test]
+    fn requests_and_denied_changes_are_not_changes() {
+        let destruction = leaf("destroy", "", &[]);
+        assert!(Change::of(&destruction).is_some());
+        let lookup = AuditLeaf {
+            source: "10.0.0.1".into(),
+            ..destruction.clone()
+        };
+        let denied = AuditLeaf {
+            allowed: false,
+            ..destruction
+        };
+        assert_eq!((Change::of(&lookup), Change::of(&denied)), (None, None));
+    }
+
+    #[test]
+    fn only_versions_that_were_certainly_affected_are_included() {
+        let included = |lines: &[&str]| {
+            let versions = Versions::of(&leaf("destroy", "", lines));
+            (0..8).filter(|version| versions.includes(*version)).collect::<Vec<_>>()
+        };
+        assert_eq!(included(&[]), [5]);
+        assert_eq!(included(&["4 versions from 2 to 5"]), [2, 3, 4, 5]);
+        assert_eq!(included(&["3 versions from 2 to 5"]), [2, 5]);
+    }
+
+    #[test]
+    fn free_text_neither_resumes_an_agent_nor_hides_a_rekey() {
+        let change = parse_agent_change("resumed; groups a, b; until 1970-01-01T00:00:09Z; new keys");
+        let expected = AgentChange {
+            is_resumed: true,
+            has_new_keys: true,
+            groups: Some(vec!["a".into(), "b".into()]),
+            expires_ms: Some(9_000),
+        };
+        assert_eq!(change, expected);
+        assert_eq!(parse_agent_change("groups ").groups, Some(Vec::new()));
+        assert_eq!(
+            parse_agent_change("purpose x; resumed; groups admins"),
+            AgentChange::default()
+        );
+        assert!(parse_agent_change("purpose very long…").has_new_keys);
+    }
+}

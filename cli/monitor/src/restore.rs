@@ -1,0 +1,65 @@
+//! What the nodes report about backups and restores.
+
+use symbolon_wire::v1::{RestoreStatus, StatusReply};
+
+use crate::nodes::{Answer, median};
+
+/// The last restore of the whole cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClusterRestore {
+    /// When t nodes had been restored, in Unix milliseconds.
+    pub time_ms: u64,
+    /// When the last of the nodes was restored, in Unix milliseconds, according to that node alone.
+    pub last_node_ms: u64,
+    /// The log index up to which no change was lost. It is the lowest that a node reports, so that a single node cannot
+    /// hide a lost change.
+    pub surviving_index: u64,
+    /// Whether an operator has confirmed that the steps after this restore are done.
+    pub is_confirmed: bool,
+}
+
+impl ClusterRestore {
+    /// Returns the restore of the whole cluster that t nodes report, if there is one.
+    pub fn of(answers: &[Answer]) -> Option<Self> {
+        let restores = statuses(answers).filter_map(|(_, status)| status.restore);
+        let mut restores: Vec<RestoreStatus> = restores.filter(|restore| restore.with_cluster).collect();
+        restores.sort_unstable_by_key(|restore| restore.restored_ms);
+        let time_ms = restores.get(answers.len() / 2)?.restored_ms;
+        let indices = restores.iter().map(|restore| restore.surviving_index);
+        Some(Self {
+            time_ms,
+            last_node_ms: restores.last()?.restored_ms,
+            surviving_index: indices.filter(|index| *index != 0).min()?,
+            is_confirmed: {
+                let is_confirming = |(_, status): &(u16, &StatusReply)| status.restore_confirmed_ms >= time_ms;
+                statuses(answers).filter(is_confirming).count() > answers.len() / 2
+            },
+        })
+    }
+}
+
+fn statuses(answers: &[Answer]) -> impl Iterator<Item = (u16, &StatusReply)> {
+    answers
+        .iter()
+        .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)))
+}
+
+/// Describes the age of a node's last backup, such as `5 h ago` or `none known`.
+pub fn backup_age(status: &StatusReply) -> String {
+    match status.clock_ms.saturating_sub(status.backed_up_ms) / 60_000 {
+        _ if status.backed_up_ms == 0 => "none known".to_owned(),
+        minutes @ 0..120 => format!("{minutes} min ago"),
+        minutes @ 120..2_880 => format!("{} h ago", minutes / 60),
+        minutes => format!("{} days ago", minutes / 1_440),
+    }
+}
+
+/// Lists the age of each node's last backup in one line. Returns `None` if no node answers.
+pub fn describe_backups(answers: &[Answer]) -> Option<String> {
+    statuses(answers).next()?;
+    let ages = statuses(answers).map(|(node, status)| format!("node {node} {}", backup_age(status)));
+    Some(match median(answers, |status| status.backed_up_ms) {
+        None => "last backups: none known".to_owned(),
+        Some(_) => format!("last backups: {}", ages.collect::<Vec<_>>().join(", ")),
+    })
+}

@@ -1,0 +1,202 @@
+//! Plans what to do about the lost changes of agents. Audit entries name an agent only by its name, which may have been
+//! reused, before the loss or since.
+
+use std::collections::BTreeMap;
+
+use symbolon_audit::changes::{AgentChange, Change, Effect};
+use symbolon_cli_common::times::format_timestamp;
+use symbolon_wire::v1::{self, command_body::Payload};
+
+use crate::lost_changes::LostChanges;
+use crate::plan::Plan;
+use crate::revocation::Revocation;
+
+/// What a series of changes has done to the agent that had a name when the series began.
+#[derive(Default)]
+struct History<'a> {
+    is_removed: bool,
+    /// The suspensions since the last resumption.
+    suspensions: Vec<v1::Suspension>,
+    /// All changes of the registration, combined.
+    change: AgentChange,
+    /// The last registration of another agent under this name.
+    registration: Option<&'a Change>,
+    /// Whether such another agent was removed, suspended or given new keys.
+    is_successor_revoked: bool,
+}
+
+fn histories(changes: &[Change]) -> BTreeMap<&str, History<'_>> {
+    let mut histories: BTreeMap<&str, History<'_>> = BTreeMap::new();
+    for change in changes.iter().filter(|change| is_about_agent(change)) {
+        let history = histories.entry(&change.subject).or_default();
+        match change.effect() {
+            Effect::AgentRegistered => history.registration = Some(change),
+            Effect::AgentChanged(AgentChange {
+                has_new_keys: false, ..
+            }) if history.registration.is_some() => {}
+            _ if history.registration.is_some() => history.is_successor_revoked = true,
+            Effect::AgentSuspended(suspension) => history.suspensions.push(suspension),
+            Effect::AgentChanged(update) => {
+                if update.is_resumed {
+                    history.suspensions.clear();
+                }
+                let combined = &mut history.change;
+                combined.is_resumed |= update.is_resumed;
+                combined.has_new_keys |= update.has_new_keys;
+                combined.groups = update.groups.or(combined.groups.take());
+                combined.expires_ms = update.expires_ms.or(combined.expires_ms);
+            }
+            _ => history.is_removed = true,
+        }
+    }
+    histories
+}
+
+pub(crate) fn is_about_agent(change: &Change) -> bool {
+    matches!(
+        change.effect(),
+        Effect::AgentRegistered | Effect::AgentRemoved | Effect::AgentSuspended(_) | Effect::AgentChanged(_)
+    )
+}
+
+/// The facts that apply to all agents.
+#[derive(Clone, Copy)]
+pub(crate) struct Context {
+    /// Whether this command may remove and change agents: t logs agree, and one signature is enough.
+    pub(crate) may_change: bool,
+    pub(crate) now_ms: u64,
+}
+
+/// Adds the steps for agents. `agents` are the cluster's current principals.
+pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Context, plan: &mut Plan) {
+    let agents: BTreeMap<&str, &v1::Principal> = agents.iter().map(|agent| (agent.name.as_str(), agent)).collect();
+    let later_histories = histories(&changes.later);
+    let unchanged = History::default();
+    for (name, lost) in histories(&changes.lost) {
+        let later = later_histories.get(name).unwrap_or(&unchanged);
+        let was_revoked = lost.is_removed || lost.change.has_new_keys || !lost.suspensions.is_empty();
+        if later.registration.is_some() {
+            if was_revoked || lost.is_successor_revoked {
+                let advice = "an agent of this name was revoked, and the name was registered again since; check that it \
+                              has a new key";
+                plan.advise(name, advice);
+            }
+            continue;
+        }
+        match lost.registration {
+            Some(_) if lost.is_successor_revoked => plan.advise(
+                name,
+                "an agent of this name was registered, and then removed, suspended or rekeyed; register it again only \
+                 with a new key",
+            ),
+            Some(registration) => plan.report(registration, "repeat it if the agent is still needed"),
+            None => {}
+        }
+        // The name cannot have been registered while its previous agent existed, so that one was removed.
+        let lost = History {
+            is_removed: lost.is_removed || lost.registration.is_some(),
+            ..lost
+        };
+        if let Some(agent) = agents.get(name) {
+            plan_agent(agent, &lost, later, context, plan);
+        }
+    }
+
+    // Joining is not logged, so the key of an invitation that was used may work again.
+    let is_reopened = |agent: &&&v1::Principal| {
+        agent.invited_until_ms > context.now_ms && !later_histories.contains_key(agent.name.as_str())
+    };
+    for agent in agents.values().filter(is_reopened) {
+        let advice = "its invitation is open, even if it was used since the backup; if so, remove the agent, and invite \
+                      it again";
+        plan.advise(&agent.name, advice);
+    }
+}
+
+fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, context: Context, plan: &mut Plan) {
+    let name = &agent.name;
+    let suspend = |suspension: &v1::Suspension| Revocation::suspend(agent, suspension, context.now_ms);
+    let full_suspension = suspend(&v1::Suspension::default());
+    if lost.is_removed && context.may_change {
+        return plan.revocations.push(Revocation::remove(agent));
+    }
+    if lost.is_removed {
+        plan.revocations.extend(full_suspension);
+        return plan.advise(
+            name,
+            format!("it was removed: symbolon agent remove {name} --save FILE"),
+        );
+    }
+
+    // This comes before any suspension, because it names the agent's current revision.
+    let is_earlier = |expires_ms: &u64| *expires_ms < agent.expires_ms / 1000 * 1000;
+    let expiry = lost.change.expires_ms.filter(|_| later.change.expires_ms.is_none());
+    let mut needs_full_suspension = false;
+    match expiry.filter(is_earlier) {
+        Some(expires_ms) if expires_ms > context.now_ms && context.may_change => {
+            let change = v1::ChangePrincipal {
+                id: agent.id.clone(),
+                previous: agent.revision,
+                expires_ms,
+                ..v1::ChangePrincipal::default()
+            };
+            let action = format!("expire at {}", format_timestamp(expires_ms));
+            plan.revocations
+                .push(Revocation::command(name, action, Payload::Change(change)));
+        }
+        Some(expires_ms) => {
+            needs_full_suspension = expires_ms <= context.now_ms;
+            let time = format_timestamp(expires_ms);
+            plan.advise(
+                name,
+                format!("its registration was shortened to {time}: symbolon agent change, or remove"),
+            );
+        }
+        None if expiry.is_some_and(|expires_ms| expires_ms > agent.expires_ms) => {
+            plan.advise(
+                name,
+                format!("its registration was extended: symbolon agent change {name} --expires"),
+            );
+        }
+        None => {}
+    }
+    if lost.change.has_new_keys && !later.change.has_new_keys {
+        needs_full_suspension = true;
+        let advice = format!(
+            "its old keys are back, so it stays suspended until: symbolon agent rekey {name} FILE.pub, and then: symbolon \
+             agent resume {name}"
+        );
+        plan.advise(name, advice);
+    }
+
+    let missing_suspensions: Vec<Revocation> = lost.suspensions.iter().filter_map(suspend).collect();
+    if needs_full_suspension {
+        plan.revocations.extend(full_suspension);
+    } else if !later.change.is_resumed {
+        plan.revocations.extend(missing_suspensions);
+    } else if !missing_suspensions.is_empty() {
+        plan.advise(
+            name,
+            "it was suspended, but has been resumed since; check that this was meant",
+        );
+    }
+    if lost.change.is_resumed && lost.suspensions.is_empty() && agent.suspended && !needs_full_suspension {
+        plan.advise(name, format!("it had been resumed: symbolon agent resume {name}"));
+    }
+
+    // Leaving a group can grant access too, if a `forbid` names that group.
+    let groups = lost.change.groups.as_ref().filter(|_| later.change.groups.is_none());
+    if let Some(groups) = groups {
+        let option = |flag: &str, from: &[String], except: &[String]| -> String {
+            let groups = from.iter().filter(|group| !except.contains(group));
+            groups.map(|group| format!(" {flag} {group}")).collect()
+        };
+        let options = option("--leave", &agent.groups, groups) + &option("--join", groups, &agent.groups);
+        if !options.is_empty() {
+            plan.advise(
+                name,
+                format!("its groups were changed: symbolon agent change {name}{options}"),
+            );
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Plans what to do about all other lost changes: those of policies, operators, issuers, audiences and certificates.
+
+use symbolon_audit::changes::{Change, Effect};
+use symbolon_cli_common::failure::Error;
+use symbolon_client::Client;
+use symbolon_wire::operators::Operators;
+use symbolon_wire::v1::{self, command_body::Payload};
+
+use crate::lost_changes::LostChanges;
+use crate::plan::Plan;
+use crate::revocation::Revocation;
+use crate::{agents, secrets};
+
+/// The actions whose loss needs no step.
+const BOOKKEEPING_ACTIONS: [&str; 3] = ["override", "recordGap", "confirmRestore"];
+
+/// Adds the steps for the changes that concern neither agents nor the versions of secrets. `may_change` says whether
+/// this command may remove issuers and audiences.
+pub(crate) async fn plan(
+    client: &Client,
+    changes: &LostChanges,
+    (operators, may_change): (&Operators, bool),
+    plan: &mut Plan,
+) -> Result<(), Error> {
+    let is_other = |change: &&Change| !agents::is_about_agent(change) && !secrets::is_about_secret(change);
+    let lost: Vec<&Change> = changes.lost.iter().filter(is_other).collect();
+    let later: Vec<&Change> = changes.later.iter().filter(is_other).collect();
+    let mut serials = Vec::new();
+    for change in &lost {
+        // If its subject was set up again since, that was a decision of the operators.
+        let may_remove = may_change && later.iter().all(|later| later.subject != change.subject);
+        let count_in = |changes: &[&Change]| changes.iter().filter(|other| is_same(change, other)).count();
+        match change.effect() {
+            // The operators have repeated it. Entries do not show keys, so equal changes are counted.
+            Effect::OperatorsSet(_) if count_in(&later) >= count_in(&lost) => {}
+            Effect::PoliciesApplied => plan.report(
+                change,
+                "permissions that it removed are back until you apply your current policies: symbolon policy apply",
+            ),
+            Effect::OperatorsSet(_) => plan.report(change, "repeat it, even if it only replaced an operator's key"),
+            Effect::IssuerRemoved(name) => {
+                let removal = issuer_removal(client, name).await?;
+                add_removal(change, removal, may_remove, plan);
+            }
+            Effect::AudienceRemoved(name) => {
+                let removal = audience_removal(client, name).await?;
+                add_removal(change, removal, may_remove, plan);
+            }
+            Effect::CertificateRevoked(serial) => serials.push((*change, serial)),
+            _ if BOOKKEEPING_ACTIONS.contains(&change.action.as_str()) => {}
+            _ => plan.report(change, "repeat it if it is still needed"),
+        }
+    }
+
+    let last_operators = lost.iter().rev().find_map(|change| match change.effect() {
+        Effect::OperatorsSet(names) => Some(names),
+        _ => None,
+    });
+    if let Some(names) = last_operators.flatten() {
+        let current_names = operators.list.iter().map(|operator| operator.name.as_str());
+        for name in current_names.filter(|name| !names.contains(name)) {
+            plan.advise(
+                name,
+                format!("this operator was removed, and is back: symbolon operator remove {name}"),
+            );
+        }
+    }
+    match serials.is_empty() {
+        true => Ok(()),
+        false => plan_certificates(client, &serials, changes.is_certain, plan).await,
+    }
+}
+
+fn is_same(first: &Change, second: &Change) -> bool {
+    (&first.action, &first.subject, &first.details) == (&second.action, &second.subject, &second.details)
+}
+
+fn add_removal(change: &Change, removal: Option<Payload>, may_remove: bool, plan: &mut Plan) {
+    let is_planned = plan.revocations.iter().any(|planned| planned.subject == change.subject);
+    match removal.filter(|_| !is_planned) {
+        Some(payload) if may_remove => plan
+            .revocations
+            .push(Revocation::command(&change.subject, "remove", payload)),
+        Some(_) => plan.report(change, "it exists again, so remove it"),
+        None => {}
+    }
+}
+
+async fn issuer_removal(client: &Client, name: &str) -> Result<Option<Payload>, Error> {
+    let mut issuers = client
+        .issuers()
+        .await?
+        .issuers
+        .into_iter()
+        .filter_map(|issuer| issuer.set);
+    let issuer = issuers.find(|issuer| issuer.name == name);
+    Ok(issuer.map(|issuer| Payload::RemoveIssuer(v1::RemoveIssuer { id: issuer.id })))
+}
+
+async fn audience_removal(client: &Client, name: &str) -> Result<Option<Payload>, Error> {
+    let audiences = client.authorities().await?.audiences.unwrap_or_default().audiences;
+    let has_name = |stored: &v1::StoredAudience| stored.audience.as_ref().is_some_and(|audience| audience.name == name);
+    Ok(audiences.into_iter().find(has_name).map(|stored| {
+        Payload::SetAudience(v1::SetAudience {
+            audience: Some(v1::Audience {
+                name: name.to_owned(),
+                ..v1::Audience::default()
+            }),
+            previous: stored.revision,
+            remove: true,
+        })
+    }))
+}
+
+async fn plan_certificates(
+    client: &Client,
+    serials: &[(&Change, Vec<u8>)],
+    is_certain: bool,
+    plan: &mut Plan,
+) -> Result<(), Error> {
+    let certificates = client.certificates(false).await?;
+    for (change, serial) in serials {
+        match certificates.iter().find(|certificate| certificate.serial == *serial) {
+            Some(certificate) if certificate.revoked_ms != 0 => {}
+            Some(certificate) if is_certain => {
+                let payload = Payload::RevokeCertificate(v1::RevokeCertificate {
+                    holder: certificate.holder.clone(),
+                    serial: certificate.serial.clone(),
+                });
+                let action = format!("revoke certificate {}", hex::encode(serial));
+                plan.revocations
+                    .push(Revocation::command(&certificate.holder_name, action, payload));
+            }
+            Some(_) => plan.report(change, "revoke it again: symbolon cert revoke"),
+            None => plan.report(
+                change,
+                "the cluster no longer knows this certificate, so unless it has expired: symbolon ca rekey --leaked",
+            ),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,185 @@
+//! `symbolon recover`: finds the changes that a cluster has lost in a restore or to a false leader, and repeats those
+//! that take access or data away. It never grants anything (docs/operations/backup.md).
+#![forbid(unsafe_code)]
+
+mod agents;
+mod cluster_settings;
+mod lost_changes;
+mod plan;
+pub mod revocation;
+mod secrets;
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args};
+use symbolon_cli_common::confirmation::confirm;
+use symbolon_cli_common::failure::{DONE, Error, usage};
+use symbolon_cli_common::output::{Record, format_count, printable, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::connect_without_deadline;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{format_timestamp, now_ms, parse_past};
+use symbolon_client::{Client, Code};
+use symbolon_monitor::restore::ClusterRestore;
+use symbolon_wire::operators::Operators;
+use symbolon_wire::v1::{self, command_body::Payload};
+
+use lost_changes::{Loss, LostChanges};
+use plan::Plan;
+
+/// The arguments of `symbolon recover`.
+#[derive(Debug, Args)]
+#[command(
+    group(ArgGroup::new("mode").required(true).args(["from", "frozen", "done"])),
+    after_help = "Example:
+  symbolon recover --from /backup/audit-2027-01-15    # after the whole cluster was restored
+  symbolon recover --done                             # after all steps that status lists
+  symbolon recover --frozen frozen-2                  # with the exported log of a frozen node
+
+The command lists the lost changes, and asks before it repeats suspensions, removals, revocations,
+deletions, destructions and erasures. It never grants access, so it suspends an agent that had new keys.
+It lists what you must repeat yourself, such as changes of policies and operators. It can be repeated."
+)]
+pub struct Recover {
+    /// Directory from `symbolon audit export`, written before the loss (repeatable)
+    #[arg(long, value_name = "DIRECTORY")]
+    from: Vec<PathBuf>,
+    /// Exported log of a frozen node: repeat the suspensions and deletions that only it has applied
+    #[arg(long, value_name = "DIRECTORY")]
+    frozen: Option<PathBuf>,
+    /// Confirm that all steps after the restore are done, so that `status` no longer lists them
+    #[arg(long, conflicts_with_all = ["since", "dry_run"])]
+    done: bool,
+    /// Look for lost changes from this time on [default: where the nodes say that the loss begins]
+    #[arg(long, value_parser = parse_past, value_name = "TIME")]
+    since: Option<u64>,
+    /// Only list the lost changes
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Runs `symbolon recover`, and returns its exit code.
+pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error> {
+    let client = connect_without_deadline(settings).await?;
+    let operators = while_waiting("fetching operators", client.operators()).await?;
+    let identity = client.identity();
+    if operators
+        .list
+        .iter()
+        .all(|operator| operator.id != identity.principal())
+    {
+        let message = format!("{} is not an operator of this cluster", identity.name());
+        return Err(
+            Error::new(Code::Denied, message).next("use the identity of an operator from the time of the backups")
+        );
+    }
+    let restore = ClusterRestore::of(&while_waiting("querying every node", client.status()).await);
+    if recover.done {
+        return confirm_restore(&client, restore).await.map(|()| DONE);
+    }
+
+    let changes = match &recover.frozen {
+        Some(export) => lost_changes::from_frozen_node(&client, export, recover.since).await?,
+        None => lost_changes::from_exports(&client, &recover.from, loss(recover.since, restore)?).await?,
+    };
+    let plan = make_plan(&client, &changes, &operators).await?;
+    print_plan(&plan, settings)?;
+    if changes.lost.is_empty() && changes.unconfirmed.is_empty() && recover.frozen.is_none() {
+        say(
+            "warning: these logs have no change that the cluster lacks; use the last export from before the disks were lost",
+        );
+    }
+    if !plan.revocations.is_empty() && !recover.dry_run {
+        let revocations = format_count(plan.revocations.len(), "revocation", "revocations");
+        if !recover.yes {
+            confirm(&format!("Repeat {revocations}?"))?;
+        }
+        revocation::apply_all(&client, &plan.revocations).await?;
+        say(&format!("repeated {revocations}"));
+    }
+    if !plan.manual_steps.is_empty() {
+        let steps = format_count(plan.manual_steps.len(), "step is", "steps are");
+        say(&format!("{steps} left to you; they are listed above"));
+    }
+    Ok(DONE)
+}
+
+fn loss(since_ms: Option<u64>, restore: Option<ClusterRestore>) -> Result<Loss, Error> {
+    match (since_ms, restore) {
+        (Some(since_ms), _) => Ok(Loss::Since(since_ms)),
+        (None, Some(restore)) => Ok(Loss::Restore {
+            time_ms: restore.time_ms,
+            surviving_index: restore.surviving_index,
+        }),
+        (None, None) => Err(no_restore_error().next(
+            "nothing is lost if nodes are restored one at a time. If an earlier build or a disk snapshot has restored \
+             the cluster, pass the time of its oldest backup: --since TIME",
+        )),
+    }
+}
+
+fn no_restore_error() -> Error {
+    usage("the nodes know of no restore of the whole cluster")
+}
+
+async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators) -> Result<Plan, Error> {
+    let may_change = changes.is_certain && operators.identity_signatures <= 1;
+    let context = agents::Context {
+        may_change,
+        now_ms: now_ms()?,
+    };
+    let mut plan = Plan::default();
+    let principals = while_waiting("fetching agents", client.principals()).await?.principals;
+    agents::plan(changes, &principals, context, &mut plan);
+    cluster_settings::plan(client, changes, (operators, may_change), &mut plan).await?;
+    secrets::plan(client, changes, &mut plan).await?;
+    for change in &changes.unconfirmed {
+        plan.report(
+            change,
+            "but too few of the logs have it, so check it before you repeat it",
+        );
+    }
+    Ok(plan)
+}
+
+fn print_plan(plan: &Plan, settings: &Settings) -> Result<(), Error> {
+    let record = |subject: &str, action: &str| Record::new().with("subject", subject).with("action", action);
+    let revocations = plan.revocations.iter();
+    let revocations = revocations.map(|revocation| record(&revocation.subject, &revocation.action));
+    if !settings.output.is_human_readable() {
+        let steps = plan.manual_steps.iter();
+        let steps = steps.map(|step| record(&step.subject, &step.advice).with("automatic", false));
+        let records: Vec<Record> = revocations
+            .map(|record| record.with("automatic", true))
+            .chain(steps)
+            .collect();
+        return settings.output.list(&records, "");
+    }
+    let records: Vec<Record> = revocations.collect();
+    settings.output.list(&records, "there is no revocation to repeat")?;
+    for step in &plan.manual_steps {
+        say(&printable(&format!("to do: {}: {}", step.subject, step.advice)));
+    }
+    Ok(())
+}
+
+async fn confirm_restore(client: &Client, restore: Option<ClusterRestore>) -> Result<(), Error> {
+    let restore = restore.ok_or_else(|| no_restore_error().next("symbolon status"))?;
+    if !restore.is_confirmed {
+        let payload = Payload::ConfirmRestore(v1::ConfirmRestore {
+            // One node must not silence the reminder for later restores.
+            restored_ms: restore.last_node_ms.min(now_ms()?).max(restore.time_ms),
+        });
+        // Commands expire by log time, which lags after an outage.
+        client.ask_node_clocks().await;
+        while_waiting("submitting", revocation::sign_and_submit(client, payload)).await?;
+    }
+    say(&format!(
+        "the restore of {} is confirmed",
+        format_timestamp(restore.time_ms)
+    ));
+    Ok(())
+}

@@ -1,0 +1,213 @@
+//! Finds the changes that a cluster once applied and no longer has, by comparing audit logs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use symbolon_audit::changes::{Change, Tally};
+use symbolon_audit::gap::describe_loss;
+use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanCounts, ScanRange, find_exports, scan, scan_export};
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{format_count, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::times::format_timestamp;
+use symbolon_client::{Client, Code};
+
+/// How far back from its last change a frozen node's log is compared with the others by default, in milliseconds.
+const FROZEN_HISTORY_MS: u64 = 7 * 24 * 3_600_000;
+
+/// The changes that a cluster has lost, and those that it has applied since. All lists are oldest first.
+#[derive(Default)]
+pub(crate) struct LostChanges {
+    pub(crate) lost: Vec<Change>,
+    /// Whether t logs have each change in `lost`. Otherwise one node may have invented them.
+    pub(crate) is_certain: bool,
+    /// The lost changes that fewer than t of the exported logs have.
+    pub(crate) unconfirmed: Vec<Change>,
+    /// The changes that the cluster has applied since the loss.
+    pub(crate) later: Vec<Change>,
+}
+
+/// Where the search for lost changes begins.
+#[derive(Clone, Copy)]
+pub(crate) enum Loss {
+    /// The nodes know that the cluster was restored at this time, and that its log has survived up to this index.
+    Restore { time_ms: u64, surviving_index: u64 },
+    /// The operator knows that nothing before this time was lost.
+    Since(u64),
+}
+
+fn from_time(since_ms: u64) -> ScanRange {
+    ScanRange {
+        since_ms: since_ms.saturating_sub(CLOCK_SKEW_MAX_MS),
+        until_ms: u64::MAX,
+    }
+}
+
+/// Compares verified exports with the cluster's own logs.
+pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss: Loss) -> Result<LostChanges, Error> {
+    let threshold = usize::from(client.roster().threshold);
+    let (Loss::Restore { time_ms: since_ms, .. } | Loss::Since(since_ms)) = loss;
+    let is_wanted = |change: &Change| match loss {
+        Loss::Restore { surviving_index, .. } => change.log_index > surviving_index,
+        Loss::Since(since_ms) => change.log_time_ms.saturating_add(CLOCK_SKEW_MAX_MS) >= since_ms,
+    };
+    let exported = read_exports(client, directories, is_wanted)?;
+    let (live, _) = read_logs(client, since_ms, is_wanted).await?;
+    let live = live.into_changes().filter(|(_, nodes)| nodes.len() >= threshold);
+    let mut live: BTreeSet<Change> = live.map(|(change, _)| change).collect();
+
+    let mut changes = LostChanges {
+        is_certain: true,
+        ..LostChanges::default()
+    };
+    let mut shared = Vec::new();
+    for (change, nodes) in exported.into_changes() {
+        match (live.contains(&change), nodes.len() >= threshold) {
+            (true, _) => shared.push(change),
+            (false, true) => changes.lost.push(change),
+            (false, false) => changes.unconfirmed.push(change),
+        }
+    }
+    // What both have before the first lost change has survived. What they have after it is from a newer export.
+    let first_lost_index = changes.lost.first().map_or(u64::MAX, |change| change.log_index);
+    for survivor in shared.iter().filter(|change| change.log_index < first_lost_index) {
+        live.remove(survivor);
+    }
+    changes.later = live.into_iter().collect();
+    Ok(changes)
+}
+
+/// Verifies and reads exported logs, and reports up to which time they are complete.
+fn read_exports(client: &Client, directories: &[PathBuf], is_wanted: impl Fn(&Change) -> bool) -> Result<Tally, Error> {
+    let threshold = usize::from(client.roster().threshold);
+    let mut tally = Tally::default();
+    let mut ends: Vec<(u64, u16)> = Vec::new();
+    for directory in directories {
+        let exports = if directory.is_file() {
+            Vec::new()
+        } else {
+            find_exports(directory)?
+        };
+        if exports.is_empty() {
+            return Err(usage(format!("{} holds no exported audit log", directory.display()))
+                .because("exports as JSON lines or for a SIEM have no signatures, so they cannot be verified")
+                .next("pass a directory that symbolon audit export --to DIRECTORY has written"));
+        }
+        for export in exports {
+            let mut end_ms = 0;
+            let scanned = scan_export(&export, client.endpoint().genesis(), from_time(0), |entry| {
+                end_ms = end_ms.max(entry.leaf.log_time_ms);
+                tally.add(&entry, &is_wanted);
+                Ok(())
+            });
+            let (node, counts) = scanned.map_err(|error| error.because(format!("in {}", export.display())))?;
+            warn_of_missing_entries(&export.display().to_string(), &counts);
+            ends.push((end_ms, node));
+        }
+    }
+
+    // Only the longest log of each node counts.
+    ends.sort_unstable_by(|first, second| second.cmp(first));
+    let mut nodes = BTreeSet::new();
+    ends.retain(|(_, node)| nodes.insert(*node));
+    let Some((end_ms, _)) = ends.get(threshold - 1) else {
+        let found = format_count(nodes.len(), "node", "nodes");
+        return Err(usage(format!(
+            "these are the logs of {found}, but {threshold} are needed; nothing was changed"
+        ))
+        .because("a single node could have invented what its log says")
+        .next("add the exports of other nodes with further --from options"));
+    };
+    say(&format!(
+        "the last entry that {threshold} of these logs reach is from {}; changes after the export are unknown, so repeat \
+         them from your own records",
+        format_timestamp(*end_ms)
+    ));
+    Ok(tally)
+}
+
+fn warn_of_missing_entries(name: &str, counts: &ScanCounts) {
+    if counts.unavailable > 0 {
+        say(&format!(
+            "warning: {name} has only the hashes of {} entries, so changes among them are unknown",
+            counts.unavailable
+        ));
+    }
+    for gap in &counts.gaps {
+        say(&format!("note: in {name}, {}", describe_loss(gap)));
+    }
+}
+
+/// Reads the changes in the cluster's logs from `since_ms` on. Also returns the nodes whose logs could be read, which must
+/// be at least t.
+async fn read_logs(
+    client: &Client,
+    since_ms: u64,
+    is_wanted: impl Fn(&Change) -> bool,
+) -> Result<(Tally, BTreeSet<u16>), Error> {
+    let (mut tally, mut read_nodes) = (Tally::default(), BTreeSet::new());
+    let archives = Archives::default();
+    for node in client.roster().indices() {
+        let scanning = scan(client, node, from_time(since_ms), &archives, |entry| {
+            tally.add(&entry, &is_wanted);
+            Ok(())
+        });
+        match while_waiting("reading the audit logs", scanning).await {
+            Ok(_) => drop(read_nodes.insert(node)),
+            Err(error) if matches!(error.code, Code::Denied | Code::UnknownKey) => return Err(error),
+            Err(error) => say(&format!(
+                "warning: cannot read the log of node {node}: {}",
+                error.message
+            )),
+        }
+    }
+    let threshold = usize::from(client.roster().threshold);
+    if read_nodes.len() < threshold {
+        let message = format!("fewer than {threshold} of the cluster's audit logs can be read; nothing was changed");
+        return Err(Error::new(Code::NoQuorum, message).next("symbolon status"));
+    }
+    Ok((tally, read_nodes))
+}
+
+/// Compares the exported log of a frozen node with the cluster's own logs.
+///
+/// A false leader may have logged a change that it has later undone, so a change counts as lost if any of them lacks it.
+pub(crate) async fn from_frozen_node(
+    client: &Client,
+    export: &Path,
+    since_ms: Option<u64>,
+) -> Result<LostChanges, Error> {
+    if export.is_file() || find_exports(export)? != [export] {
+        return Err(
+            usage(format!("{} is not the exported log of one node", export.display()))
+                .next("while the node is frozen: symbolon audit export --node NODE --to DIRECTORY"),
+        );
+    }
+    let mut exported = Tally::default();
+    let (_, counts) = scan_export(export, client.endpoint().genesis(), from_time(0), |entry| {
+        exported.add(&entry, |_| true);
+        Ok(())
+    })?;
+    warn_of_missing_entries(&export.display().to_string(), &counts);
+    let mut exported: BTreeSet<Change> = exported.into_changes().map(|(change, _)| change).collect();
+    let end_ms = exported.last().map_or(0, |change| change.log_time_ms);
+    let since_ms = since_ms.unwrap_or(end_ms.saturating_sub(FROZEN_HISTORY_MS));
+    exported.retain(|change| change.log_time_ms >= since_ms);
+    let (live, read_nodes) = read_logs(client, since_ms, |change| change.log_time_ms >= since_ms).await?;
+    let mut holders: BTreeMap<Change, BTreeSet<u16>> = live.into_changes().collect();
+    for change in &exported {
+        holders.entry(change.clone()).or_default();
+    }
+
+    // Logs that have diverged never agree again, so only the changes after the last common one matter.
+    let mut changes = LostChanges::default();
+    for (change, holders) in holders {
+        match exported.contains(&change) {
+            true if holders == read_nodes => changes = LostChanges::default(),
+            true => changes.lost.push(change),
+            false if holders.len() >= usize::from(client.roster().threshold) => changes.later.push(change),
+            false => {}
+        }
+    }
+    Ok(changes)
+}

@@ -1,0 +1,43 @@
+//! The list of what must be done about lost changes.
+
+use symbolon_audit::changes::Change;
+use symbolon_cli_common::times::format_timestamp;
+
+use crate::revocation::Revocation;
+
+/// What `recover` will do, and what it leaves to the operators.
+#[derive(Default)]
+pub(crate) struct Plan {
+    pub(crate) revocations: Vec<Revocation>,
+    pub(crate) manual_steps: Vec<ManualStep>,
+}
+
+/// A lost change that `recover` cannot repeat, because the logs lack details, because it could grant access, or because
+/// it needs more signatures.
+pub(crate) struct ManualStep {
+    pub(crate) subject: String,
+    pub(crate) advice: String,
+}
+
+impl Plan {
+    pub(crate) fn advise(&mut self, subject: &str, advice: impl Into<String>) {
+        self.manual_steps.push(ManualStep {
+            subject: subject.to_owned(),
+            advice: advice.into(),
+        });
+    }
+
+    /// Adds a step that describes a lost change in the words of its audit entry, followed by `advice`.
+    pub(crate) fn report(&mut self, change: &Change, advice: &str) {
+        let details = match change.details.as_str() {
+            "" => String::new(),
+            details => format!(" ({details})"),
+        };
+        let time = format_timestamp(change.log_time_ms);
+        let text = format!(
+            "{}{details} by {} at {time} is lost; {advice}",
+            change.action, change.author
+        );
+        self.advise(&change.subject, text);
+    }
+}

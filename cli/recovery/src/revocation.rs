@@ -1,0 +1,158 @@
+//! Changes that take access or data away. `symbolon recover` and `symbolon import` first show them, and then apply them.
+
+use symbolon_cli_common::bulk_write::combine_failures;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::times::format_timestamp;
+use symbolon_client::{Client, Level, Options};
+use symbolon_wire::limits::DELETE_VERSIONS_MAX;
+use symbolon_wire::v1::{self, command_body::Payload};
+
+/// One change that takes access or data away.
+#[derive(Debug, Clone)]
+pub struct Revocation {
+    /// The name of the principal, issuer or audience, or the path of the secret.
+    pub subject: String,
+    /// What is done to it, such as `suspend`.
+    pub action: String,
+    operation: Operation,
+}
+
+#[derive(Debug, Clone)]
+enum Operation {
+    /// A command that the caller signs alone.
+    Command(Box<Payload>),
+    Delete(Vec<u64>),
+    Destroy(Vec<u64>),
+    Erase,
+}
+
+impl Revocation {
+    /// Creates a revocation that submits a command.
+    pub fn command(subject: &str, action: impl Into<String>, payload: Payload) -> Self {
+        Self::new(subject, action.into(), Operation::Command(Box::new(payload)))
+    }
+
+    /// Creates the removal of an agent.
+    pub fn remove(agent: &v1::Principal) -> Self {
+        let payload = Payload::Remove(v1::RemovePrincipal { id: agent.id.clone() });
+        Self::command(&agent.name, "remove", payload)
+    }
+
+    /// Creates a suspension of an agent. Returns `None` if it has ended, or if one that is active includes it.
+    pub fn suspend(agent: &v1::Principal, suspension: &v1::Suspension, now_ms: u64) -> Option<Self> {
+        let is_active = active_suspensions(agent)
+            .iter()
+            .any(|active| active.includes(suspension));
+        if is_active || !suspension.lasts(now_ms) {
+            return None;
+        }
+        let id = agent.id.clone();
+        if *suspension == v1::Suspension::default() {
+            let payload = Payload::Suspend(v1::SuspendPrincipal { id });
+            return Some(Self::command(&agent.name, "suspend", payload));
+        }
+        let mut action = format!("suspend from {}", suspension.scope());
+        if suspension.until_ms != 0 {
+            action += &format!(" until {}", format_timestamp(suspension.until_ms));
+        }
+        let suspension = Some(suspension.clone());
+        let payload = Payload::Limit(v1::LimitPrincipal { id, suspension });
+        Some(Self::command(&agent.name, action, payload))
+    }
+
+    /// Creates the deletion of versions of a secret. Returns `None` if there are none.
+    pub fn delete(path: &str, versions: Vec<u64>) -> Option<Self> {
+        let action = format!("delete {}", describe_versions(&versions)?);
+        Some(Self::new(path, action, Operation::Delete(versions)))
+    }
+
+    /// Creates the destruction of versions of a secret. Returns `None` if there are none.
+    pub fn destroy(path: &str, versions: Vec<u64>) -> Option<Self> {
+        let action = format!("destroy {}", describe_versions(&versions)?);
+        Some(Self::new(path, action, Operation::Destroy(versions)))
+    }
+
+    /// Creates the erasure of the person whose key is at `key_path`.
+    pub fn erase(key_path: &str) -> Self {
+        Self::new(key_path, "erase the person".to_owned(), Operation::Erase)
+    }
+
+    fn new(subject: &str, action: String, operation: Operation) -> Self {
+        Self {
+            subject: subject.to_owned(),
+            action,
+            operation,
+        }
+    }
+
+    async fn apply(&self, client: &Client) -> Result<(), Error> {
+        let path = self.subject.as_str();
+        match &self.operation {
+            Operation::Command(payload) => {
+                sign_and_submit(client, Payload::clone(payload)).await?;
+            }
+            Operation::Delete(versions) => {
+                for versions in versions.chunks(DELETE_VERSIONS_MAX) {
+                    client.delete(path, versions).await?;
+                }
+            }
+            Operation::Destroy(versions) => {
+                for versions in versions.chunks(DELETE_VERSIONS_MAX) {
+                    client.destroy(path, versions).await?;
+                }
+            }
+            Operation::Erase => symbolon_data::erase::erase_key(client, path).await?,
+        }
+        Ok(())
+    }
+}
+
+/// Submits a command that the caller signs alone.
+pub(crate) async fn sign_and_submit(client: &Client, payload: Payload) -> Result<(), Error> {
+    let mut command = client.build_command(payload, Options::default().command_life);
+    client.sign_command(&mut command)?;
+    client.submit_signed(command, Level::Committed).await.map(drop)
+}
+
+/// Returns all suspensions of an agent, including one from everything until it is resumed.
+pub fn active_suspensions(agent: &v1::Principal) -> Vec<v1::Suspension> {
+    // A temporary suspension from everything sets the flag too.
+    let is_indefinite = agent.suspended && agent.suspensions.iter().all(|suspension| !suspension.path.is_empty());
+    let indefinite = is_indefinite.then(v1::Suspension::default);
+    indefinite.into_iter().chain(agent.suspensions.clone()).collect()
+}
+
+/// Formats ascending versions, such as `version 3` or `versions 1 to 4`. Returns `None` if there are none.
+pub fn describe_versions(versions: &[u64]) -> Option<String> {
+    let (first, last) = (versions.first()?, versions.last()?);
+    let numbers = || versions.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
+    Some(match versions.len() as u64 {
+        1 => format!("version {first}"),
+        count if last - first + 1 == count => format!("versions {first} to {last}"),
+        _ => format!("versions {}", numbers()),
+    })
+}
+
+/// Applies revocations in order. One that fails does not stop the others.
+///
+/// # Errors
+/// The first failure, with a line for each of the others.
+pub async fn apply_all(client: &Client, revocations: &[Revocation]) -> Result<(), Error> {
+    let mut failures = Vec::new();
+    // Commands expire by log time, which lags after an outage.
+    client.ask_node_clocks().await;
+    for revocation in revocations {
+        if let Err(error) = while_waiting("revoking", revocation.apply(client)).await {
+            failures.push((format!("{} ({})", revocation.subject, revocation.action), error));
+        }
+    }
+    let advice = "remove the cause, and run the command again; what has succeeded is kept";
+    match (revocations, combine_failures(failures, revocations.len())) {
+        (_, None) => Ok(()),
+        ([only], Some(error)) => Err(error
+            .because(format!("{} ({}) failed", only.subject, only.action))
+            .next(advice)),
+        (_, Some(error)) => Err(error.next(advice)),
+    }
+}

@@ -1,0 +1,159 @@
+//! Plans what to do about the lost changes of secrets. A restored cluster reuses version numbers, so only versions that
+//! existed before a lost change are touched.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use symbolon_audit::changes::{Change, Effect};
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::format_count;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_client::{Client, Code};
+use symbolon_data::erase::{is_erased, values_folder_of_key};
+use symbolon_wire::v1;
+
+use crate::lost_changes::LostChanges;
+use crate::plan::Plan;
+use crate::revocation::{Revocation, describe_versions};
+
+pub(crate) fn is_about_secret(change: &Change) -> bool {
+    matches!(
+        change.effect(),
+        Effect::Written(_) | Effect::Deleted(_) | Effect::Undeleted(_) | Effect::Destroyed(_)
+    )
+}
+
+fn by_path(changes: &[Change]) -> BTreeMap<&str, Vec<&Change>> {
+    let mut paths: BTreeMap<&str, Vec<&Change>> = BTreeMap::new();
+    for change in changes.iter().filter(|change| is_about_secret(change)) {
+        paths.entry(&change.subject).or_default().push(change);
+    }
+    paths
+}
+
+/// Adds the steps for secrets and erased people.
+pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan) -> Result<(), Error> {
+    let later_by_path = by_path(&changes.later);
+    let mut new_people = 0;
+    let mut erased_folders = BTreeSet::new();
+    // Keys come before the values of the same rule set, because `people` sorts before `values`.
+    for (path, lost) in by_path(&changes.lost) {
+        let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
+        let later = later_by_path.get(path).map_or(&[][..], Vec::as_slice);
+        let values_folder = values_folder_of_key(path);
+        let is_write = |change: &&Change| matches!(change.effect(), Effect::Written(_));
+        if lost.last().is_some_and(is_write) {
+            if values_folder.is_some() {
+                new_people += 1;
+            } else if !is_stored_values(path) && !later.iter().any(is_write) {
+                plan.advise(
+                    path,
+                    "its newest version is lost, so an older value may be back; store it again",
+                );
+            }
+        }
+        if lost.iter().all(is_write) || erased_folders.contains(folder) {
+            continue;
+        }
+
+        let stored = match while_waiting("comparing secrets", client.metadata(path)).await {
+            Ok(stored) => Some(stored),
+            Err(error) if error.code == Code::NotFound => None,
+            Err(error) if error.code == Code::Denied => {
+                let advice =
+                    "versions were deleted or destroyed, but you may not see them; allow that, and run this again";
+                plan.advise(path, advice);
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        let destroys_key =
+            |change: &&Change| matches!(change.effect(), Effect::Destroyed(versions) if versions.includes(1));
+        match values_folder.filter(|_| changes.is_certain && lost.iter().any(destroys_key)) {
+            // Even a person whom this cluster has never seen, or has seen only since, must stay erased.
+            Some(values_folder) if stored.as_ref().is_none_or(|key| !is_erased(key)) => {
+                plan.revocations.push(Revocation::erase(path));
+                erased_folders.insert(values_folder);
+            }
+            _ => plan_versions(path, (&lost, later), stored, changes.is_certain, plan),
+        }
+    }
+    if new_people > 0 {
+        let people = format_count(new_people, "person has lost their key", "people have lost their keys");
+        let advice =
+            format!("{people}, so their names in existing copies cannot be revealed; tokenize that data again");
+        plan.advise("data", advice);
+    }
+    Ok(())
+}
+
+fn is_stored_values(path: &str) -> bool {
+    matches!(
+        path.split('/').collect::<Vec<_>>().as_slice(),
+        ["data", _, "values", _, _]
+    )
+}
+
+/// What the lost changes have done to one version.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Kept,
+    Deleted,
+    /// The version lies between others that one command has destroyed, and the entry does not say more.
+    PossiblyDestroyed,
+    Destroyed,
+}
+
+fn fate_of(version: &v1::VersionInfo, lost: &[&Change], later: &[&Change]) -> Fate {
+    let number = version.version;
+    if later.iter().any(|change| change.effect() == Effect::Written(number)) {
+        return Fate::Kept;
+    }
+    let existed_then =
+        |change: &&&Change| version.log_index < change.log_index && version.created_ms <= change.log_time_ms;
+    let effects = lost.iter().filter(existed_then).map(|change| change.effect());
+    let undeletions = later.iter().map(|change| change.effect());
+    let undeletions = undeletions.filter(|effect| matches!(effect, Effect::Undeleted(_)));
+    effects
+        .chain(undeletions)
+        .fold(Fate::Kept, |fate, effect| match effect {
+            _ if fate == Fate::Destroyed => fate,
+            Effect::Destroyed(versions) if versions.includes(number) => Fate::Destroyed,
+            Effect::Destroyed(versions) if versions.range().contains(&number) => Fate::PossiblyDestroyed,
+            Effect::Deleted(versions) if versions.range().contains(&number) && fate == Fate::Kept => Fate::Deleted,
+            Effect::Undeleted(versions) if versions.includes(number) => Fate::Kept,
+            _ => fate,
+        })
+}
+
+fn plan_versions(
+    path: &str,
+    (lost, later): (&[&Change], &[&Change]),
+    stored: Option<v1::MetadataReply>,
+    is_certain: bool,
+    plan: &mut Plan,
+) {
+    let (mut to_destroy, mut to_delete, mut to_check) = (Vec::new(), Vec::new(), Vec::new());
+    let versions = stored.into_iter().flat_map(|stored| stored.versions);
+    for version in versions.filter(|version| !version.destroyed) {
+        let fate = fate_of(&version, lost, later);
+        match fate {
+            Fate::Kept => continue,
+            Fate::Destroyed if is_certain => {
+                to_destroy.push(version.version);
+                continue;
+            }
+            // Nothing is destroyed on a guess, or on the word of one node.
+            Fate::Destroyed | Fate::PossiblyDestroyed => to_check.push(version.version),
+            Fate::Deleted => {}
+        }
+        to_delete.extend((!version.deleted).then_some(version.version));
+    }
+    plan.revocations.extend(Revocation::destroy(path, to_destroy));
+    plan.revocations.extend(Revocation::delete(path, to_delete));
+    if let Some(versions) = describe_versions(&to_check) {
+        let advice = format!(
+            "{versions} may have been destroyed, so deleting may not be enough: symbolon destroy {path} --version N"
+        );
+        plan.advise(path, advice);
+    }
+}

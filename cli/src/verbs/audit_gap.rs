@@ -1,0 +1,147 @@
+//! `audit gap`: lists the gaps that restores have left in the audit logs, and lets operators record them.
+
+use std::collections::BTreeSet;
+
+use clap::Subcommand;
+use symbolon_audit::gap::describe_loss;
+use symbolon_cli_common::failure::{DONE, Error, usage};
+use symbolon_cli_common::output::{Record, printable, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::connect;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::timestamp_json;
+use symbolon_client::Client;
+use symbolon_client::audit::{self, Audited};
+use symbolon_wire::Code;
+use symbolon_wire::v1::{self, command_body::Payload};
+
+use super::command::{SaveOptions, SignedChange, submit_or_save};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum AuditGap {
+    /// List the gaps in all nodes' logs, including those that operators have not recorded yet
+    List,
+    /// Record the gaps of restored nodes, so that their logs verify again
+    #[command(after_help = "Example:
+  symbolon audit gap record 3
+  symbolon audit gap record 1 2 3 --save gaps.command
+
+It needs as many signatures as a change of policies. Sign only for nodes that you know were restored,
+because a gap excuses any change to the entries before it. The gap stays visible permanently.")]
+    Record {
+        /// Numbers of the restored nodes
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<u16>,
+        #[command(flatten)]
+        saving: SaveOptions,
+    },
+}
+
+/// Runs a subcommand of `audit gap`.
+pub(super) async fn gap(verb: &AuditGap, settings: &Settings) -> Result<u8, Error> {
+    let client = connect(settings).await?;
+    match verb {
+        AuditGap::List => list(&client, settings).await,
+        AuditGap::Record { nodes, saving } => record(&client, nodes, saving, settings).await,
+    }
+}
+
+async fn list(client: &Client, settings: &Settings) -> Result<u8, Error> {
+    let mut records = Vec::new();
+    for (node, status) in while_waiting("querying every node", client.status()).await {
+        for signed in while_waiting("fetching gaps", audit::gaps(client, node)).await? {
+            let state = if signed.is_confirmed { "recorded" } else { "unconfirmed" };
+            records.push(gap_record(&signed.gap, state, signed.signers));
+        }
+        match status {
+            Ok(status) => records.extend(
+                status
+                    .unrecorded_gap
+                    .map(|gap| gap_record(&gap, "unrecorded", Vec::new())),
+            ),
+            Err(error) => say(&format!(
+                "warning: node {node} may have a gap that is not recorded: {}",
+                error.message
+            )),
+        }
+    }
+    settings.output.list(&records, "no audit log has a gap")?;
+    Ok(DONE)
+}
+
+fn gap_record(gap: &v1::AuditGap, state: &str, signers: Vec<String>) -> Record {
+    Record::new()
+        .with("node", gap.node)
+        .with("gap", gap.number)
+        .with("state", state)
+        .with("surviving", gap.surviving_size)
+        .with("anchored", (gap.anchored_size > 0).then_some(gap.anchored_size))
+        .with("from", timestamp_json(gap.from_ms))
+        .with("until", timestamp_json(gap.until_ms))
+        .with("signed_by", signers)
+}
+
+async fn record(client: &Client, nodes: &[u16], saving: &SaveOptions, settings: &Settings) -> Result<u8, Error> {
+    let nodes: BTreeSet<u16> = nodes.iter().copied().collect();
+    let mut gaps = Vec::new();
+    for node in &nodes {
+        gaps.push(unrecorded_gap(client, *node).await?);
+    }
+    let operators = while_waiting("fetching operators", client.operators()).await?;
+    let change = SignedChange {
+        signatures_needed: operators.policy_signatures,
+        success_message: format!("recorded: {}", describe(&gaps)),
+        payload: Payload::RecordGaps(v1::RecordAuditGaps { gaps }),
+        record: Record::new().with("nodes", nodes.into_iter().collect::<Vec<_>>()),
+        next_step: "symbolon audit verify".to_owned(),
+    };
+    submit_or_save(client, change, saving, settings).await
+}
+
+async fn unrecorded_gap(client: &Client, node: u16) -> Result<v1::AuditGap, Error> {
+    if client.roster().node(node).is_none() {
+        return Err(usage(format!("the cluster has no node {node}")).next("symbolon status"));
+    }
+    let status = while_waiting("querying the node", client.node_status(node)).await?;
+    let (code, problem, next) = match status.unrecorded_gap {
+        Some(gap) if gap.node == u32::from(node) => return Ok(gap),
+        Some(_) => (
+            Code::NodeAtFault,
+            "reports a gap in another node's log",
+            "symbolon status",
+        ),
+        None if status.build_level < symbolon_wire::FEATURE_LEVEL && status.restored_ms != 0 => (
+            Code::UnknownVersion,
+            "runs an earlier build",
+            "upgrade all nodes: docs/operations/upgrade.md",
+        ),
+        None if status.state != "serving" => (Code::Conflict, "does not serve yet", "symbolon status"),
+        None => (Code::Conflict, "has no unrecorded gap", "symbolon audit gap list"),
+    };
+    Err(Error::new(code, format!("node {node} {problem}; nothing was recorded")).next(next))
+}
+
+/// Describes gaps for the operators who sign them.
+pub(super) fn describe(gaps: &[v1::AuditGap]) -> String {
+    let describe_gap = |gap: &v1::AuditGap| match gap.anchored_size {
+        0 => describe_loss(gap),
+        size => format!("{} (its last anchor covered {size})", describe_loss(gap)),
+    };
+    gaps.iter().map(describe_gap).collect::<Vec<_>>().join("; ")
+}
+
+/// Prints a note about each gap of a verified log.
+pub(super) fn note_gaps(log: &Audited) {
+    for signed in &log.gaps {
+        let caveat = match !signed.is_confirmed && log.anchored.is_some() {
+            true => ", according to too few nodes",
+            false => "",
+        };
+        say(&printable(&format!(
+            "note: gap {}, signed by {}{caveat}: {}",
+            signed.gap.number,
+            signed.signers.join(" and "),
+            describe(std::slice::from_ref(&signed.gap))
+        )));
+    }
+}

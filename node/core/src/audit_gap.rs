@@ -1,0 +1,94 @@
+//! Describes what this node's audit log has lost in a restore, so that operators can record it as a gap
+//! (docs/specs/audit.md, "Gaps").
+
+use crate::cosign::{self, RoundError};
+use crate::machine::ViewAdapter;
+use crate::member::{Member, ServingState};
+use bytes::Bytes;
+use symbolon_state::{Fault, query, restores};
+use symbolon_store::AuditFault;
+use symbolon_wire::{audit, v1};
+
+/// Returns the recorded gaps of this node's audit log, oldest first.
+pub(crate) fn recorded(member: &Member) -> Result<Vec<v1::AuditGap>, Fault> {
+    let gaps = restores::gaps(&ViewAdapter::new(&member.store.reader()), member.node)?;
+    Ok(gaps.into_iter().filter_map(|recorded| recorded.gap).collect())
+}
+
+/// Returns the gap that operators have not recorded yet, if this node's disk was restored or rolled back.
+///
+/// A restored log has a gap even if nothing contradicts it. Its last entries may not have been anchored, and after a
+/// restore of the whole cluster, no node remembers the later anchors.
+pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundError> {
+    // A node that has not caught up knows neither its last anchor nor its last gap.
+    if member.serving_state() != ServingState::Serving {
+        return Ok(None);
+    }
+    cosign::compare_anchor(member)?;
+    let contradiction = member.audit_witness.contradiction();
+    let recorded = recorded(member)?;
+    let is_unrecorded =
+        |restored_ms: &u64| *restored_ms != 0 && recorded.iter().all(|gap| gap.until_ms != *restored_ms);
+    let restored_ms = Some(member.restored_ms).filter(is_unrecorded);
+    let rolled_back_boot = match contradiction.map(|contradiction| contradiction.rollback) {
+        None if restored_ms.is_some() => None,
+        Some(Some(rollback)) => Some(rollback.boot_counter),
+        // No gap excuses a fork.
+        None | Some(None) => return Ok(None),
+    };
+
+    // The boot that signed a lost checkpoint was running before the restore, so all later boots came after it.
+    let size = member.audit.durable_size();
+    let mut surviving_size = first_index_where(member, size, |leaf| {
+        restored_ms.is_some_and(|restored_ms| leaf.local_time_ms >= restored_ms)
+            || rolled_back_boot.is_some_and(|boot_counter| leaf.boot_counter > boot_counter)
+    })?;
+    let anchor = query::audit_anchor(&ViewAdapter::new(&member.store.reader()), member.node)?;
+    let lost_anchor = match anchor.unwrap_or_default().head()? {
+        Some(head) if !member.audit.has_prefix(head)? => Some(head),
+        _ => None,
+    };
+    if let Some(head) = lost_anchor {
+        surviving_size = surviving_size.min(head.size - 1);
+    }
+
+    let time_of = |index| Ok::<_, AuditFault>(entry(member, index)?.map(|leaf| leaf.local_time_ms));
+    let until_ms = match restored_ms {
+        Some(restored_ms) => restored_ms,
+        None => time_of(surviving_size)?.unwrap_or_else(|| member.host.wall_ms()),
+    };
+    let from_ms = surviving_size.checked_sub(1).map(time_of).transpose()?.flatten();
+    Ok(Some(v1::AuditGap {
+        node: member.node.into(),
+        number: recorded.len() as u64 + 1,
+        surviving_size,
+        anchored_size: lost_anchor.map_or(0, |head| head.size),
+        anchored_root: lost_anchor.map_or_else(Bytes::new, |head| Bytes::copy_from_slice(&head.root)),
+        size,
+        root: Bytes::copy_from_slice(&member.audit.root(size)?),
+        boot_counter: member.boot.signer.boot_counter,
+        from_ms: from_ms.unwrap_or_default().min(until_ms),
+        until_ms,
+    }))
+}
+
+/// Finds by binary search the first of `size` entries for which `is_late` holds. It does not hold for archived ones.
+fn first_index_where(member: &Member, size: u64, is_late: impl Fn(&v1::AuditLeaf) -> bool) -> Result<u64, AuditFault> {
+    let (mut low, mut high) = (0, size);
+    while low < high {
+        let middle = low.midpoint(high);
+        match entry(member, middle)?.is_some_and(|leaf| is_late(&leaf)) {
+            true => high = middle,
+            false => low = middle + 1,
+        }
+    }
+    Ok(low)
+}
+
+/// Returns an entry of the audit log, or `None` if it does not exist or is unavailable.
+fn entry(member: &Member, index: u64) -> Result<Option<v1::AuditLeaf>, AuditFault> {
+    Ok(match member.audit.entries(index, 1)? {
+        crate::audit::Entries::Leaves(mut leaves) => leaves.pop().and_then(|leaf| audit::decode(leaf).ok()),
+        crate::audit::Entries::Archived(_) => None,
+    })
+}
