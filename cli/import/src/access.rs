@@ -6,87 +6,55 @@ use symbolon_cli_common::output::{Record, format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, v1};
+use symbolon_recovery::revocation::Revocation;
 use symbolon_wire::Code;
-use symbolon_wire::ids::PrincipalKind;
+use symbolon_wire::v1::command_body::Payload;
+
+use crate::differences::Differences;
+use crate::{agents, policies};
 
 /// The policies, OIDC issuers and agents to import: those that the source cluster has and the destination cluster
 /// lacks.
 pub(super) struct AccessImport {
-    policies: Vec<v1::PolicySource>,
+    policies: Option<v1::SetPolicies>,
     issuers: Vec<v1::SetIssuer>,
     agents: Vec<v1::RegisterPrincipal>,
 }
 
 impl AccessImport {
-    /// Compares the source cluster `old` with the destination cluster `new`, and returns the policies, issuers and
-    /// agents that `new` lacks.
-    pub(super) async fn compare(old: &Client, new: &Client, now_ms: u64) -> Result<Self, Error> {
+    /// Compares the source cluster `old` with the destination cluster `new`. Returns the policies, issuers and agents
+    /// that `new` lacks, and adds everything else to `differences`.
+    pub(super) async fn compare(
+        old: &Client,
+        new: &Client,
+        now_ms: u64,
+        differences: &mut Differences,
+    ) -> Result<Self, Error> {
         warn_about_audiences(old).await?;
-        let (old_policies, new_policies) = while_waiting("comparing the policies", async {
-            Ok::<_, Error>((old.policies().await?, new.policies().await?))
-        })
-        .await?;
-        if new_policies.version != 0 && new_policies.sources != old_policies.sources && !old_policies.sources.is_empty()
-        {
-            return Err(
-                usage("this cluster has policies of its own, which differ from the other cluster's")
-                    .next("omit --access, and merge them: symbolon --context OLD policy show --text"),
-            );
-        }
-        let (new_principals, old_principals) = while_waiting("comparing the agents", async {
-            Ok::<_, Error>((new.principals().await?.principals, old.principals().await?.principals))
-        })
-        .await?;
-        let tenant = &new.roster().first_tenant;
-        let missing = old_principals.into_iter().filter(|principal| {
-            let is_operator_or_node =
-                [PrincipalKind::Operator as u32, PrincipalKind::Node as u32].contains(&principal.kind);
-            !is_operator_or_node && !new_principals.iter().any(|existing| existing.id == principal.id)
-        });
-        let missing = missing.filter(|principal| {
-            let reason = reason_to_skip(principal, now_ms);
-            if let Some(reason) = reason {
-                say(&format!(
-                    "note: {} is skipped because it {reason}",
-                    printable(&principal.name)
-                ));
-            }
-            reason.is_none()
-        });
-        let agents = missing.map(|principal| v1::RegisterPrincipal {
-            id: principal.id,
-            tenant: tenant.bytes().to_vec().into(),
-            kind: principal.kind,
-            name: principal.name,
-            owner: principal.owner,
-            purpose: principal.purpose,
-            expires_ms: principal.expires_ms,
-            groups: principal.groups,
-            keys: principal.keys,
-        });
+        let may_change = new.operators().await?.identity_signatures <= 1;
+        let policies = while_waiting("comparing the policies", policies::compare(old, new, differences)).await?;
+        let agents = agents::compare(old, new, (may_change, now_ms), differences);
+        let agents = while_waiting("comparing the agents", agents).await?;
+        let issuers = while_waiting("comparing the issuers", compare_issuers(old, new, differences)).await?;
         Ok(Self {
-            policies: if new_policies.sources == old_policies.sources {
-                Vec::new()
-            } else {
-                old_policies.sources
-            },
-            agents: agents.collect(),
-            issuers: missing_issuers(old, new).await?,
+            policies,
+            issuers,
+            agents,
         })
     }
 
-    /// Returns whether the import adds policies, which means that the destination cluster has none yet.
-    pub(super) fn adds_policies(&self) -> bool {
-        !self.policies.is_empty()
+    /// Returns whether the import adds the destination cluster's first policies.
+    pub(super) fn adds_first_policies(&self) -> bool {
+        self.policies.as_ref().is_some_and(|policies| policies.previous == 0)
     }
 
     pub(super) fn count(&self) -> usize {
-        self.agents.len() + self.issuers.len() + usize::from(!self.policies.is_empty())
+        self.agents.len() + self.issuers.len() + usize::from(self.policies.is_some())
     }
 
     pub(super) fn show(&self, settings: &Settings) -> Result<(), Error> {
-        let policies = (!self.policies.is_empty()).then(|| {
-            let files = format_count(self.policies.len(), "file", "files");
+        let policies = self.policies.as_ref().map(|policies| {
+            let files = format_count(policies.sources.len(), "file", "files");
             Record::new().with("access", "policies").with("name", files)
         });
         let agents = self.agents.iter().map(|agent| {
@@ -122,8 +90,8 @@ impl AccessImport {
                 "added the issuer {name}; if its jobs use the cluster as their token audience, change it to this one"
             ));
         }
-        if !self.policies.is_empty() {
-            let result = while_waiting("writing the policies", client.set_policies(None, self.policies)).await;
+        if let Some(v1::SetPolicies { previous, sources }) = self.policies {
+            let result = while_waiting("writing the policies", client.set_policies(Some(previous), sources)).await;
             result.map_err(with_signature_advice)?;
         }
         let agent_count = self.agents.len();
@@ -139,20 +107,6 @@ impl AccessImport {
             ));
         }
         Ok(())
-    }
-}
-
-/// Returns the reason not to import an agent, if there is one. Registering an expired, suspended or merely invited
-/// agent would give it more access than it has now.
-fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
-    if agent.expires_ms != 0 && agent.expires_ms <= now_ms {
-        Some("has expired")
-    } else if agent.suspended || agent.suspensions.iter().any(|suspension| suspension.lasts(now_ms)) {
-        Some("is suspended; resume it, and import again")
-    } else if agent.invited_until_ms != 0 {
-        Some("was invited and has not joined; invite it again")
-    } else {
-        None
     }
 }
 
@@ -173,34 +127,81 @@ async fn warn_about_audiences(old: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the OIDC issuers that the source cluster `old` has and the destination cluster `new` lacks. They keep their
-/// ids, because the ids of the jobs that log in through an issuer derive from its id.
-async fn missing_issuers(old: &Client, new: &Client) -> Result<Vec<v1::SetIssuer>, Error> {
-    let issuers = async |client: &Client| match while_waiting("comparing the issuers", client.issuers()).await {
-        Ok(reply) => Ok(reply
-            .issuers
-            .into_iter()
-            .filter_map(|issuer| issuer.set)
-            .collect::<Vec<_>>()),
+async fn issuers_of(client: &Client) -> Result<Vec<(v1::SetIssuer, u64)>, Error> {
+    let issuers = match client.issuers().await {
         // Builds without logins do not know this request.
-        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => Ok(Vec::new()),
-        Err(error) => Err(error),
+        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => Vec::new(),
+        result => result?.issuers,
     };
-    let existing_issuers = issuers(new).await?;
-    let mut missing = Vec::new();
-    for issuer in issuers(old).await? {
-        match existing_issuers.iter().find(|existing| existing.name == issuer.name) {
-            None => missing.push(v1::SetIssuer { previous: 0, ..issuer }),
-            Some(existing) if existing.url == issuer.url => {}
-            // The old policies would give access to the jobs of another identity provider.
-            Some(_) => {
-                let message = format!(
-                    "both clusters have an issuer {}, with different URLs",
-                    printable(&issuer.name)
-                );
-                return Err(usage(message).next("omit --access, and merge the policies: symbolon issuer list"));
+    let with_revision = |issuer: v1::Issuer| {
+        Some((
+            v1::SetIssuer {
+                previous: 0,
+                ..issuer.set?
+            },
+            issuer.revision,
+        ))
+    };
+    Ok(issuers.into_iter().filter_map(with_revision).collect())
+}
+
+/// Returns the OIDC issuers to add to or change in the destination cluster `new`, and adds everything else to
+/// `differences`. Issuers keep their ids, because the ids of the jobs that log in through an issuer derive from its id.
+async fn compare_issuers(
+    old: &Client,
+    new: &Client,
+    differences: &mut Differences,
+) -> Result<Vec<v1::SetIssuer>, Error> {
+    let (originals, issuers) = (issuers_of(old).await?, issuers_of(new).await?);
+    let ids = |issuers: &[(v1::SetIssuer, u64)]| issuers.iter().map(|(issuer, _)| issuer.id.clone()).collect();
+    let removed_there = agents::revoked(old, ids(&issuers)).await?;
+    let removed_here = agents::revoked(new, ids(&originals)).await?.unwrap_or_default();
+    let is_only_here =
+        |(issuer, _): &&(v1::SetIssuer, u64)| originals.iter().all(|(other, _)| other.name != issuer.name);
+    for (issuer, _) in issuers.iter().filter(is_only_here) {
+        let subject = format!("issuers/{}", issuer.name);
+        match removed_there.as_ref().map(|ids| ids.contains(&issuer.id)) {
+            Some(true) => {
+                let payload = Payload::RemoveIssuer(v1::RemoveIssuer { id: issuer.id.clone() });
+                differences
+                    .revocations
+                    .push(Revocation::command(&subject, "remove", payload));
             }
+            Some(false) => differences.note(format!("{subject} exists only in this cluster")),
+            None => differences.conflict(format!(
+                "{subject} exists only in this cluster, and the other one's build cannot tell whether it was removed \
+                 there; upgrade its nodes, or remove the issuer if it was imported"
+            )),
         }
     }
-    Ok(missing)
+
+    let mut to_write = Vec::new();
+    for (original, original_revision) in originals {
+        let name = original.name.clone();
+        match issuers.iter().find(|(issuer, _)| issuer.name == name) {
+            None if removed_here.contains(&original.id) => {
+                differences.note(format!(
+                    "issuers/{name} is skipped because it was removed in this cluster"
+                ));
+            }
+            None => to_write.push(original),
+            // The old policies would give access to the jobs of another identity provider.
+            Some((issuer, _)) if issuer.url != original.url => {
+                let message = format!("both clusters have an issuer {}, with different URLs", printable(&name));
+                return Err(usage(message).next("omit --access, and merge the policies: symbolon issuer list"));
+            }
+            Some((issuer, _)) if *issuer == original => {}
+            Some((issuer, 1)) if issuer.id == original.id => to_write.push(v1::SetIssuer {
+                previous: 1,
+                ..original
+            }),
+            Some((issuer, _)) if issuer.id == original.id && original_revision > 1 => differences.conflict(format!(
+                "issuers/{name} was changed in both clusters; make it the same: symbolon issuer add"
+            )),
+            Some(_) => differences.note(format!(
+                "issuers/{name} has this cluster's own settings, and keeps them"
+            )),
+        }
+    }
+    Ok(to_write)
 }

@@ -1,60 +1,132 @@
-//! Reads the secrets of another cluster: the latest value of each, with its expiry, metadata and settings.
+//! Compares the secrets of another cluster with those of this one. The latest value of each is imported, with its expiry,
+//! metadata and settings. Deletions, destructions and erasures apply to the versions that were imported before.
 
-use symbolon_cli_common::bulk_write::{ImportItem, combine_failures};
-use symbolon_cli_common::failure::Error;
+use std::collections::BTreeSet;
+
+use symbolon_cli_common::bulk_write::{self, Change, ImportItem, combine_failures};
+use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::secret_path;
-use symbolon_client::{Client, MetadataChange, v1};
+use symbolon_client::{Client, MetadataChange, Opened, v1};
+use symbolon_data::erase::{is_erased, values_folder_of_key};
+use symbolon_recovery::revocation::{Revocation, describe_versions};
 use symbolon_wire::Code;
+use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
-/// Reads all secrets below `folder` from the cluster to import from. If `to` is given, it replaces `folder` in the
-/// paths of the returned secrets.
-pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Result<Vec<ImportItem>, Error> {
-    let folder = folder.trim_matches('/');
+use crate::differences::Differences;
+use crate::origin::{self, Origin};
+
+const READ_PURPOSE: &str = "import into another cluster";
+
+/// A secret of the other cluster.
+pub(super) struct SourceSecret {
+    /// Its path in this cluster.
+    target: Path,
+    metadata: v1::MetadataReply,
+    /// Its latest version, unless that is deleted, destroyed or expired.
+    latest: Option<Opened>,
+}
+
+/// Reads all secrets below `folder` from the cluster to import from. If `to` is given, it replaces `folder` in their
+/// paths.
+pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Result<Vec<SourceSecret>, Error> {
     let paths = while_waiting("listing", client.secrets_below(folder)).await?;
+    if paths.is_empty() {
+        return Err(usage("there is nothing to import"));
+    }
     let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
-    let results = while_waiting("reading", client.get_many(&names, "import into another cluster")).await;
-    let mut items = Vec::new();
+    let results = while_waiting("reading", client.get_many(&names, READ_PURPOSE)).await;
+    let mut secrets = Vec::new();
     let mut failures = Vec::new();
-    let mut skipped = 0;
-    for (path, result) in paths.iter().zip(results) {
-        let secret = match result {
-            Ok(secret) => secret,
-            // Its latest version is deleted or expired.
-            Err(error) if error.code == Code::NotFound => {
-                skipped += 1;
-                continue;
-            }
+    for (path, mut result) in paths.iter().zip(results) {
+        // Only the first version of a person's key counts, and the imported value becomes the first.
+        if values_folder_of_key(path.as_str()).is_some() && result.as_ref().is_ok_and(|key| key.version != 1) {
+            result = client.get(path.as_str(), Some(1), READ_PURPOSE).await;
+        }
+        let latest = match result {
+            Ok(secret) => Some(secret),
+            Err(error) if error.code == Code::NotFound => None,
             Err(error) => {
                 failures.push((path, error));
                 continue;
             }
         };
-        let metadata = while_waiting("reading", client.metadata(path.as_str())).await?;
-        let version = metadata
-            .versions
-            .iter()
-            .find(|version| version.version == secret.version);
-        let target = match to.map(|to| to.trim_end_matches('/')) {
+        let target = match to {
             Some(to) => {
                 let relative = path.as_str().strip_prefix(folder).unwrap_or(path.as_str());
                 secret_path(&format!("{to}/{}", relative.trim_start_matches('/')))?
             }
             None => path.clone(),
         };
-        items.push(ImportItem {
-            path: target,
-            value: Zeroizing::new(secret.value.expose().to_vec()),
-            content_type: Some(secret.content_type),
-            expires_ms: version.map_or(0, |version| version.expires_ms),
-            metadata: Some(metadata_change(&metadata)),
+        secrets.push(SourceSecret {
+            target,
+            metadata: while_waiting("reading", client.metadata(path.as_str())).await?,
+            latest,
         });
     }
-    if let Some(error) = combine_failures(failures, paths.len()) {
-        return Err(error);
+    combine_failures(failures, paths.len()).map_or(Ok(secrets), Err)
+}
+
+/// Returns the secrets to import into `folder` and what writing each would change, and adds everything else to
+/// `differences`. `client` is `None` if this cluster has no policies yet, so that it can neither have nor show a secret.
+pub(super) async fn compare(
+    client: Option<&Client>,
+    folder: &str,
+    secrets: Vec<SourceSecret>,
+    differences: &mut Differences,
+) -> Result<(Vec<ImportItem>, Vec<Change>), Error> {
+    if let Some(client) = client {
+        note_own_secrets(client, folder, &secrets, differences).await?;
+    }
+    let (mut items, mut origins) = (Vec::new(), Vec::new());
+    let mut erased_folders = BTreeSet::new();
+    let mut skipped = 0;
+    // Keys come before the values of the same rule set, because `people` sorts before `values`.
+    for secret in secrets {
+        let path = secret.target.as_str();
+        let stored = match client {
+            Some(client) => stored_metadata(client, path).await?,
+            None => None,
+        };
+        if let Some(values_folder) = values_folder_of_key(path) {
+            match (is_erased(&secret.metadata), stored.as_ref().is_some_and(is_erased)) {
+                (false, false) => {}
+                (false, true) => {
+                    differences.note(format!(
+                        "the person at {path} was erased only in this cluster, and stays erased"
+                    ));
+                    erased_folders.insert(values_folder);
+                    continue;
+                }
+                (true, true) => continue,
+                (true, false) => {
+                    differences.revocations.push(Revocation::erase(path));
+                    continue;
+                }
+            }
+        }
+        let origin = Origin::of(stored.as_ref(), &secret.metadata);
+        if let Some(stored) = &stored {
+            carry_revocations(&secret, stored, &origin, differences);
+        }
+        let Some(latest) = &secret.latest else {
+            skipped += 1;
+            continue;
+        };
+        let is_superseded = stored
+            .as_ref()
+            .is_some_and(|stored| is_superseded(latest, stored, &origin));
+        if is_superseded {
+            differences.note(format!(
+                "{path} was changed or deleted in this cluster since its import, and stays so"
+            ));
+        } else if !erased_folders.contains(secret.target.split().0) {
+            items.push(import_item(&secret, latest));
+            origins.push((origin, latest.version, stored));
+        }
     }
     if skipped > 0 {
         let secrets = format_count(skipped, "secret", "secrets");
@@ -62,18 +134,157 @@ pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Res
             "note: skipped {secrets} whose latest version is deleted or expired"
         ));
     }
-    Ok(items)
+
+    if !items.is_empty() {
+        bulk_write::check(&items)?;
+    }
+    let mut changes = match client {
+        Some(client) => while_waiting("comparing", bulk_write::compare(client, &items)).await?,
+        None => vec![Change::New; items.len()],
+    };
+    for ((item, change), (origin, source_version, stored)) in items.iter_mut().zip(&mut changes).zip(origins) {
+        record_origin((item, change), origin, (source_version, stored), differences);
+    }
+    Ok((items, changes))
+}
+
+async fn stored_metadata(client: &Client, path: &str) -> Result<Option<v1::MetadataReply>, Error> {
+    match while_waiting("comparing", client.metadata(path)).await {
+        Err(error) if error.code == Code::NotFound => Ok(None),
+        result => result
+            .map(Some)
+            .map_err(|error| error.because(format!("{path} cannot be compared"))),
+    }
+}
+
+/// Names the secrets below `folder` that only this cluster has.
+async fn note_own_secrets(
+    client: &Client,
+    folder: &str,
+    secrets: &[SourceSecret],
+    differences: &mut Differences,
+) -> Result<(), Error> {
+    let imported: BTreeSet<&Path> = secrets.iter().map(|secret| &secret.target).collect();
+    match while_waiting("listing", client.secrets_below(folder)).await {
+        Ok(paths) => {
+            for path in paths.iter().filter(|path| !imported.contains(path)) {
+                differences.note(format!("{path} exists only in this cluster"));
+            }
+        }
+        Err(error) if error.code == Code::Denied => {
+            differences.note("you may not list the secrets that exist only in this cluster");
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+/// Deletes or destroys the imported versions whose originals were deleted or destroyed.
+fn carry_revocations(
+    secret: &SourceSecret,
+    stored: &v1::MetadataReply,
+    origin: &Origin,
+    differences: &mut Differences,
+) {
+    let path = secret.target.as_str();
+    let source_versions = &secret.metadata.versions;
+    let (mut to_destroy, mut to_delete, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
+    for version in stored.versions.iter().filter(|version| !version.destroyed) {
+        let Some(source_number) = origin.source_versions.get(&version.version) else {
+            unknown.extend((!version.deleted).then_some(version.version));
+            continue;
+        };
+        match source_versions.iter().find(|source| source.version == *source_number) {
+            Some(source) if source.destroyed => to_destroy.push(version.version),
+            Some(source) if source.deleted && !version.deleted => to_delete.push(version.version),
+            // A version that the other cluster no longer lists was displaced by newer ones, not revoked.
+            _ => {}
+        }
+    }
+    differences.revocations.extend(Revocation::destroy(path, to_destroy));
+    differences.revocations.extend(Revocation::delete(path, to_delete));
+
+    let Some(versions) = describe_versions(&unknown) else {
+        return;
+    };
+    let is_revoked = source_versions.last().is_some_and(|latest| latest.deleted);
+    if is_revoked && origin.source_versions.is_empty() {
+        // An earlier build has not recorded what it imported.
+        differences.conflict(format!(
+            "{path} was deleted or destroyed in the other cluster, but this one has {versions} of unknown origin; if that \
+             is a copy: symbolon destroy {path} --all"
+        ));
+    } else if is_revoked || !origin.source_versions.is_empty() && source_versions.iter().any(|source| source.deleted) {
+        differences.note(format!(
+            "versions of {path} were deleted or destroyed in the other cluster; this one keeps its own {versions}"
+        ));
+    }
+}
+
+/// Returns whether `latest` was imported before, and has been replaced, deleted or destroyed in this cluster since.
+/// Importing it again would undo that.
+fn is_superseded(latest: &Opened, stored: &v1::MetadataReply, origin: &Origin) -> bool {
+    let was_imported = origin
+        .source_versions
+        .values()
+        .any(|version| *version == latest.version);
+    let is_current = origin.source_versions.get(&stored.latest) == Some(&latest.version)
+        && stored.versions.last().is_some_and(|version| !version.deleted);
+    was_imported && !is_current
+}
+
+fn import_item(secret: &SourceSecret, latest: &Opened) -> ImportItem {
+    let mut versions = secret.metadata.versions.iter();
+    let version = versions.find(|version| version.version == latest.version);
+    ImportItem {
+        path: secret.target.clone(),
+        value: Zeroizing::new(latest.value.expose().to_vec()),
+        content_type: Some(latest.content_type.clone()),
+        expires_ms: version.map_or(0, |version| version.expires_ms),
+        metadata: Some(metadata_change(&secret.metadata)),
+    }
+}
+
+/// Adds the version that `item` has or will get in this cluster to its origin, and the origin to its metadata.
+fn record_origin(
+    (item, change): (&mut ImportItem, &mut Change),
+    mut origin: Origin,
+    (source_version, stored): (u64, Option<v1::MetadataReply>),
+    differences: &mut Differences,
+) {
+    let stored = stored.unwrap_or_default();
+    let is_own_version = !origin.source_versions.is_empty() && !origin.source_versions.contains_key(&stored.latest);
+    let version = match change {
+        Change::New | Change::Changed { .. } => stored.latest + 1,
+        Change::Metadata | Change::None => stored.latest,
+    };
+    if is_own_version && version > stored.latest {
+        differences.note(format!(
+            "{} was changed in both clusters; this cluster's value stays as version {}",
+            item.path, stored.latest
+        ));
+    }
+    let Some(metadata) = &mut item.metadata else { return };
+    let stored_keys = stored.custom.iter().map(|entry| &entry.key);
+    let other_keys: BTreeSet<&String> = stored_keys.chain(metadata.set.keys()).collect();
+    if other_keys.iter().filter(|key| **key != origin::METADATA_KEY).count() >= METADATA_ENTRIES_MAX {
+        return differences.note(format!(
+            "{} has no room for more metadata, so a later import cannot delete or destroy it",
+            item.path
+        ));
+    }
+    if origin.source_versions.insert(version, source_version) != Some(source_version) && *change == Change::None {
+        *change = Change::Metadata;
+    }
+    metadata.set.insert(origin::METADATA_KEY.to_owned(), origin.to_text());
 }
 
 /// Returns the change that copies the custom metadata and the settings in `metadata` to a new secret.
 fn metadata_change(metadata: &v1::MetadataReply) -> MetadataChange {
     let settings = metadata.settings.unwrap_or_default();
-    let entries = metadata
-        .custom
-        .iter()
-        .map(|entry| (entry.key.clone(), entry.text.clone()));
+    let entries = metadata.custom.iter().filter(|entry| entry.key != origin::METADATA_KEY);
     MetadataChange {
-        set: entries.collect(),
+        set: entries.map(|entry| (entry.key.clone(), entry.text.clone())).collect(),
         replace: true,
         max_versions: Some(settings.max_versions),
         cas_required: Some(settings.cas_required),

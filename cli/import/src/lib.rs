@@ -3,13 +3,17 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod agents;
 pub mod batch;
 mod cluster;
+mod differences;
 mod env_text;
 mod json;
 mod loaders;
 mod move_secrets;
+mod origin;
 mod other_files;
+mod policies;
 mod source;
 
 use std::path::PathBuf;
@@ -23,8 +27,11 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{now_ms, timestamp_json};
+use symbolon_client::Client;
+use symbolon_recovery::revocation;
 
 use access::AccessImport;
+use differences::Differences;
 
 /// The arguments of `symbolon import`.
 #[derive(Debug, Args)]
@@ -37,7 +44,8 @@ use access::AccessImport;
   vault kv get -format=json secret/stripe | symbolon import - --to prod/stripe --yes
 
 The command asks for confirmation before it writes anything. A repeated import writes only what has
-changed, and never deletes a secret.")]
+changed. With --from, it also repeats the other cluster's deletions, erasures and revocations on
+what it has imported before. It never removes anything else.")]
 pub struct Import {
     /// A .env file, a JSON object, a directory of files, or - for stdin; with --from, a folder of that cluster [default
     /// with --from: everything]
@@ -78,58 +86,111 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
         _ => {}
     }
     let client = connect_without_deadline(settings).await?;
-    let (items, access) = match &import.from {
-        Some(context) => {
-            let old = connect_without_deadline(&settings.for_context(context)?).await?;
-            let folder = import.source.as_deref().map(|folder| folder.to_string_lossy());
-            let items = cluster::read(&old, folder.as_deref().unwrap_or(""), import.to.as_deref()).await?;
-            let access = match import.access {
-                true => Some(AccessImport::compare(&old, &client, now_ms()?).await?),
-                false => None,
-            };
-            (items, access)
-        }
-        None => {
-            let source = import.source.as_deref().unwrap_or(std::path::Path::new("-"));
-            (source::read(source, import.to.as_deref().unwrap_or_default())?, None)
-        }
+    let plan = match &import.from {
+        Some(context) => plan_from_cluster(import, &client, &settings.for_context(context)?).await?,
+        None => plan_from_files(import, &client).await?,
     };
+    execute(plan, &client, import.yes, settings).await.map(|()| DONE)
+}
+
+/// Everything that an import will do.
+#[derive(Default)]
+struct Plan {
+    items: Vec<ImportItem>,
+    /// What writing each item changes.
+    changes: Vec<Change>,
+    access: Option<AccessImport>,
+    /// The differences in policies, issuers and agents.
+    access_differences: Differences,
+    secret_differences: Differences,
+}
+
+async fn plan_from_files(import: &Import, client: &Client) -> Result<Plan, Error> {
+    let source = import.source.as_deref().unwrap_or(std::path::Path::new("-"));
+    let items = source::read(source, import.to.as_deref().unwrap_or_default())?;
     check(&items)?;
-    // Without policies nobody could write or read here.
-    let changes = match access.as_ref().is_some_and(AccessImport::adds_policies) {
-        true => vec![Change::New; items.len()],
-        false => while_waiting("comparing", compare(&client, &items)).await?,
-    };
-    print_changes(&items, &changes, settings)?;
-    let write_count = changes.iter().filter(|change| **change != Change::None).count();
-    if let Some(access) = &access {
+    Ok(Plan {
+        changes: while_waiting("comparing", compare(client, &items)).await?,
+        items,
+        ..Plan::default()
+    })
+}
+
+async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Settings) -> Result<Plan, Error> {
+    let old = connect_without_deadline(old_settings).await?;
+    let folder = import.source.as_deref().map(|folder| folder.to_string_lossy());
+    let folder = folder.as_deref().unwrap_or_default().trim_matches('/');
+    let to = import.to.as_deref().map(|to| to.trim_end_matches('/'));
+    let secrets = cluster::read(&old, folder, to).await?;
+    let mut plan = Plan::default();
+    if import.access {
+        plan.access = Some(AccessImport::compare(&old, client, now_ms()?, &mut plan.access_differences).await?);
+    }
+    let has_policies = !plan.access.as_ref().is_some_and(AccessImport::adds_first_policies);
+    let readable_client = has_policies.then_some(client);
+    (plan.items, plan.changes) = cluster::compare(
+        readable_client,
+        to.unwrap_or(folder),
+        secrets,
+        &mut plan.secret_differences,
+    )
+    .await?;
+    Ok(plan)
+}
+
+/// Shows the plan, asks for confirmation unless `is_confirmed`, and carries it out.
+async fn execute(plan: Plan, client: &Client, is_confirmed: bool, settings: &Settings) -> Result<(), Error> {
+    print_changes(&plan.items, &plan.changes, settings)?;
+    if let Some(access) = &plan.access {
         access.show(settings)?;
     }
-    let access_changes = access.as_ref().map_or(0, AccessImport::count);
-    if write_count + access_changes == 0 {
-        say("nothing to write: the cluster is already up to date");
-        return Ok(DONE);
+    let differences = [&plan.access_differences, &plan.secret_differences];
+    differences
+        .iter()
+        .try_for_each(|differences| differences.show(settings))?;
+    let require_no_conflicts = || differences.into_iter().try_for_each(Differences::require_no_conflicts);
+
+    let write_count = plan.changes.iter().filter(|change| **change != Change::None).count();
+    let access_count = plan.access.as_ref().map_or(0, AccessImport::count);
+    let revocation_count = differences
+        .iter()
+        .map(|differences| differences.revocations.len())
+        .sum();
+    if write_count + access_count + revocation_count == 0 {
+        say(match differences.into_iter().all(Differences::is_empty) {
+            true => "nothing to write: the cluster is already up to date",
+            false => "nothing to write: the cluster is already up to date, apart from the differences above",
+        });
+        return require_no_conflicts();
     }
-    if !import.yes {
-        let access = if access_changes == 0 {
+    let secrets = format_count(write_count, "secret", "secrets");
+    let revocations = format_count(revocation_count, "revocation", "revocations");
+    if !is_confirmed {
+        let access = if access_count == 0 {
             ""
         } else {
             ", and policies and agents"
         };
-        let secrets = format_count(write_count, "secret", "secrets");
-        confirmation::confirm(&format!("Write {secrets}{access}?"))?;
+        confirmation::confirm(&match revocation_count {
+            0 => format!("Write {secrets}{access}?"),
+            _ => format!("Write {secrets}{access}, and repeat {revocations}?"),
+        })?;
     }
-    // Import access first, because the policies decide who may write.
-    if let Some(access) = access {
-        access.write(&client).await?;
+
+    // Agents are revoked first, so that a stolen key never meets new policies or secrets. Policies come before secrets,
+    // because they decide who may write.
+    revocation::apply_all(client, &plan.access_differences.revocations).await?;
+    if let Some(access) = plan.access {
+        access.write(client).await?;
     }
-    write(&client, &items, &changes).await?;
-    say(&format!(
-        "{} written, {} unchanged",
-        format_count(write_count, "secret", "secrets"),
-        items.len() - write_count
-    ));
-    Ok(DONE)
+    revocation::apply_all(client, &plan.secret_differences.revocations).await?;
+    write(client, &plan.items, &plan.changes).await?;
+    let mut summary = format!("{secrets} written, {} unchanged", plan.items.len() - write_count);
+    if revocation_count > 0 {
+        summary += &format!("; {revocations} repeated");
+    }
+    say(&summary);
+    require_no_conflicts()
 }
 
 fn print_changes(items: &[ImportItem], changes: &[Change], settings: &Settings) -> Result<(), Error> {

@@ -1,0 +1,263 @@
+//! Compares the agents of another cluster with those of this one. An imported agent keeps its id, which tells it from one
+//! that was registered here, even under the same name.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use symbolon_cli_common::failure::Error;
+use symbolon_client::{Client, v1};
+use symbolon_crypto::enc::sha256;
+use symbolon_recovery::revocation::{Revocation, active_suspensions};
+use symbolon_wire::Code;
+use symbolon_wire::ids::PrincipalKind;
+use symbolon_wire::v1::command_body::Payload;
+
+use crate::differences::Differences;
+
+/// What the comparison of all agents shares.
+struct Comparison<'a> {
+    /// The ids and key hashes of this cluster's agents that the other cluster has revoked, or `None` if it cannot tell.
+    revoked_there: Option<BTreeSet<Bytes>>,
+    /// Whether one signature is enough to change an agent.
+    may_change: bool,
+    now_ms: u64,
+    differences: &'a mut Differences,
+}
+
+/// Returns the agents of `old` that `new` lacks, and adds everything else to `differences`.
+pub(super) async fn compare(
+    old: &Client,
+    new: &Client,
+    (may_change, now_ms): (bool, u64),
+    differences: &mut Differences,
+) -> Result<Vec<v1::RegisterPrincipal>, Error> {
+    let (originals, agents) = (agents_of(old).await?, agents_of(new).await?);
+    let ids_and_keys = |agent: &v1::Principal| {
+        agent
+            .keys
+            .iter()
+            .map(key_hash)
+            .chain([agent.id.clone()])
+            .collect::<Vec<_>>()
+    };
+    let mut comparison = Comparison {
+        revoked_there: revoked(old, agents.values().flat_map(ids_and_keys).collect()).await?,
+        may_change,
+        now_ms,
+        differences,
+    };
+    let mut taken_names = BTreeSet::new();
+    for agent in agents.values() {
+        let stays = match originals.get(&agent.id) {
+            Some(original) => {
+                comparison.follow(agent, original);
+                true
+            }
+            None => !comparison.remove_if_revoked(agent),
+        };
+        taken_names.extend(stays.then_some(&agent.name));
+    }
+
+    let missing: Vec<v1::Principal> = originals
+        .into_values()
+        .filter(|agent| !agents.contains_key(&agent.id))
+        .collect();
+    let removed_here = revoked(new, missing.iter().map(|agent| agent.id.clone()).collect()).await?;
+    let mut registrations = Vec::new();
+    for agent in missing {
+        let reason = match reason_to_skip(&agent, now_ms) {
+            _ if removed_here.as_ref().is_some_and(|ids| ids.contains(&agent.id)) => {
+                Some("was removed in this cluster")
+            }
+            _ if taken_names.contains(&agent.name) => Some("has the name of another agent of this cluster"),
+            reason => reason,
+        };
+        match reason {
+            Some(reason) => differences.note(format!("{} is skipped because it {reason}", agent.name)),
+            None => registrations.push(registration(agent, new)),
+        }
+    }
+    Ok(registrations)
+}
+
+/// Returns a cluster's principals by id, except for operators and nodes.
+async fn agents_of(client: &Client) -> Result<BTreeMap<Bytes, v1::Principal>, Error> {
+    let other_kinds = [PrincipalKind::Operator as u32, PrincipalKind::Node as u32];
+    let principals = client.principals().await?.principals.into_iter();
+    let agents = principals.filter(|principal| !other_kinds.contains(&principal.kind));
+    Ok(agents.map(|agent| (agent.id.clone(), agent)).collect())
+}
+
+/// Returns those of `ids` that a cluster has revoked, or `None` if its nodes run a build that cannot tell.
+pub(super) async fn revoked(client: &Client, ids: Vec<Bytes>) -> Result<Option<BTreeSet<Bytes>>, Error> {
+    match client.revoked(&ids).await {
+        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn key_hash(key: &Bytes) -> Bytes {
+    Bytes::copy_from_slice(&sha256(key))
+}
+
+fn registration(agent: v1::Principal, new: &Client) -> v1::RegisterPrincipal {
+    v1::RegisterPrincipal {
+        id: agent.id,
+        tenant: new.roster().first_tenant.bytes().to_vec().into(),
+        kind: agent.kind,
+        name: agent.name,
+        owner: agent.owner,
+        purpose: agent.purpose,
+        expires_ms: agent.expires_ms,
+        groups: agent.groups,
+        keys: agent.keys,
+    }
+}
+
+/// Returns the reason not to import an agent, if there is one. Registering an expired, suspended or merely invited
+/// agent would give it more access than it has now.
+fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
+    if agent.expires_ms != 0 && agent.expires_ms <= now_ms {
+        Some("has expired")
+    } else if agent.suspended || agent.suspensions.iter().any(|suspension| suspension.lasts(now_ms)) {
+        Some("is suspended; resume it, and import again")
+    } else if agent.invited_until_ms != 0 {
+        Some("was invited and has not joined; invite it again")
+    } else {
+        None
+    }
+}
+
+impl Comparison<'_> {
+    /// Handles an agent that the other cluster does not list. Returns whether it will be removed.
+    fn remove_if_revoked(&mut self, agent: &v1::Principal) -> bool {
+        let name = &agent.name;
+        match self.revoked_there.as_ref().map(|revoked| revoked.contains(&agent.id)) {
+            Some(true) if self.may_change => {
+                self.differences.revocations.push(Revocation::remove(agent));
+                return true;
+            }
+            Some(true) => {
+                self.suspend(agent, &v1::Suspension::default());
+                let text = format!("{name} was removed in the other cluster: symbolon agent remove {name} --save FILE");
+                self.differences.conflict(text);
+            }
+            Some(false) => self.differences.note(format!("{name} exists only in this cluster")),
+            None => self.differences.conflict(format!(
+                "{name} exists only in this cluster, and the other one's build cannot tell whether it was removed there; \
+                 upgrade its nodes, or remove the agent if it was imported"
+            )),
+        }
+        false
+    }
+
+    fn suspend(&mut self, agent: &v1::Principal, suspension: &v1::Suspension) {
+        let revocation = Revocation::suspend(agent, suspension, self.now_ms);
+        self.differences.revocations.extend(revocation);
+    }
+
+    /// Carries the changes of `original` over to `agent`, its imported copy.
+    fn follow(&mut self, agent: &v1::Principal, original: &v1::Principal) {
+        let name = &agent.name;
+        let (change, parts) = self.change_to_follow(agent, original);
+        let has_expired_there = original.expires_ms <= self.now_ms && agent.expires_ms > self.now_ms;
+        let mut suspensions = active_suspensions(original);
+        if has_expired_there {
+            suspensions = vec![v1::Suspension::default()];
+        }
+        if !parts.is_empty() && self.may_change {
+            // This comes before any suspension, because it names the agent's current revision.
+            let action = format!("change its {}", parts.join(" and "));
+            let revocation = Revocation::command(name, action, Payload::Change(change));
+            self.differences.revocations.push(revocation);
+        } else if !parts.is_empty() {
+            if !change.keys.is_empty() {
+                suspensions = vec![v1::Suspension::default()];
+            }
+            self.differences.conflict(format!(
+                "the other cluster has changed the {} of {name}, and an import has only one signature; repeat that with \
+                 symbolon agent rekey or symbolon agent change",
+                parts.join(" and ")
+            ));
+        }
+        suspensions
+            .iter()
+            .for_each(|suspension| self.suspend(agent, suspension));
+        if suspensions.is_empty() && !active_suspensions(agent).is_empty() {
+            let text = format!("{name} is suspended only in this cluster, and stays so: symbolon agent resume {name}");
+            self.differences.note(text);
+        }
+    }
+
+    /// Returns the command that makes `agent` follow `original`, and the names of the parts that it changes.
+    fn change_to_follow(
+        &mut self,
+        agent: &v1::Principal,
+        original: &v1::Principal,
+    ) -> (v1::ChangePrincipal, Vec<&'static str>) {
+        let name = &agent.name;
+        let mut change = v1::ChangePrincipal {
+            id: agent.id.clone(),
+            previous: agent.revision,
+            ..v1::ChangePrincipal::default()
+        };
+        // The registration itself is the first revision. A cluster that does not count revisions reports 0.
+        let (is_unchanged_here, is_unchanged_there) = (agent.revision == 1, original.revision == 1);
+        let is_revoked = |key: &&Bytes| match &self.revoked_there {
+            Some(revoked) => revoked.contains(&key_hash(key)),
+            None => is_unchanged_here && !original.keys.contains(key),
+        };
+        let own_keys = agent
+            .keys
+            .iter()
+            .filter(|key| !original.keys.contains(key) && !is_revoked(key));
+        let own_keys: Vec<Bytes> = own_keys.cloned().collect();
+        let lacks_keys = original.keys.iter().any(|key| !agent.keys.contains(key));
+        if agent.keys.iter().any(|key| is_revoked(&key)) || is_unchanged_here && lacks_keys {
+            change.keys = original.keys.iter().chain(&own_keys).cloned().collect();
+        } else if !own_keys.is_empty() || lacks_keys {
+            let text = format!("{name} has other keys in this cluster, and keeps them");
+            match self.revoked_there.is_some() || is_unchanged_there {
+                true => self.differences.note(text),
+                false => self
+                    .differences
+                    .conflict(text + "; if they were replaced there: symbolon agent rekey"),
+            }
+        }
+
+        let has_other_groups = BTreeSet::from_iter(&agent.groups) != BTreeSet::from_iter(&original.groups);
+        let has_other_expiry = agent.expires_ms != original.expires_ms && original.expires_ms > self.now_ms;
+        let has_other_description = (&agent.owner, &agent.purpose) != (&original.owner, &original.purpose);
+        let attributes = [
+            (has_other_groups, "groups"),
+            (has_other_expiry, "expiry"),
+            (has_other_description, "description"),
+        ];
+        let mut parts: Vec<&str> = attributes
+            .iter()
+            .filter(|(differs, _)| *differs)
+            .map(|(_, part)| *part)
+            .collect();
+        if is_unchanged_here {
+            let names = original.groups.clone();
+            change.groups = has_other_groups.then_some(v1::Groups { names });
+            change.expires_ms = if has_other_expiry { original.expires_ms } else { 0 };
+            (change.owner, change.purpose) = (original.owner.clone(), original.purpose.clone());
+        } else if !parts.is_empty() {
+            let text = format!(
+                "{name} differs in its {}, and was changed in this cluster",
+                parts.join(" and ")
+            );
+            let may_allow_more = has_other_groups || has_other_expiry && original.expires_ms < agent.expires_ms;
+            match may_allow_more && !is_unchanged_there {
+                true => self
+                    .differences
+                    .conflict(text + " and in the other; make it the same: symbolon agent change"),
+                false => self.differences.note(text),
+            }
+            parts.clear();
+        }
+        parts.extend((!change.keys.is_empty()).then_some("keys"));
+        (change, parts)
+    }
+}

@@ -1,0 +1,60 @@
+//! What a repeated import finds besides new data: revocations to carry over, and differences that it leaves alone.
+
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{Record, format_count, printable, say};
+use symbolon_cli_common::settings::Settings;
+use symbolon_recovery::revocation::Revocation;
+use symbolon_wire::Code;
+
+/// The differences between two clusters that writing new data does not remove.
+#[derive(Default)]
+pub(super) struct Differences {
+    /// The revocations of the other cluster that apply to what was imported before.
+    pub(super) revocations: Vec<Revocation>,
+    /// The differences that are left alone, because they were made in this cluster.
+    notes: Vec<String>,
+    /// The differences that may be revocations, and that the import cannot carry over.
+    conflicts: Vec<String>,
+}
+
+impl Differences {
+    pub(super) fn note(&mut self, text: impl Into<String>) {
+        self.notes.push(text.into());
+    }
+
+    pub(super) fn conflict(&mut self, text: impl Into<String>) {
+        self.conflicts.push(text.into());
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.revocations.is_empty() && self.notes.is_empty() && self.conflicts.is_empty()
+    }
+
+    pub(super) fn show(&self, settings: &Settings) -> Result<(), Error> {
+        let record = |revocation: &Revocation| {
+            let record = Record::new().with("revoke", revocation.subject.as_str());
+            record.with("action", revocation.action.as_str())
+        };
+        if !self.revocations.is_empty() {
+            let records: Vec<Record> = self.revocations.iter().map(record).collect();
+            settings.output.list(&records, "")?;
+        }
+        for (label, lines) in [("note", &self.notes), ("warning", &self.conflicts)] {
+            lines
+                .iter()
+                .for_each(|line| say(&format!("{label}: {}", printable(line))));
+        }
+        Ok(())
+    }
+
+    /// Fails if a possible revocation was not carried over, so that no script takes the import for complete.
+    pub(super) fn require_no_conflicts(&self) -> Result<(), Error> {
+        if self.conflicts.is_empty() {
+            return Ok(());
+        }
+        let conflicts = format_count(self.conflicts.len(), "difference", "differences");
+        let message =
+            format!("everything else was imported, but this cluster may still allow more: {conflicts} to resolve");
+        Err(Error::new(Code::Conflict, message).next("follow the warnings above, and import again"))
+    }
+}
