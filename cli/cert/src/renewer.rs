@@ -338,6 +338,15 @@ impl Renewer {
         if self.has_current_trust_bundle(&ca) && roots_pem == self.files.trust.roots_pem {
             return Ok(());
         }
+        let version = &self.files.trust.version;
+        let is_known = |id: &[u8]| version.key_ids.contains(&format_key_id(id));
+        // Keeping the newer list would hide all later revocations, and it would expire.
+        if ca.crl_revision < version.crl_revision && ca.needed_keys(self.now_s * 1000).any(|key| is_known(&key.id)) {
+            (self.print)(
+                "warning: the cluster's revocation list is older than the one that it replaces here, so revoked \
+                 certificates may work again; if the cluster was restored, an operator must run: symbolon ca rekey --leaked",
+            );
+        }
         let mut key_ids = Vec::new();
         let mut crls_pem = String::new();
         for key in ca.needed_keys(self.now_s * 1000) {
