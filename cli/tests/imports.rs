@@ -186,13 +186,7 @@ async fn access_comes_with_its_issuers_and_without_agents_that_are_suspended_in_
         "symbolon token setup https://id.acme.example; symbolon token add crm",
     );
     old.put("prod/key", b"value");
-    let identity = old.cluster.paths().identity("op-1");
-    let context = format!(
-        "[contexts.old]\nendpoint = {:?}\nidentity = {identity:?}\n",
-        old.cluster.endpoint()
-    );
-    fs::create_dir_all(new.path(".config/symbolon")).unwrap();
-    fs::write(new.path(".config/symbolon/config.toml"), context).unwrap();
+    new.add_old_context(&old, &old.cluster.paths().identity("op-1"));
     let output = new.expect_exit(0, "symbolon import --from old --access --yes");
     for warning in [
         "billing-bot is skipped because it is suspended",
@@ -201,4 +195,68 @@ async fn access_comes_with_its_issuers_and_without_agents_that_are_suspended_in_
         assert!(output.contains(warning), "{output}");
     }
     new.expect_output(0, "symbolon issuer list", "ci.example.org");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_import_carries_revocations_over_and_keeps_what_was_created_here() {
+    let (old, new) = tokio::join!(World::with(Spec::default()), World::with(Spec::default()));
+    old.ok(&["policy", "apply", "policies"]);
+    old.add_bots(&["kept", "suspended", "removed", "rekeyed"]);
+    for path in ["prod/key", "prod/destroyed", "prod/deleted", "prod/rewritten"] {
+        old.put(path, b"value");
+    }
+    old.add_patient();
+    new.add_old_context(&old, &old.cluster.paths().identity("op-1"));
+    let import = "symbolon import --from old --access";
+    new.expect_exit(0, &format!("{import} --yes"));
+    new.add_bots(&["local"]);
+    new.put("prod/local", b"value");
+    new.put("prod/rewritten", b"written here");
+    let reveal = format!("symbolon data reveal clinic {:?}", old.path("copy.csv"));
+    new.expect_output(0, &reveal, "Second Patient");
+
+    old.rekey_bot("rekeyed");
+    old.expect_exit(
+        0,
+        "symbolon agent suspend suspended; symbolon agent remove removed; symbolon delete prod/deleted --all; \
+         symbolon destroy prod/destroyed --all --yes; symbolon destroy prod/rewritten --all --yes; \
+         symbolon data erase clinic 1002 --yes; \
+         sed -i '/trial/d' policies/all.cedar; symbolon policy apply policies",
+    );
+    let can_read = |agent: &str, path: &str| new.can_read(&old.path(agent), path);
+    new.expect_exit(2, import);
+    assert!(can_read("removed", "prod/key"), "nobody has confirmed");
+    let output = new.expect_exit(0, &format!("{import} --yes"));
+    assert!(output.contains("local exists only in this cluster"), "{output}");
+
+    for agent in ["suspended", "removed", "rekeyed"] {
+        assert!(!can_read(agent, "prod/key"), "{agent}");
+    }
+    assert!(can_read("rekeyed-2", "prod/key") && new.can_read(&new.path("local"), "prod/local"));
+    assert!(!can_read("kept", "prod/destroyed") && !can_read("kept", "prod/deleted"));
+    assert_eq!(new.ok(&["get", "prod/rewritten"]), "written here");
+    assert!(!new.ok(&["policy", "show", "--text"]).contains("trial"));
+    new.expect_exit(7, &reveal);
+    new.expect_exit(0, import);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_who_was_erased_before_the_import_stays_erased() {
+    let (old, new) = tokio::join!(World::with_a_bot(), World::with(Spec::default()));
+    old.add_patient();
+    old.expect_exit(0, "symbolon data erase clinic 1002 --yes");
+    new.add_old_context(&old, &old.cluster.paths().identity("op-1"));
+    new.expect_exit(0, "symbolon import --from old --access --yes");
+    let hide = format!("symbolon data hide clinic {:?} 2>/dev/null", old.path("patients.csv"));
+    assert_eq!(new.expect_exit(0, &hide), "id,name\n");
+}
+
+impl World {
+    /// Adds the context `old`, in which `identity` uses the cluster of `old`.
+    pub(crate) fn add_old_context(&self, old: &Self, identity: &std::path::Path) {
+        let endpoint = old.cluster.endpoint();
+        let context = format!("[contexts.old]\nendpoint = {endpoint:?}\nidentity = {identity:?}\n");
+        fs::create_dir_all(self.path(".config/symbolon")).unwrap();
+        fs::write(self.path(".config/symbolon/config.toml"), context).unwrap();
+    }
 }

@@ -14,6 +14,7 @@ mod anomalies;
 mod approvals;
 mod assistant;
 mod audit_proofs;
+mod backups;
 mod certificates;
 mod command_line;
 mod commands;
@@ -39,6 +40,7 @@ mod pages;
 mod proxied_identity;
 mod replaced_node;
 mod report;
+mod restores;
 mod rotation;
 mod scan;
 #[path = "../../gateway/accounts/tests/server.rs"]

@@ -43,6 +43,10 @@ impl Drop for ClonedNode {
 impl ClonedNode {
     /// Pauses a node, copies its disk and token, and starts the copy beside it. The caller resumes the node.
     fn start(run: &mut RunningCluster, node: u16) -> Self {
+        Self::start_with_bug(run, node, None)
+    }
+
+    fn start_with_bug(run: &mut RunningCluster, node: u16, bug: Option<&str>) -> Self {
         let paths = run.cluster.paths().clone();
         let root = paths.root().join("clone");
         let data = root.join("data");
@@ -82,6 +86,7 @@ impl ClonedNode {
             .args(["run", "--config"])
             .arg(root.join("node.toml"))
             .env("SOFTHSM2_CONF", root.join("softhsm2.conf"))
+            .envs(bug.map(|bug| (symbolon_sabotage::VARIABLE, bug)))
             .stdin(Stdio::null())
             .stdout(out.try_clone().unwrap())
             .stderr(out)
@@ -145,6 +150,24 @@ async fn a_clone_is_refused_while_the_node_answers_and_ends_for_good() {
         2,
         "{status:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_skips_admission_gets_nothing_and_is_reported() {
+    let mut run = start_cluster().await;
+    run.writer.put("prod/a", b"first", PutOptions::default()).await.unwrap();
+    let clone = ClonedNode::start_with_bug(&mut run, CLONED, Some("skips-admission"));
+    run.cluster.resume(CLONED).unwrap();
+    wait_until("both nodes have rejected each request", TIMEOUT, async || {
+        clone.log().matches("that started first answers").count() >= 6
+    })
+    .await;
+    assert!(!clone.log().contains("was served"), "{}", clone.log());
+    for (node, status) in run.operator.status().await {
+        let status = status.unwrap();
+        let is_reported = status.copies == [u32::from(CLONED)];
+        assert_eq!((status.state.as_str(), is_reported), ("serving", node != CLONED));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,6 +4,8 @@ use crate::common::{RunningCluster, retry_transient, start_busy_cluster, start_c
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use symbolon_client::audit::{self, SignedReply, Wanted, prove};
 use symbolon_client::{Code, Level, Options, PutOptions, v1};
@@ -96,37 +98,14 @@ async fn restored_node_status(run: &RunningCluster) -> Option<v1::StatusReply> {
     matching.find_map(|(_, status)| status.ok())
 }
 
-/// Starts the restored node, and restarts it up to five times until its status satisfies `condition`. The restore has
-/// rolled back its boot counter, so the node first learns the highest counter that it had used, and continues from
-/// there at the next start.
-async fn restart_until(
-    run: &mut RunningCluster,
-    description: &str,
-    mut condition: impl FnMut(&v1::StatusReply) -> bool,
-) {
+/// Starts the restored node once, and waits until its status satisfies `condition`.
+async fn start_until(run: &mut RunningCluster, description: &str, mut condition: impl FnMut(&v1::StatusReply) -> bool) {
     run.cluster.start(RESTORED).unwrap();
-    let (mut restarts, started) = (0, Instant::now());
+    let started = Instant::now();
     while !restored_node_status(run).await.is_some_and(|status| condition(&status)) {
-        assert!(
-            restarts < 5 && started.elapsed() < READY_TIMEOUT,
-            "{description}\n{}",
-            run.logs()
-        );
-        if is_superseded(run).await {
-            restarts += 1;
-            run.cluster.stop(RESTORED).await.unwrap();
-            run.cluster.start(RESTORED).unwrap();
-        }
+        assert!(started.elapsed() < READY_TIMEOUT, "{description}\n{}", run.logs());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-}
-
-/// Returns whether an earlier boot has superseded the restored node. The node then exits, or reports `superseded` if it
-/// learned of that boot too late.
-async fn is_superseded(run: &mut RunningCluster) -> bool {
-    let health = run.cluster.http(RESTORED, "/health").await;
-    let superseded = health.is_ok_and(|health| health.body.contains("superseded"));
-    superseded || run.cluster.exit_status(RESTORED).unwrap().is_some()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -143,8 +122,8 @@ async fn a_restored_node_serves_on_with_what_it_missed_and_its_shorter_audit_log
 
     run.cluster.stop(RESTORED).await.unwrap();
     restore(&run, RESTORED);
-    restart_until(&mut run, "its log is not contradicted", |status| {
-        status.audit_fault.contains("this log has")
+    start_until(&mut run, "its log is not contradicted", |status| {
+        status.audit_fault.contains("this log")
     })
     .await;
 
@@ -229,7 +208,7 @@ async fn a_restored_node_regains_thousands_of_lost_fragments_from_the_others() {
 
     run.cluster.stop(RESTORED).await.unwrap();
     restore(&run, RESTORED);
-    restart_until(&mut run, "it does not say what it has lost", |status| {
+    start_until(&mut run, "it does not say what it has lost", |status| {
         status.state == "serving" && status.fragments_missing > 0
     })
     .await;
@@ -322,4 +301,61 @@ async fn a_cluster_restored_from_backups_has_their_state() {
     run.cluster.stop_all().await.unwrap();
     run.cluster.start_all(READY_TIMEOUT).await.unwrap();
     put(&run, "prod/key", "written anew").await;
+}
+
+/// The backups are further apart than the log that nodes keep, so two nodes need a snapshot from the newest backup.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backups_that_were_taken_apart_under_load_restore_a_cluster() {
+    let spec = Spec {
+        snapshot_entries: Some(1_000),
+        ..Spec::default()
+    };
+    let mut run = start_busy_cluster(spec).await;
+    let is_loaded = Arc::new(AtomicBool::new(true));
+    let mut writers = JoinSet::new();
+    for writer in 0..WRITERS {
+        let (client, is_loaded) = (run.writer.clone(), Arc::clone(&is_loaded));
+        writers.spawn(async move {
+            let path = format!("load/{writer}");
+            while is_loaded.load(Ordering::Relaxed) {
+                let put = retry_transient(|| client.put(&path, b"x", PutOptions::default())).await;
+                put.unwrap();
+            }
+        });
+    }
+    let paths: Vec<String> = (0..8).map(|number| format!("prod/{number}")).collect();
+    for path in &paths {
+        let put = retry_transient(|| run.writer.put(path, path.as_bytes(), PutOptions::default())).await;
+        put.unwrap();
+    }
+    backup(&run, 1);
+    let after_first_backup = put(&run, "prod/between", "between").await;
+    backup(&run, 2);
+    wait_until("node 3 has purged what node 1 lacks", 3 * READY_TIMEOUT, async || {
+        metric(&run, 3, "symbolon_purged_index").await > Some(after_first_backup)
+    })
+    .await;
+    put(&run, "prod/late", "late").await;
+    backup(&run, 3);
+    is_loaded.store(false, Ordering::Relaxed);
+    writers.join_all().await;
+
+    run.cluster.stop_all().await.unwrap();
+    for node in run.cluster.nodes() {
+        restore(&run, node);
+    }
+    let started = run.cluster.start_all(2 * READY_TIMEOUT).await;
+    started.unwrap_or_else(|error| panic!("{error}\n{}", run.logs()));
+    for absent in run.cluster.nodes() {
+        run.cluster.pause(absent).unwrap();
+        for path in &paths {
+            let opened = run.read(path, None).await;
+            let opened = opened.unwrap_or_else(|error| panic!("{path} without node {absent}: {error}\n{}", run.logs()));
+            assert_eq!(opened.value.expose(), path.as_bytes());
+        }
+        run.cluster.resume(absent).unwrap();
+    }
+    // The newest backup's changes survive too, although some of its versions may lack fragments.
+    assert!(retry_transient(|| run.operator.metadata("prod/late")).await.is_ok());
+    put(&run, "prod/after", "after").await;
 }

@@ -232,3 +232,18 @@ async fn after_a_full_restart_a_watch_is_complete_or_names_a_new_start() {
     put(&operator, "prod/key").await;
     assert_eq!(next(&mut new_watch).await.unwrap().versions, [2]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_watch_continues_after_a_full_restart() {
+    let mut run = start_cluster().await;
+    let mut watch = run.operator.watch("prod/", None).await.unwrap();
+    // These move the log beyond the position of the watch, which is not polled meanwhile.
+    for _ in 0..3 {
+        put(&run.writer, "elsewhere/key").await;
+    }
+    run.cluster.stop_all().await.unwrap();
+    run.cluster.start_all(TIMEOUT).await.unwrap();
+    put(&run.cluster.operator().await.unwrap(), "prod/key").await;
+    let change = next(&mut watch).await.unwrap();
+    assert_eq!(summarize(&change), (ChangeKind::Put, "prod/key".to_owned(), vec![1]));
+}

@@ -1,9 +1,14 @@
 //! A randomized test of the advice that `symbolon status` gives. Operators join, leave, lose laptops and mistype. Nodes
 //! go down, fill their disks, get wrong clocks, and are restored, replaced and moved. Key ceremonies and unsealing
 //! happen in between. The operators do what `symbolon status` says, and nothing else. After a power failure, a quorum
-//! of operators must be able to unseal the nodes and read every acknowledged write.
+//! of operators must be able to unseal the nodes and read every acknowledged write. Nothing that was revoked may work
+//! again, and every read must be in a searchable audit log or inside a recorded gap.
+//!
+//! If the test runs as root, the first three nodes run as another user, so that root takes their backups.
 //!
 //! `SYMBOLON_TOWNS` sets the number of seeds.
+
+mod revocations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,8 +22,9 @@ use symbolon_devcluster::Spec;
 use symbolon_fault_injection::ClockShim;
 
 use crate::on_a_cluster::{World, text};
+use revocations::{Read, Revocable};
 
-/// The number of random events per power cut, not counting changes of nodes.
+/// The number of random events per power cut, not counting the major ones.
 const EVENTS: usize = 5;
 /// The number of power cuts for each seed.
 const POWER_CUTS: usize = 2;
@@ -49,9 +55,9 @@ const TRANSIENT_MESSAGES: [&str; 7] = [
     "error",
 ];
 
-/// A change to the set of nodes. Each kind happens once for each seed.
+/// An event that needs all nodes. Each kind happens once for each seed.
 #[derive(Debug, Clone, Copy)]
-enum NodeChange {
+enum MajorEvent {
     /// A node is permanently lost and replaced. An operator first names the wrong node, and afterwards another node is
     /// restored from a backup taken before the change.
     Loss,
@@ -59,6 +65,12 @@ enum NodeChange {
     StaleFile,
     /// A node comes up sealed at another address.
     Move,
+    /// Each node is restored in turn.
+    RestoreEach,
+    /// All nodes are restored together.
+    RestoreAll,
+    /// Everything is imported into a new cluster, twice.
+    Import,
 }
 
 /// The state of one randomized run: the cluster, its operators, and the history of events.
@@ -77,6 +89,10 @@ struct Scenario {
     former_operators: Vec<PathBuf>,
     /// The value of every acknowledged write, by path.
     written: BTreeMap<String, String>,
+    revoked: Vec<Revocable>,
+    reads: Vec<Read>,
+    /// The programs that start nodes as another user, by node.
+    launchers: BTreeMap<u16, PathBuf>,
     name_counter: usize,
     history: Vec<String>,
 }
@@ -87,6 +103,7 @@ impl Scenario {
             operators: 3,
             signatures_needed: OPERATORS_NEEDED as u16,
             unseal: "quorum",
+            snapshot_entries: Some(50),
             ..Spec::default()
         };
         let mut world = World::with(spec).await;
@@ -95,6 +112,7 @@ impl Scenario {
             .map(|node| (node, ClockShim::new(&world.path(&format!("clock-{node}")))))
             .collect();
         let free_mib = free_mib(&world.cluster.paths().data(FULL_DISK_NODE));
+        let mut launchers = BTreeMap::new();
         for (node, clock) in &clocks {
             world.cluster.stop(*node).await.unwrap();
             if let (&FULL_DISK_NODE, Some(reserve)) = (node, free_mib.checked_sub(FILLER_MIB / 2)) {
@@ -102,9 +120,17 @@ impl Scenario {
                 let text = std::fs::read_to_string(&path).unwrap();
                 std::fs::write(&path, format!("reserve_mib = {reserve}\n{text}")).unwrap();
             }
-            world.cluster.start_with(*node, clock.variables()).unwrap();
+            // Another user may be unable to read the library in the build directory.
+            let mut variables = clock.variables();
+            let library = world.path(&format!("clock-{node}.so"));
+            std::fs::copy(&variables[0].1, &library).unwrap();
+            variables[0].1 = library;
+            launchers.extend(
+                world
+                    .hand_to_nobody(*node, &variables)
+                    .map(|launcher| (*node, launcher)),
+            );
         }
-        world.cluster.wait_ready(WAIT_TIMEOUT).await.unwrap();
         let identity = |name: &String| {
             (
                 format!("spiffe://local/operator/{name}"),
@@ -121,11 +147,17 @@ impl Scenario {
             operators,
             former_operators: Vec::new(),
             written: BTreeMap::new(),
+            revoked: Vec::new(),
+            reads: Vec::new(),
+            launchers,
             name_counter: 0,
             history: vec![format!("seed {seed}")],
         };
+        scenario.supervise();
+        scenario.world.cluster.wait_ready(WAIT_TIMEOUT).await.unwrap();
         scenario.sign_and_submit(&["policy", "apply", "policies"]);
         scenario.follow_status_advice().await;
+        scenario.store_shared_secret();
         scenario
     }
 
@@ -166,6 +198,10 @@ impl Scenario {
     /// Saves a change, has enough random operators sign it, and submits it.
     fn sign_and_submit(&mut self, args: &[&str]) {
         let signers = self.random_operators(OPERATORS_NEEDED);
+        self.sign_and_submit_as(&signers, args);
+    }
+
+    fn sign_and_submit_as(&mut self, signers: &[PathBuf], args: &[&str]) {
         let file = self.unique_name("change");
         self.run_checked(&signers[0], &[args, &["--save", &file]].concat());
         let hash = self.run_checked(&signers[0], &["command", "show", &file, "--field", "body_hash"]);
@@ -176,8 +212,11 @@ impl Scenario {
     }
 
     fn start(&mut self, node: u16) {
-        let clock = self.clocks[&node].variables();
-        self.world.cluster.start_with(node, clock).unwrap();
+        let cluster = &mut self.world.cluster;
+        match self.launchers.get(&node) {
+            Some(launcher) => cluster.start_build(node, launcher).unwrap(),
+            None => cluster.start_with(node, self.clocks[&node].variables()).unwrap(),
+        }
     }
 
     /// Restarts the nodes that have exited and are not under repair, as systemd would.
@@ -234,8 +273,6 @@ impl Scenario {
                 config.insert("unseal".to_owned(), "quorum".into());
                 std::fs::write(&path, config.to_string()).unwrap();
                 self.world.cluster.stop(node).await.unwrap();
-            } else if let Some(node) = self.must_restart(&status) {
-                self.world.cluster.kill(node).unwrap();
             } else if status.contains("symbolon ceremony init") {
                 self.ceremony("init");
             } else if status.contains("symbolon ceremony rekey") {
@@ -249,19 +286,20 @@ impl Scenario {
             } else if status.contains("is booting") && status.contains("start node") {
                 // Finish the repair, because the other nodes cannot continue otherwise.
                 self.under_repair.clear();
-            } else if !self.awaits_start(&status) && !TRANSIENT_MESSAGES.iter().any(|message| status.contains(message))
-            {
+            } else if self.awaits_start(&status) || TRANSIENT_MESSAGES.iter().any(|message| status.contains(message)) {
+                // This resolves without any action.
+            } else if status.contains("symbolon recover --from") {
+                self.recover();
+            } else if let Some((_, rest)) = status.split_once("symbolon audit gap record ") {
+                let nodes = rest.lines().next().unwrap().split(' ');
+                let args: Vec<&str> = ["audit", "gap", "record"].into_iter().chain(nodes).collect();
+                let signers: Vec<PathBuf> = self.operators.values().take(OPERATORS_NEEDED).cloned().collect();
+                self.sign_and_submit_as(&signers, &args);
+            } else {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
-    }
-
-    /// Returns the node that `status` asks to restart after a restore.
-    fn must_restart(&self, status: &str) -> Option<u16> {
-        let line = status.lines().find(|line| line.contains("restart it once"))?;
-        let mut nodes = self.world.cluster.nodes().into_iter();
-        nodes.find(|node| line.contains(&format!("node {node} is superseded")))
     }
 
     /// Returns whether `status` reports no answer from a node that was started but is not listening yet.
@@ -315,43 +353,15 @@ impl Scenario {
         assert!(status.unwrap().success());
     }
 
-    fn run_node_command(&self, node: u16, args: &[&str], backup: &PathBuf) {
-        let cluster = &self.world.cluster;
-        let mut program = Command::new(&cluster.binaries().node);
-        program
-            .args(args)
-            .arg(backup)
-            .arg("--config")
-            .arg(cluster.paths().config(node));
-        let output = program
-            .env("SOFTHSM2_CONF", cluster.paths().softhsm_conf(node))
-            .output()
-            .unwrap();
-        assert!(
-            output.status.success(),
-            "{}\n{}",
-            text(&output.stderr),
-            self.history.join("\n")
-        );
-    }
-
     fn back_up(&mut self, node: u16) {
         self.note(format!("node {node} is backed up"));
-        let file = self.world.path(&format!("backup-{node}.tar"));
-        let _ = std::fs::remove_file(&file);
-        self.run_node_command(node, &["backup", "--to"], &file);
+        self.world.back_up(node);
         self.backups.insert(node);
     }
 
     fn restore(&mut self, node: u16) {
         self.note(format!("node {node} loses its disk, and is restored"));
-        self.world.cluster.kill(node).unwrap();
-        std::fs::remove_dir_all(self.world.cluster.paths().data(node)).unwrap();
-        self.run_node_command(
-            node,
-            &["restore", "--from"],
-            &self.world.path(&format!("backup-{node}.tar")),
-        );
+        self.world.restore(node);
     }
 
     /// Starts a new node to replace `leaving`, and returns its index and the path of its roster entry.
@@ -411,16 +421,16 @@ impl Scenario {
         }
     }
 
-    async fn apply_node_change(&mut self, change: NodeChange) {
+    async fn major_event(&mut self, event: MajorEvent) {
         self.under_repair.clear();
         self.follow_status_advice().await;
         let mut nodes = self.world.cluster.nodes();
         nodes.retain(|node| *node != FULL_DISK_NODE);
         nodes.shuffle(&mut self.rng);
         let (node, other) = (nodes[0], nodes[1]);
-        self.note(format!("{change:?}: node {node}"));
-        match change {
-            NodeChange::Loss => {
+        self.note(format!("{event:?}: node {node}"));
+        match event {
+            MajorEvent::Loss => {
                 self.back_up(other);
                 self.world.cluster.destroy_node(node).unwrap();
                 let (_, entry) = self.start_replacement_node(node).await;
@@ -434,20 +444,23 @@ impl Scenario {
                 self.follow_status_advice().await;
                 self.restore(other);
             }
-            NodeChange::StaleFile => {
+            MajorEvent::StaleFile => {
                 let (new, entry) = self.start_replacement_node(node).await;
                 let file = self.propose(&["replace", &node.to_string(), &entry]).unwrap();
                 self.world.cluster.kill(other).unwrap();
                 assert!(!self.cosign(&file), "{}", self.history.join("\n"));
                 self.world.cluster.destroy_node(new).unwrap();
             }
-            NodeChange::Move => {
+            MajorEvent::Move => {
                 self.world.cluster.stop(node).await.unwrap();
                 self.world.cluster.move_to_new_port(node).unwrap();
                 self.move_too_early();
                 self.follow_status_advice().await;
                 self.change_nodes(&["move"]);
             }
+            MajorEvent::RestoreEach => self.restore_each_node().await,
+            MajorEvent::RestoreAll => self.restore_the_cluster().await,
+            MajorEvent::Import => self.import_twice().await,
         }
     }
 
@@ -542,20 +555,24 @@ async fn operators_who_follow_the_messages_always_open_the_nodes_and_lose_nothin
     for seed in first..first + seed_count {
         let mut scenario = Scenario::set_up(seed).await;
         let mut changes = vec![None; POWER_CUTS * EVENTS];
-        changes.extend([NodeChange::Loss, NodeChange::StaleFile, NodeChange::Move].map(Some));
+        changes.extend([MajorEvent::Loss, MajorEvent::StaleFile, MajorEvent::Move].map(Some));
+        changes.extend([MajorEvent::RestoreEach, MajorEvent::RestoreAll, MajorEvent::Import].map(Some));
         changes.shuffle(&mut scenario.rng);
         for events in changes.chunks(changes.len().div_ceil(POWER_CUTS)) {
             for event in events {
                 match event {
-                    Some(change) => scenario.apply_node_change(*change).await,
+                    Some(event) => scenario.major_event(*event).await,
                     None => scenario.random_event().await,
                 }
                 scenario.follow_status_advice().await;
+                scenario.read();
             }
             // Repair all nodes first, because a node that is down cannot take over new keys.
             scenario.under_repair.clear();
             scenario.follow_status_advice().await;
             scenario.power_cut().await;
+            scenario.follow_status_advice().await;
+            scenario.check_revocations_and_reads();
         }
         println!("{}", scenario.history.join("\n"));
     }

@@ -1,0 +1,209 @@
+//! Tests that taking a backup cannot harm a node, and provides the backup commands for other tests.
+
+use std::fs;
+use std::io::Read as _;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use rand::Rng as _;
+use symbolon_devcluster::Spec;
+use symbolon_devcluster::limits::READY_TIMEOUT;
+
+use crate::live::eventually;
+use crate::on_a_cluster::World;
+
+/// The id of the user `nobody`, and of its group.
+const NOBODY: u32 = 65_534;
+
+impl World {
+    /// Returns the shell command that runs `symbolon-node` with `arguments` for one node.
+    pub(crate) fn node_line(&self, node: u16, arguments: &str) -> String {
+        let paths = self.cluster.paths();
+        format!(
+            "SOFTHSM2_CONF={:?} SYMBOLON_NODE_CONFIG={:?} {:?} {arguments}",
+            paths.softhsm_conf(node),
+            paths.config(node),
+            self.cluster.binaries().node
+        )
+    }
+
+    /// Replaces the backup of a running or stopped node.
+    pub(crate) fn back_up(&self, node: u16) {
+        self.expect_exit(0, &self.node_line(node, "backup --into backups --keep 1"));
+    }
+
+    /// Kills a node, deletes its disk, and restores its backup. The node is not started.
+    pub(crate) fn restore(&mut self, node: u16) {
+        if self.cluster.is_running(node).unwrap() {
+            self.cluster.kill(node).unwrap();
+        }
+        fs::remove_dir_all(self.cluster.paths().data(node)).unwrap();
+        let restore = format!("restore --from backups/node-{node}-*.tar");
+        self.expect_exit(0, &self.node_line(node, &restore));
+    }
+
+    /// Gives a stopped node's files to `nobody`, and returns a program that runs the node as that user, with `variables`.
+    /// Returns `None` unless the tests run as root.
+    pub(crate) fn hand_to_nobody(&self, node: u16, variables: &[(&str, PathBuf)]) -> Option<PathBuf> {
+        if !nix::unistd::geteuid().is_root() {
+            return None;
+        }
+        let paths = self.cluster.paths();
+        let own_files = [
+            paths.data(node),
+            paths.token(node),
+            paths.pin(node),
+            paths.config(node),
+            paths.softhsm_conf(node),
+        ];
+        let own_files = own_files.map(|path| format!("{path:?}")).join(" ");
+        // The build directory may be closed to other users.
+        let (original, copy) = (&self.cluster.binaries().node, self.path("symbolon-node"));
+        self.expect_exit(
+            0,
+            &format!(
+                "chown -R {NOBODY}:{NOBODY} {own_files}; find . -type d -user root -exec chmod a+x {{}} +; \
+                 chmod a+r {:?}; test -e {copy:?} || ln {original:?} {copy:?} || cp {original:?} {copy:?}",
+                paths.genesis()
+            ),
+        );
+        let variables = variables.iter().map(|(name, value)| format!("{name}={value:?} "));
+        let script = format!(
+            "exec setpriv --reuid {NOBODY} --regid {NOBODY} --clear-groups env {}{copy:?} \"$@\"",
+            variables.collect::<String>()
+        );
+        let program = self.path(&format!("as-nobody-{node}"));
+        crate::leases::write_script(&program, &script);
+        Some(program)
+    }
+
+    /// Returns the value of a node's metric.
+    pub(crate) async fn metric(&self, node: u16, name: &str) -> Option<f64> {
+        let metrics = self.cluster.http(node, "/metrics").await.ok()?.body;
+        let mut lines = metrics.lines();
+        lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+    }
+
+    fn files_of_root(&self, directory: &Path) -> String {
+        self.expect_exit(0, &format!("find {directory:?} -user root"))
+    }
+
+    fn disk_usage_kib(&self, directory: &Path) -> u64 {
+        // A file may vanish while it is being counted.
+        let output = self.expect_exit(0, &format!("du -sk {directory:?} 2>/dev/null | cut -f1"));
+        output.trim().parse().unwrap()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_that_root_runs_leave_the_files_with_the_node_s_user() {
+    let mut world = World::with(Spec {
+        snapshot_entries: Some(50),
+        ..Spec::default()
+    })
+    .await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.put("prod/key", b"value");
+    world.cluster.stop(3).await.unwrap();
+    let Some(as_nobody) = world.hand_to_nobody(3, &[]) else {
+        return println!("skipped: this test must run as root");
+    };
+    let data = world.cluster.paths().data(3);
+    world.back_up(3);
+    world.expect_exit(0, &world.node_line(3, "drill --from backups/node-3-*.tar"));
+    world.expect_exit(0, &world.node_line(3, "check-config"));
+    assert_eq!(world.files_of_root(&data), "");
+    world.restore(3);
+    assert_eq!(world.files_of_root(&data), "");
+
+    // The node cannot replace a directory of root's, so it names the command that does.
+    world.expect_exit(0, &format!("chown -R root {data:?}/db"));
+    world.cluster.start_build(3, &as_nobody).unwrap();
+    eventually("the node exits", async || !world.cluster.is_running(3).unwrap()).await;
+    let log = fs::read_to_string(world.cluster.paths().log(3)).unwrap();
+    assert!(log.contains("chown -R nobody: "), "{log}");
+
+    // It replaces the files that a backup with an earlier build has left, and then passes snapshot marks.
+    world.expect_exit(
+        0,
+        &format!("cd {data:?}; find db -type d -exec chown {NOBODY} {{}} + -o -exec chmod 644 {{}} +"),
+    );
+    world.cluster.start_build(3, &as_nobody).unwrap();
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    for _ in 0..60 {
+        world.put("prod/key", b"value");
+    }
+    world.wait_for_replication();
+    world.back_up(3);
+    assert_eq!(world.files_of_root(&data), "");
+    assert!(world.cluster.is_ready(3).await.unwrap());
+    let backup = world.path("backups").read_dir().unwrap().next().unwrap().unwrap();
+    assert_eq!(
+        backup.metadata().unwrap().uid(),
+        0,
+        "the node cannot change its backups"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_needs_no_space_on_the_node_s_disk_and_its_age_is_shown() {
+    const VALUES: u64 = 48;
+    const VALUE_KIB: u64 = 256;
+    let world = World::with_a_bot().await;
+    let mut value = vec![0; 1024 * VALUE_KIB as usize];
+    for number in 0..VALUES {
+        rand::rng().fill_bytes(&mut value);
+        world.put(&format!("prod/large-{number}"), &value);
+    }
+    world.expect_output(0, "symbolon status", "last backups: none known");
+    // The first backup makes the node write its tables, which replace its write-ahead log.
+    world.back_up(1);
+
+    // The second one stays in progress while nobody reads its output.
+    let data = world.cluster.paths().data(1);
+    let before_kib = world.disk_usage_kib(&data);
+    let mut command = world.line(&world.node_line(1, "backup --to -"));
+    let mut backup = command.stdout(Stdio::piped()).spawn().unwrap();
+    let mut output = backup.stdout.take().unwrap();
+    output.read_exact(&mut [0; 4096]).unwrap();
+    let growth_kib = world.disk_usage_kib(&data).saturating_sub(before_kib);
+    assert!(growth_kib < VALUES * VALUE_KIB / 8, "{growth_kib} KiB");
+    let rest_bytes = std::io::copy(&mut output, &mut std::io::sink()).unwrap();
+    assert!(backup.wait().unwrap().success() && rest_bytes > 1024 * VALUES * VALUE_KIB);
+
+    world.expect_output(0, "symbolon status", "min ago, node 2 none known");
+    let name = "symbolon_last_backup_timestamp_seconds";
+    assert!(world.metric(1, name).await.unwrap() > 0.0);
+    assert_eq!(world.metric(2, name).await, Some(0.0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_destinations_and_damaged_backups_are_rejected() {
+    let mut world = World::with_a_bot().await;
+    let data = world.cluster.paths().data(1);
+    world.expect_output(1, &world.node_line(1, "backup --to x.tar.gz"), "gzip");
+    assert!(!world.path("x.tar.gz").exists());
+    world.expect_exit(1, &world.node_line(1, &format!("backup --to {data:?}/x.tar")));
+    world.expect_exit(1, &world.node_line(1, "backup --to - >/dev/full"));
+    world.expect_output(0, "symbolon status", "last backups: none known");
+
+    // Only this node's old backups are removed.
+    world.back_up(2);
+    world.expect_exit(0, "touch backups/notes.txt backups/node-1-20200101T000000Z.tar");
+    world.back_up(1);
+    let names = world.expect_exit(0, "ls backups");
+    assert!(names.lines().count() == 3 && !names.contains("-2020"), "{names}");
+
+    let path = world.path(world.expect_exit(0, "ls backups/node-1-*").trim());
+    let mut bytes = fs::read(&path).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle..middle + 1024].iter_mut().for_each(|byte| *byte ^= 1);
+    fs::write(world.path("damaged.tar"), bytes).unwrap();
+    world.cluster.kill(1).unwrap();
+    fs::remove_dir_all(&data).unwrap();
+    for backup in ["damaged.tar", "backups/node-2-*"] {
+        world.expect_exit(1, &world.node_line(1, &format!("restore --from {backup}")));
+        assert!(!data.join("db").exists(), "{backup}");
+    }
+}

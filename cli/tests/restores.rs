@@ -1,0 +1,296 @@
+//! Follows docs/operations/backup.md and frozen-node.md: restores nodes one at a time and all together, and recovers from
+//! a false leader.
+
+use std::net::UdpSocket;
+
+use serde_json::Value;
+use symbolon_devcluster::Spec;
+use symbolon_devcluster::limits::READY_TIMEOUT;
+
+use crate::live::eventually;
+use crate::on_a_cluster::{World, text};
+
+const NODES: [u16; 3] = [1, 2, 3];
+
+impl World {
+    /// Registers agents in the group `bots`, whose identities are in files of their names.
+    pub(crate) fn add_bots(&self, names: &[&str]) {
+        for name in names {
+            self.expect_exit(
+                0,
+                &format!(
+                    "symbolon identity new spiffe://acme/{name} --out {name}; \
+                     symbolon agent register {name}.pub --group bots --owner me --purpose test --expires 1d"
+                ),
+            );
+        }
+    }
+
+    /// Gives an agent the new identity file `NAME-2`.
+    pub(crate) fn rekey_bot(&self, name: &str) {
+        let agents = self.records(&["agent", "list"]);
+        let is_agent = |agent: &&Value| agent["name"] == format!("spiffe://acme/{name}");
+        let id = &agents.iter().find(is_agent).unwrap()["principal"];
+        self.expect_exit(
+            0,
+            &format!(
+                "symbolon identity new spiffe://acme/{name} --principal {id} --out {name}-2; \
+                 symbolon agent rekey {name} {name}-2.pub"
+            ),
+        );
+    }
+
+    /// Adds the rule set `clinic` with the person 1002, and tokenizes that person's record into `copy.csv`.
+    pub(crate) fn add_patient(&self) {
+        std::fs::write(self.path("patients.csv"), "id,name\n1002,Second Patient\n").unwrap();
+        self.expect_exit(
+            0,
+            "symbolon data add clinic patients.csv --rule id=person --rule name=name --store --yes; \
+             symbolon data hide clinic patients.csv >copy.csv",
+        );
+    }
+
+    /// Returns whether the identity in the file `identity` can read `path`. A failure must be a denial.
+    pub(crate) fn can_read(&self, identity: &std::path::Path, path: &str) -> bool {
+        let output = self.command(identity, &["get", path, "--reveal"]).output().unwrap();
+        assert!(
+            matches!(output.status.code(), Some(0 | 3 | 4 | 7)),
+            "{}",
+            text(&output.stderr)
+        );
+        output.status.success()
+    }
+
+    fn records(&self, arguments: &[&str]) -> Vec<Value> {
+        serde_json::from_str(&self.ok(&[arguments, &["-o", "json"]].concat())).unwrap()
+    }
+
+    fn statuses(&self) -> Vec<Value> {
+        serde_json::from_slice(&self.run(&["status", "-o", "json"]).stdout).unwrap()
+    }
+
+    fn status(&self) -> String {
+        text(&self.run(&["status"]).stderr)
+    }
+
+    async fn wait_for_warning(&self, warning: &str) {
+        eventually(warning, async || self.status().contains(warning)).await;
+    }
+
+    async fn wait_until_anchored(&self, node: u16) {
+        let size = self.metric(node, "symbolon_audit_leaves_total").await;
+        eventually("the log is anchored", async || {
+            self.metric(node, "symbolon_audit_anchored").await >= size
+        })
+        .await;
+    }
+
+    async fn restore_and_start(&mut self, node: u16) {
+        self.restore(node);
+        self.cluster.start(node).unwrap();
+        self.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    }
+
+    async fn copy_disk(&mut self, node: u16) {
+        let data = self.cluster.paths().data(node);
+        self.cluster.pause(node).unwrap();
+        self.expect_exit(0, &format!("cp -a {data:?} old-disk"));
+        self.cluster.resume(node).unwrap();
+    }
+
+    fn put_old_disk_back(&mut self, node: u16) {
+        self.cluster.kill(node).unwrap();
+        let data = self.cluster.paths().data(node);
+        self.expect_exit(0, &format!("rm -r {data:?}; mv old-disk {data:?}"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_each_node_was_restored_the_logs_verify_and_name_three_signed_gaps() {
+    let mut world = World::with_a_bot().await;
+    world.put("prod/key", b"value");
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    // The backups lack this boot, and the nodes are still started only once after their restore.
+    world.cluster.stop_all().await.unwrap();
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.put("prod/since", b"value");
+    world.ok(&["get", "prod/key", "--reveal", "--receipt", "lost.receipt"]);
+    world.expect_output(8, "symbolon audit gap record 1", "no unrecorded gap");
+
+    for node in NODES {
+        world.restore_and_start(node).await;
+        let command = format!("symbolon audit gap record {node}");
+        world.wait_for_warning(&command).await;
+        assert!(!world.status().contains("the cluster was restored"));
+        world.expect_output(4, &format!("symbolon --identity bot audit gap record {node}"), "SY04");
+        world.expect_exit(0, &command);
+        eventually("the node has all fragments", async || {
+            !world.status().contains("warning")
+        })
+        .await;
+    }
+
+    world.ok(&["get", "prod/since", "--reveal", "--purpose", "afterwards"]);
+    world.expect_output(0, "symbolon audit search prod/since --action read", "afterwards");
+    for node in NODES {
+        world.expect_exit(0, &format!("symbolon audit prove {node}:0 --to {node}.proof"));
+    }
+    world.ok(&["audit", "export", "--to", "export"]);
+    for verify in ["symbolon audit verify", "symbolon audit verify --dir export"] {
+        let output = world.expect_exit(0, verify);
+        let gap = "note: gap 1, signed by spiffe://local/operator/op-1: node";
+        assert_eq!(output.matches(gap).count(), 3, "{output}");
+    }
+    world.expect_output(9, "symbolon audit prove lost.receipt", "gap");
+    world.expect_output(2, "symbolon recover --from export", "no restore of the whole cluster");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_that_drops_entries_fails_verification_until_operators_record_the_gap() {
+    let mut world = World::with_a_bot().await;
+    world.copy_disk(2).await;
+    for _ in 0..3 {
+        world.put("prod/key", b"value");
+    }
+    world.wait_for_replication();
+    world.wait_until_anchored(2).await;
+    world.put_old_disk_back(2);
+    world.cluster.start(2).unwrap();
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    world.wait_for_warning("the audit log of node 2 does not verify").await;
+    world.expect_output(9, "symbolon audit verify", "SY0603");
+    world.expect_exit(0, "symbolon audit gap record 2");
+    eventually("the log verifies", async || {
+        world.run(&["audit", "verify"]).status.success()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.add_bots(&["kept", "early", "suspended", "removed", "rekeyed"]);
+    for path in ["prod/key", "prod/destroyed", "prod/deleted"] {
+        world.put(path, b"value");
+    }
+    world.add_patient();
+    world.back_up(1);
+    world.back_up(2);
+    // Only the newest backup has this revocation.
+    world.ok(&["agent", "suspend", "early"]);
+    world.wait_for_replication();
+    world.back_up(3);
+
+    world.rekey_bot("rekeyed");
+    world.add_bots(&["new"]);
+    world.expect_exit(
+        0,
+        "symbolon agent suspend suspended; symbolon agent remove removed; symbolon delete prod/deleted --all; \
+         symbolon destroy prod/destroyed --all --yes; symbolon data erase clinic 1002 --yes; \
+         echo '// changed' >>policies/all.cedar; symbolon policy apply policies",
+    );
+    world.wait_for_replication();
+    eventually("all nodes have logged the last change", async || {
+        let changes = world.records(&["audit", "search", "--action", "applyPolicies"]);
+        changes.len() == 2 && changes[1]["entries"].as_array().unwrap().len() == 3
+    })
+    .await;
+    world.ok(&["audit", "export", "--to", "export"]);
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.wait_for_warning("symbolon recover --from").await;
+    let can_read = |agent: &str, path: &str| world.can_read(&world.path(agent), path);
+    assert!(!can_read("early", "prod/key") && can_read("removed", "prod/key"));
+
+    // One log is not believed, and neither is a changed export.
+    world.expect_output(2, "symbolon recover --from export/node-1 --yes", "2 are needed");
+    world.expect_exit(0, "cp -r export forged; sed -i s/removed/someone/ forged/*/leaves");
+    world.expect_exit(9, "symbolon recover --from forged --yes");
+    world.expect_exit(2, "symbolon recover --from export");
+    world.expect_exit(0, "symbolon recover --from export --dry-run");
+    assert!(can_read("removed", "prod/key"));
+
+    // This version has the number of no lost one, but it must survive the repeated destruction.
+    world.put("prod/destroyed", b"new value");
+    let output = world.expect_exit(0, "symbolon recover --from export --yes");
+    for step in ["symbolon agent rekey", "symbolon policy apply", "registerAgent"] {
+        assert!(output.contains(step), "{step} is not in\n{output}");
+    }
+    for agent in ["early", "suspended", "removed", "rekeyed", "rekeyed-2", "new"] {
+        assert!(!can_read(agent, "prod/key"), "{agent}");
+    }
+    assert!(can_read("kept", "prod/key") && can_read("kept", "prod/destroyed") && !can_read("kept", "prod/deleted"));
+    world.expect_exit(7, "symbolon get prod/destroyed --version 1 --reveal");
+    world.expect_exit(7, "symbolon data reveal clinic copy.csv");
+    world.expect_output(0, "symbolon recover --from export", "no revocation to repeat");
+
+    world.expect_exit(0, "symbolon recover --done; symbolon audit gap record 1 2 3");
+    eventually("status has no warning", async || !world.status().contains("warning")).await;
+    world.expect_exit(0, "symbolon audit verify");
+}
+
+/// Node 3 acknowledges a revocation with node 1, forgets it, and then forms a majority with node 2, which never got it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_false_leader_freezes_an_honest_node_and_the_manual_brings_its_revocation_back() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.add_bots(&["thief"]);
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    world.back_up(1);
+    world.copy_disk(3).await;
+
+    // A paused node would get the revocation later from its socket's buffer, so fill that.
+    world.cluster.pause(2).unwrap();
+    let operator = world.cluster.operator().await.unwrap();
+    let address = operator.roster().node(2).unwrap().address.clone();
+    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    for size in [1200, 1] {
+        for _ in 0..20_000 {
+            socket.send_to(&vec![0; size], &address).unwrap();
+        }
+    }
+    world.ok(&["agent", "suspend", "thief"]);
+    eventually("node 1 has logged the revocation", async || {
+        let entries = world.run(&["audit", "tail", "--node", "1", "-o", "jsonl"]);
+        text(&entries.stdout).contains("suspendAgent")
+    })
+    .await;
+
+    world.cluster.pause(1).unwrap();
+    world.put_old_disk_back(3);
+    world.cluster.resume(2).unwrap();
+    world.cluster.start_sabotaged(3, "one-answer-is-enough").unwrap();
+    let thief = world.path("thief");
+    eventually("the revocation is undone", async || {
+        let read = world.command(&thief, &["get", "prod/key", "--reveal"]).output();
+        read.unwrap().status.success()
+    })
+    .await;
+    for _ in 0..5 {
+        world.put("prod/other", b"value");
+    }
+    world.cluster.resume(1).unwrap();
+
+    // Node 2 stays frozen too if it learns that node 3 has signed both histories. It has applied more.
+    let export = "symbolon audit export --node 1 --to frozen-1";
+    world.wait_for_warning(export).await;
+    assert_eq!(world.cluster.http(1, "/health").await.unwrap().status, 503);
+    let applied: Vec<_> = world.statuses().iter().map(|node| node["applied"].as_u64()).collect();
+    assert!(applied[0] < applied[1], "{applied:?}");
+    world.expect_exit(0, export);
+    world.cluster.stop_all().await.unwrap();
+    world.restore(1);
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "repeated 1 revocation");
+    assert!(!world.can_read(&thief, "prod/key"));
+    world.wait_for_warning("symbolon audit gap record 1").await;
+    world.expect_exit(0, "symbolon audit gap record 1");
+    world.cluster.stop(3).await.unwrap();
+    eventually("the honest nodes serve alone", async || {
+        world.run(&["get", "prod/other", "--reveal"]).status.success()
+    })
+    .await;
+    assert!(!world.can_read(&thief, "prod/key"));
+}
