@@ -36,6 +36,10 @@ pub mod x509;
 
 /// The generated messages (`proto/symbolon/v1/`).
 #[expect(missing_docs, reason = "generated; the .proto file documents each field")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "boxing the status reply would change a public type"
+)]
 pub mod v1 {
     include!(concat!(env!("OUT_DIR"), "/symbolon.v1.rs"));
 }

@@ -67,7 +67,7 @@ fn the_console_can_neither_read_a_value_nor_sign() {
 
     // The monitor keeps its client in one file, and calls only these methods on it.
     let read_only = "cli/monitor/src/read_only.rs";
-    let allowed = "attempts audit audit_size certificates holders identity list login metadata operators policies \
+    let allowed = "attempts audit_entries audit_size certificates holders identity list login metadata operators policies \
                    principals roster status";
     // It also gives the client to a `Watcher`, whose crate uses it only to follow the logs.
     let source = text(read_only).replace("Watcher::open(self.0.clone(),", "");
