@@ -195,6 +195,15 @@ async fn access_comes_with_its_issuers_and_without_agents_that_are_suspended_in_
         assert!(output.contains(warning), "{output}");
     }
     new.expect_output(0, "symbolon issuer list", "ci.example.org");
+
+    // An issuer that was removed and added again, with other keys, replaces the imported one.
+    let key = IssuerSigningKey::new("second", SigningKey::generate(&mut rand::rng()));
+    fs::write(old.path("keys.json"), key.key_set_json()).unwrap();
+    old.expect_exit(
+        0,
+        "symbolon issuer remove ci; symbolon issuer add oidc --name ci --url https://ci.example.org --keys keys.json",
+    );
+    new.expect_output(0, "symbolon import --from old --access --yes", "added the issuer ci");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -249,6 +258,32 @@ async fn a_person_who_was_erased_before_the_import_stays_erased() {
     new.expect_exit(0, "symbolon import --from old --access --yes");
     let hide = format!("symbolon data hide clinic {:?} 2>/dev/null", old.path("patients.csv"));
     assert_eq!(new.expect_exit(0, &hide), "id,name\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_reports_a_conflict_instead_of_destroying_a_value_or_keeping_a_leaked_one() {
+    let (old, new) = tokio::join!(World::with_a_bot(), World::with_a_bot());
+    new.add_old_context(&old, &old.cluster.paths().identity("op-1"));
+    old.put("prod/single", b"first");
+    old.ok(&["metadata", "set", "prod/single", "--max-versions", "1"]);
+    new.expect_exit(0, "symbolon import --from old --yes");
+    new.put("prod/single", b"written here");
+    old.put("prod/single", b"second");
+    // This copy has no record of its origin, like those of earlier builds.
+    old.put("prod/leaked", b"leaked");
+    new.put("prod/leaked", b"leaked");
+    let copied = std::time::SystemTime::now();
+    crate::live::eventually("the next version is dated after the copy", async || {
+        old.put("prod/leaked", b"replacement");
+        copied.elapsed().unwrap().as_secs() >= 3
+    })
+    .await;
+    old.ok(&["destroy", "prod/leaked", "--versions", "1", "--yes"]);
+    let output = new.expect_exit(8, "symbolon import --from old --yes");
+    for advice in ["symbolon destroy prod/leaked", "prod/single --max-versions"] {
+        assert!(output.contains(advice), "{output}");
+    }
+    assert_eq!(new.ok(&["get", "prod/single"]), "written here");
 }
 
 impl World {

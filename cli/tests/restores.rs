@@ -138,7 +138,7 @@ async fn after_each_node_was_restored_the_logs_verify_and_name_three_signed_gaps
     world.ok(&["audit", "export", "--to", "export"]);
     for verify in ["symbolon audit verify", "symbolon audit verify --dir export"] {
         let output = world.expect_exit(0, verify);
-        let gap = "note: gap 1, signed by spiffe://local/operator/op-1: node";
+        let gap = "note: gap 1, signed by spiffe://local/operator/op-1";
         assert_eq!(output.matches(gap).count(), 3, "{output}");
     }
     world.expect_output(9, "symbolon audit prove lost.receipt", "gap");

@@ -34,7 +34,9 @@ pub(crate) struct ForeignFile {
 /// Returns the user and group for whom root must create the node's files. Returns `None` if this process is not root,
 /// or if the node itself runs as root.
 pub(crate) fn unprivileged_owner(config: &Config) -> Option<(Uid, Gid)> {
-    let has_root_keys = KeyFile::path(&config.data).metadata().is_ok_and(|keys| keys.uid() == 0);
+    let has_root_keys = KeyFile::path(&config.data)
+        .symlink_metadata()
+        .is_ok_and(|keys| keys.uid() == 0);
     if !geteuid().is_root() || has_root_keys {
         return None;
     }

@@ -583,6 +583,18 @@ async fn next_boot(
         make_boot(roster, token, signer).map(|(boot, _)| boot.statement)
     };
     keep_own_boots(store, &boot.statement, earlier_statement).await?;
+    #[cfg(feature = "sabotage")]
+    if let Some(mut statement) =
+        symbolon_node_core::sabotage::logged_boot(store, node).filter(|_| symbolon_sabotage::Bug::BorrowsBoot.on())
+    {
+        statement.tls_key = boot.statement.tls_key.clone();
+        let boot_counter = statement.boot_counter;
+        let (signing, checkpoint) = (&statement.signing_key, statement.checkpoint_key.as_ref().try_into());
+        let checkpoint = checkpoint.map_err(|_| RunError::BootKeys)?;
+        let message = Signer { boot_counter, ..signer }.boot(&roster.hash, signing, &statement.tls_key, checkpoint);
+        statement.signature = token.root.sign(&token.identity, &message)?.to_vec().into();
+        return Ok((Boot { statement, ..boot }, leaf));
+    }
     Ok((boot, leaf))
 }
 

@@ -23,6 +23,8 @@ pub struct ImportItem {
     pub expires_ms: u64,
     /// The metadata to set, if any.
     pub metadata: Option<MetadataChange>,
+    /// The version that must still be the latest when the value is written, if the caller depends on it.
+    pub expected_version: Option<u64>,
 }
 
 impl ImportItem {
@@ -34,6 +36,7 @@ impl ImportItem {
             content_type: None,
             expires_ms: 0,
             metadata: None,
+            expected_version: None,
         }
     }
 
@@ -222,7 +225,7 @@ fn write_request<'a>(
     let options = PutOptions {
         content_type: item.content_type.clone().unwrap_or(fallback_type),
         ttl_ms: item.ttl_ms(now_ms),
-        cas,
+        cas: item.expected_version.or(cas),
         level: defaults.level,
     };
     Some((item.path.as_str(), &item.value, options))

@@ -156,8 +156,11 @@ async fn compare_issuers(
     let ids = |issuers: &[(v1::SetIssuer, u64)]| issuers.iter().map(|(issuer, _)| issuer.id.clone()).collect();
     let removed_there = agents::revoked(old, ids(&issuers)).await?;
     let removed_here = agents::revoked(new, ids(&originals)).await?.unwrap_or_default();
-    let is_only_here =
-        |(issuer, _): &&(v1::SetIssuer, u64)| originals.iter().all(|(other, _)| other.name != issuer.name);
+    let is_removed_there = |issuer: &v1::SetIssuer| removed_there.as_ref().is_some_and(|ids| ids.contains(&issuer.id));
+    // The other cluster may have given the name of a removed issuer to a new one.
+    let is_only_here = |(issuer, _): &&(v1::SetIssuer, u64)| {
+        is_removed_there(issuer) || originals.iter().all(|(other, _)| other.name != issuer.name)
+    };
     for (issuer, _) in issuers.iter().filter(is_only_here) {
         let subject = format!("issuers/{}", issuer.name);
         match removed_there.as_ref().map(|ids| ids.contains(&issuer.id)) {
@@ -178,7 +181,10 @@ async fn compare_issuers(
     let mut to_write = Vec::new();
     for (original, original_revision) in originals {
         let name = original.name.clone();
-        match issuers.iter().find(|(issuer, _)| issuer.name == name) {
+        match issuers
+            .iter()
+            .find(|(issuer, _)| issuer.name == name && !is_removed_there(issuer))
+        {
             None if removed_here.contains(&original.id) => {
                 differences.note(format!(
                     "issuers/{name} is skipped because it was removed in this cluster"
@@ -197,6 +203,9 @@ async fn compare_issuers(
             }),
             Some((issuer, _)) if issuer.id == original.id && original_revision > 1 => differences.conflict(format!(
                 "issuers/{name} was changed in both clusters; make it the same: symbolon issuer add"
+            )),
+            Some((issuer, _)) if issuer.id != original.id && removed_there.is_none() => differences.conflict(format!(
+                "issuers/{name} is another issuer in each cluster; if this one was imported, remove it"
             )),
             Some(_) => differences.note(format!(
                 "issuers/{name} has this cluster's own settings, and keeps them"

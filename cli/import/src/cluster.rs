@@ -123,8 +123,16 @@ pub(super) async fn compare(
             differences.note(format!(
                 "{path} was changed or deleted in this cluster since its import, and stays so"
             ));
+        } else if let Some(version) = stored
+            .as_ref()
+            .and_then(|stored| displaced_version(latest, stored, &origin))
+        {
+            differences.conflict(format!(
+                "{path} was changed in both clusters, and importing it would destroy this cluster's version {version}; \
+                 keep more: symbolon metadata set {path} --max-versions N"
+            ));
         } else if !erased_folders.contains(secret.target.split().0) {
-            items.push(import_item(&secret, latest));
+            items.push(import_item(&secret, latest, stored.as_ref()));
             origins.push((origin, latest.version, stored));
         }
     }
@@ -208,13 +216,18 @@ fn carry_revocations(
         return;
     };
     let is_revoked = source_versions.last().is_some_and(|latest| latest.deleted);
-    if is_revoked && origin.source_versions.is_empty() {
-        // An earlier build has not recorded what it imported.
+    let has_revoked_version = source_versions.iter().any(|source| source.deleted);
+    // An import copies only the latest version, so a copy of an earlier one is older than that.
+    let latest_ms = source_versions.last().map_or(0, |latest| latest.created_ms);
+    let is_older = |version: &v1::VersionInfo| unknown.contains(&version.version) && version.created_ms < latest_ms;
+    let may_have_revoked_copy = is_revoked || has_revoked_version && stored.versions.iter().any(is_older);
+    if may_have_revoked_copy && origin.source_versions.is_empty() {
+        // An earlier build, or an interrupted import, has not recorded what it imported.
         differences.conflict(format!(
-            "{path} was deleted or destroyed in the other cluster, but this one has {versions} of unknown origin; if that \
-             is a copy: symbolon destroy {path} --all"
+            "versions of {path} were deleted or destroyed in the other cluster, but this one has {versions} of unknown \
+             origin; destroy any copy: symbolon destroy {path} --versions N"
         ));
-    } else if is_revoked || !origin.source_versions.is_empty() && source_versions.iter().any(|source| source.deleted) {
+    } else if has_revoked_version && !origin.source_versions.is_empty() {
         differences.note(format!(
             "versions of {path} were deleted or destroyed in the other cluster; this one keeps its own {versions}"
         ));
@@ -233,7 +246,32 @@ fn is_superseded(latest: &Opened, stored: &v1::MetadataReply, origin: &Origin) -
     was_imported && !is_current
 }
 
-fn import_item(secret: &SourceSecret, latest: &Opened) -> ImportItem {
+/// Returns a version that was written in this cluster since an import, and that importing `latest` would push over the
+/// secret's limit.
+fn displaced_version(latest: &Opened, stored: &v1::MetadataReply, origin: &Origin) -> Option<u64> {
+    let (first_imported, _) = origin.source_versions.first_key_value()?;
+    let limit = stored.settings?.max_versions;
+    if limit == 0 || origin.source_versions.get(&stored.latest) == Some(&latest.version) {
+        return None;
+    }
+    let is_displaced = |number: &u64| number + limit <= stored.latest + 1;
+    let is_own = |number: &u64| number > first_imported && !origin.source_versions.contains_key(number);
+    let versions = stored.versions.iter().filter(|version| !version.destroyed);
+    versions
+        .map(|version| version.version)
+        .filter(is_displaced)
+        .find(is_own)
+}
+
+fn import_item(secret: &SourceSecret, latest: &Opened, stored: Option<&v1::MetadataReply>) -> ImportItem {
+    let mut metadata = metadata_change(&secret.metadata);
+    // An existing secret keeps its settings, even if it has no readable version.
+    if stored.is_some() {
+        metadata = MetadataChange {
+            set: metadata.set,
+            ..MetadataChange::default()
+        };
+    }
     let mut versions = secret.metadata.versions.iter();
     let version = versions.find(|version| version.version == latest.version);
     ImportItem {
@@ -241,7 +279,9 @@ fn import_item(secret: &SourceSecret, latest: &Opened) -> ImportItem {
         value: Zeroizing::new(latest.value.expose().to_vec()),
         content_type: Some(latest.content_type.clone()),
         expires_ms: version.map_or(0, |version| version.expires_ms),
-        metadata: Some(metadata_change(&secret.metadata)),
+        metadata: Some(metadata),
+        // The recorded origin names the next version, so nobody else may write that one.
+        expected_version: Some(stored.map_or(0, |stored| stored.latest)),
     }
 }
 

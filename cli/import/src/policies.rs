@@ -20,6 +20,10 @@ struct PolicyHistory {
     current: BTreeMap<String, String>,
     /// The hashes of all texts of each file, including the current one.
     texts: BTreeMap<String, BTreeSet<Hash>>,
+    /// The files that were removed at some time, even if they were added again.
+    removed: BTreeSet<String>,
+    /// The files of the version that was added last, which is the oldest one.
+    oldest_names: BTreeSet<String>,
 }
 
 impl PolicyHistory {
@@ -42,11 +46,16 @@ impl PolicyHistory {
                 .collect(),
             ..Self::default()
         };
+        history.oldest_names = history.current.keys().cloned().collect();
         history.add_version(current);
         history
     }
 
+    /// Adds the version before those that were added so far.
     fn add_version(&mut self, sources: &[v1::PolicySource]) {
+        let names: BTreeSet<String> = sources.iter().map(|file| file.name.clone()).collect();
+        self.removed.extend(names.difference(&self.oldest_names).cloned());
+        self.oldest_names = names;
         for file in sources {
             let texts = self.texts.entry(file.name.clone()).or_default();
             texts.insert(sha256(file.text.as_bytes()));
@@ -113,13 +122,15 @@ fn merge(old: &PolicyHistory, new: &PolicyHistory, differences: &mut Differences
             Some(text) => old.has_had(name, text),
             None => !new.texts.contains_key(name),
         };
+        // An import may have removed the file here, before the other cluster added it again.
+        let may_be_imported = is_ours_imported && ours.is_some() || ours.is_none() && old.removed.contains(name);
         match (theirs, ours) {
             _ if theirs == ours => {}
             (None, _) if is_ours_imported => drop(merged.remove(name)),
             (None, _) if !old.texts.contains_key(name) => {
                 differences.note(format!("the policy file {name} exists only in this cluster"));
             }
-            (Some(text), _) if new.has_had(name, text) && !(is_ours_imported && ours.is_some()) => {
+            (Some(text), _) if new.has_had(name, text) && !may_be_imported => {
                 differences.note(format!(
                     "the policy file {name} was changed or removed in this cluster, and stays so"
                 ));
@@ -151,7 +162,7 @@ mod tests {
             Some(file).filter(|_| !text.is_empty()).into_iter().collect()
         };
         let mut history = PolicyHistory::starting_with(&version(texts.last().unwrap()));
-        texts.iter().for_each(|text| history.add_version(&version(text)));
+        texts.iter().rev().for_each(|text| history.add_version(&version(text)));
         history
     }
 
@@ -169,6 +180,7 @@ mod tests {
             (&["1", ""], &["1", "own"], "own", true),
             (&["1", "2"], &["1", ""], "", true),
             (&["1", "2", "1"], &["1", "2"], "2", true),
+            (&["1", "", "1"], &["1", ""], "", true),
         ] {
             let mut differences = Differences::default();
             let merged = merge(&history(old), &history(new), &mut differences);

@@ -92,11 +92,6 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
             Some(registration) => plan.report(registration, "repeat it if the agent is still needed"),
             None => {}
         }
-        // The name cannot have been registered while its previous agent existed, so that one was removed.
-        let lost = History {
-            is_removed: lost.is_removed || lost.registration.is_some(),
-            ..lost
-        };
         if let Some(agent) = agents.get(name) {
             plan_agent(agent, &lost, later, context, plan);
         }
@@ -117,14 +112,16 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
     let name = &agent.name;
     let suspend = |suspension: &v1::Suspension| Revocation::suspend(agent, suspension, context.now_ms);
     let full_suspension = suspend(&v1::Suspension::default());
-    if lost.is_removed && context.may_change {
+    // If the name was reused, the logs do not show which of its agents this is, and a removal cannot be undone.
+    if lost.is_removed && context.may_change && lost.registration.is_none() {
         return plan.revocations.push(Revocation::remove(agent));
     }
-    if lost.is_removed {
-        plan.revocations.extend(full_suspension);
+    // A name cannot be registered while its previous agent exists.
+    if lost.is_removed || lost.registration.is_some() {
+        plan.revocations.extend(full_suspension.filter(|_| lost.is_removed));
         return plan.advise(
             name,
-            format!("it was removed: symbolon agent remove {name} --save FILE"),
+            format!("an agent of this name was removed: symbolon agent remove {name}"),
         );
     }
 

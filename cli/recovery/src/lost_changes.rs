@@ -51,7 +51,11 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
         Loss::Restore { surviving_index, .. } => change.log_index > surviving_index,
         Loss::Since(since_ms) => change.log_time_ms.saturating_add(CLOCK_SKEW_MAX_MS) >= since_ms,
     };
-    let exported = read_exports(client, directories, is_wanted)?;
+    let exported: Vec<_> = read_exports(client, directories, is_wanted)?.into_changes().collect();
+    // One node can understate what has survived, so the cluster's logs must cover the same changes.
+    let since_ms = exported
+        .first()
+        .map_or(since_ms, |(first, _)| first.log_time_ms.min(since_ms));
     let (live, _) = read_logs(client, since_ms, is_wanted).await?;
     let live = live.into_changes().filter(|(_, nodes)| nodes.len() >= threshold);
     let mut live: BTreeSet<Change> = live.map(|(change, _)| change).collect();
@@ -61,7 +65,7 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
         ..LostChanges::default()
     };
     let mut shared = Vec::new();
-    for (change, nodes) in exported.into_changes() {
+    for (change, nodes) in exported {
         match (live.contains(&change), nodes.len() >= threshold) {
             (true, _) => shared.push(change),
             (false, true) => changes.lost.push(change),

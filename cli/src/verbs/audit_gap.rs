@@ -133,9 +133,9 @@ pub(super) fn describe(gaps: &[v1::AuditGap]) -> String {
 /// Prints a note about each gap of a verified log.
 pub(super) fn note_gaps(log: &Audited) {
     for signed in &log.gaps {
-        let caveat = match !signed.is_confirmed && log.anchored.is_some() {
-            true => ", according to too few nodes",
-            false => "",
+        let caveat = match signed.is_confirmed {
+            true => "",
+            false => " (on one node's word; symbolon audit gap list asks them all)",
         };
         say(&printable(&format!(
             "note: gap {}, signed by {}{caveat}: {}",

@@ -346,7 +346,12 @@ pub(super) async fn fetch_anchors(client: &Client, log_node: u16) -> Anchors {
         let root = gap.root.as_ref().try_into().ok()?;
         Some(TreeHead { size: gap.size, root })
     });
-    let mut signed_heads: Vec<TreeHead> = continued_head.into_iter().collect();
+    // Only a gap that names an anchor releases the log from the checkpoints of earlier boots.
+    let releasing_gap = gaps
+        .iter()
+        .rfind(|signed| signed.is_confirmed && signed.gap.anchored_size > 0);
+    let first_binding_boot = releasing_gap.map_or(0, |signed| signed.gap.boot_counter);
+    let mut reported_heads: Vec<(TreeHead, Boot)> = Vec::new();
     let (mut reply_count, mut failures) = (0, Vec::new());
     for (node, answer) in answers {
         let reply = match answer {
@@ -366,8 +371,8 @@ pub(super) async fn fetch_anchors(client: &Client, log_node: u16) -> Anchors {
         else {
             continue;
         };
-        if last_gap.is_none_or(|gap| signing_boot >= gap.boot_counter) {
-            signed_heads.push(checkpoint.head());
+        if signing_boot.signer.boot_counter >= first_binding_boot {
+            reported_heads.push((checkpoint.head(), signing_boot));
         }
         let key = (checkpoint.size(), reply.log_index, *checkpoint.root());
         let anchor = candidates.entry(key).or_insert_with(|| ConfirmedAnchor {
@@ -385,6 +390,15 @@ pub(super) async fn fetch_anchors(client: &Client, log_node: u16) -> Anchors {
         });
         anchor.boots.extend(reply.boots);
     }
+    // A restore of the whole cluster reuses boot counters, so one node could present the anchor of a forgotten boot. If
+    // all nodes answer, the honest ones outvote it.
+    let needs_majority = last_gap.is_some() && failures.is_empty();
+    let is_binding = |(_, boot): &&(TreeHead, Boot)| {
+        let is_same_boot = |(_, other): &&(TreeHead, Boot)| other.checkpoint_key == boot.checkpoint_key;
+        !needs_majority || reported_heads.iter().filter(is_same_boot).count() >= threshold
+    };
+    let binding_heads = reported_heads.iter().filter(is_binding).map(|(head, _)| *head);
+    let mut signed_heads: Vec<TreeHead> = binding_heads.chain(continued_head).collect();
     let agreed = match failures.into_iter().next() {
         Some(error) if reply_count < threshold => Err(error),
         _ => Ok(candidates
@@ -404,14 +418,14 @@ pub(super) async fn fetch_anchors(client: &Client, log_node: u16) -> Anchors {
 }
 
 /// Verifies both signatures in `reply`. `node` must have signed that it has applied the anchor. `log_node`, which owns
-/// the anchored audit log, must have signed that log's size and Merkle root. Returns the counter of its boot that did.
+/// the anchored audit log, must have signed that log's size and Merkle root. Returns its boot that did.
 fn verify_anchor_reply(
     rosters: &Rosters,
     log_node: u16,
     node: u16,
     reply: &v1::AnchorReply,
     checkpoint: &Checkpoint,
-) -> Option<u64> {
+) -> Option<Boot> {
     let verify_boot = |statement: &v1::BootKeys| {
         let boot_node = u16::try_from(statement.node).ok()?;
         Boot::verify_under(rosters, boot_node, statement).ok()
@@ -433,5 +447,5 @@ fn verify_anchor_reply(
     let signing_boot = log_node_boots
         .find(has_signed_checkpoint)
         .filter(|_| is_statement_signed)?;
-    Some(signing_boot.signer.boot_counter)
+    Some(signing_boot.clone())
 }

@@ -23,7 +23,7 @@ pub(crate) struct DuplicateProcesses {
     rejections: Mutex<BTreeMap<u16, u64>>,
     /// For each node, the last boot at whose arrival the logged boot did not respond. Waiting for a dead boot at each
     /// request would stall replication.
-    successors: Mutex<BTreeMap<u16, BootId>>,
+    successors: Mutex<BTreeMap<u16, v1::BootKeys>>,
 }
 
 impl DuplicateProcesses {
@@ -35,26 +35,29 @@ impl DuplicateProcesses {
     }
 }
 
-/// Returns whether `boot` is the newest boot of `node` in the replicated log.
+/// Returns whether `boot` is the newest boot of `node` in the replicated log. The TLS key matters most, because the
+/// connection proves only that one: a copy of the HSM token can certify its own TLS key with the logged signing key.
 fn is_logged(member: &Member, node: u16, boot: &v1::BootKeys) -> bool {
     let published = member.published.load();
     let logged = published.boots.get(&node);
-    logged.is_some_and(|logged| logged.signing_key.spki() == boot.signing_key.as_ref())
+    logged.is_some_and(|logged| {
+        logged.signing_key.spki() == boot.signing_key.as_ref() && logged.tls_key.spki() == boot.tls_key.as_ref()
+    })
 }
 
 /// Rejects a request from a second process that skips admission. Otherwise it could propose its own boot, and displace
 /// the process that runs.
 pub(crate) async fn screen(member: &Member, node: u16, requester: &v1::BootKeys) -> Result<(), v1::Error> {
-    let boot = BootId::of(requester);
+    let is_same =
+        |known: &v1::BootKeys| BootId::of(known) == BootId::of(requester) && known.tls_key == requester.tls_key;
+    // The fence itself rejects an older boot.
+    let is_fenced = |fence: v1::BootKeys| is_same(&fence) || BootId::of(&fence) > BootId::of(requester);
     let is_known = is_logged(member, node, requester)
-        || member
-            .fences
-            .newest(node)
-            .is_some_and(|fence| BootId::of(&fence) >= boot)
-        || member.duplicates.successors.lock().get(&node) == Some(&boot);
+        || member.fences.newest(node).is_some_and(is_fenced)
+        || member.duplicates.successors.lock().get(&node).is_some_and(is_same);
     if !is_known {
         reject_duplicate(member, node, requester).await?;
-        member.duplicates.successors.lock().insert(node, boot);
+        member.duplicates.successors.lock().insert(node, requester.clone());
     }
     Ok(())
 }
@@ -77,7 +80,7 @@ pub(crate) async fn require_logged(member: &Member, node: u16, requester: &v1::B
 /// neither, and the newer one wins.
 pub(crate) async fn reject_duplicate(member: &Member, node: u16, requester: &v1::BootKeys) -> Result<(), v1::Error> {
     let logged_boot = member.published.load().boots.get(&node).cloned();
-    let Some(logged) = logged_boot.filter(|logged| logged.signing_key.spki() != requester.signing_key.as_ref()) else {
+    let Some(logged) = logged_boot.filter(|_| !is_logged(member, node, requester)) else {
         return Ok(());
     };
     #[cfg(feature = "sabotage")]

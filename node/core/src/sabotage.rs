@@ -278,7 +278,7 @@ pub(crate) async fn ask_without_admission(member: &Member) {
     use symbolon_wire::Message;
     use symbolon_wire::v1::peer_response::Result as Answer;
 
-    while Bug::SkipsAdmission.on() {
+    while Bug::SkipsAdmission.on() || Bug::BorrowsBoot.on() {
         let helper = |node: &u16| v1::Helper {
             node: (*node).into(),
             boot_counter: member.published.load().boots.get(node).map_or(0, |boot| boot.counter),
@@ -319,4 +319,9 @@ pub(crate) async fn ask_without_admission(member: &Member) {
         tracing::warn!("a lie was told");
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
+}
+
+/// Returns the statement of the newest boot of `node` that the replicated log in `store` records.
+pub fn logged_boot(store: &symbolon_store::Store, node: u16) -> Option<v1::BootKeys> {
+    symbolon_state::query::newest_boot(&crate::machine::ViewAdapter::new(&store.reader()), node).ok()?
 }

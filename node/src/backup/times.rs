@@ -1,6 +1,8 @@
 //! Small files in the data directory that record when the node was backed up and restored.
 
 use super::{BackupCommandError, file_error, sync};
+use std::fs::File;
+use std::io::Write as _;
 use std::path::Path;
 
 /// An event whose last occurrence a file records, in milliseconds since 1970.
@@ -33,8 +35,12 @@ impl Event {
     pub(super) fn record(self, data: &Path, time_ms: u64) -> Result<(), BackupCommandError> {
         let path = data.join(self.file_name());
         let temporary = path.with_extension("new");
-        std::fs::write(&temporary, time_ms.to_string()).map_err(file_error(&temporary))?;
-        sync(&temporary)?;
+        // Root may run this, and must not follow a link that the node's user has put there.
+        let _ = std::fs::remove_file(&temporary);
+        let write = |mut file: File| write!(file, "{time_ms}").and_then(|()| file.sync_all());
+        File::create_new(&temporary)
+            .and_then(write)
+            .map_err(file_error(&temporary))?;
         std::fs::rename(&temporary, &path).map_err(file_error(&path))
     }
 

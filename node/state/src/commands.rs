@@ -364,7 +364,7 @@ impl Machine {
             }),
             Payload::LoseNode(lose) => lost::declare_lost(self, records, position.index, lose),
             Payload::RecordGaps(record) => restores::record_gaps(self, records, position.index, command, &record.gaps),
-            Payload::ConfirmRestore(confirmation) => Ok(restores::confirm(records, confirmation)),
+            Payload::ConfirmRestore(confirmation) => restores::confirm(records, command, confirmation),
             Payload::SetOperators(set) => {
                 let next = operators::set(records, &self.roster, &self.operators, command, set)?;
                 self.operators = Arc::new(next);

@@ -27,9 +27,18 @@ pub fn confirmed_ms(view: &(impl View + ?Sized)) -> Result<u64, Fault> {
     Ok(confirmation.map_or(0, |confirmation| confirmation.restored_ms))
 }
 
-pub(crate) fn confirm(records: &mut dyn Records, confirmation: &v1::ConfirmRestore) -> Success {
+/// Records a confirmation. It must not lie in the future, or it would enter backups and confirm later restores too.
+pub(crate) fn confirm(
+    records: &mut dyn Records,
+    command: &ParsedCommand,
+    confirmation: &v1::ConfirmRestore,
+) -> Result<Success, ApplyError> {
+    if confirmation.restored_ms > command.expires_ms {
+        let refusal = Refusal::new(Code::Malformed, "the restore is dated after this command");
+        return Err(refusal.next("check the nodes' clocks, and try again").into());
+    }
     store(records, keys::confirmed_restore(), confirmation);
-    recorded()
+    Ok(recorded())
 }
 
 fn recorded() -> Success {

@@ -149,6 +149,16 @@ fn rejection_reason(rosters: &Rosters, lost: &BTreeSet<u16>, next: &Roster) -> O
     })
 }
 
+/// The fields of [`v1::SuccessorSigned`] that every build reads from the log. A build that knew another field would reject
+/// a wrong encoding of it, which the other builds skip.
+#[derive(prost::Message)]
+pub(crate) struct LoggedSignature {
+    #[prost(uint64, tag = "1")]
+    version: u64,
+    #[prost(message, optional, tag = "2")]
+    signature: Option<v1::NodeSignature>,
+}
+
 impl Machine {
     /// Returns the next roster, if operators have signed one that is not current yet.
     pub fn successor(&self) -> Option<&Successor> {
@@ -248,7 +258,7 @@ impl Machine {
         &mut self,
         records: &mut dyn Records,
         log_index: u64,
-        signed: &v1::SuccessorSigned,
+        signed: &LoggedSignature,
     ) -> Result<Vec<Effect>, Fault> {
         let (Some(next), Some(node_signature)) = (&mut self.successor, &signed.signature) else {
             return Ok(Vec::new());

@@ -284,6 +284,15 @@ fn a_gap_must_describe_the_current_state_of_its_log() {
 }
 
 #[test]
+fn a_future_restore_cannot_be_confirmed() {
+    let mut world = Fixture::new().world;
+    for restored_ms in [5, u64::MAX] {
+        world.submit_as_operators(Payload::ConfirmRestore(v1::ConfirmRestore { restored_ms }));
+        assert_eq!(restores::confirmed_ms(&world.records).unwrap(), 5);
+    }
+}
+
+#[test]
 fn no_gap_excuses_a_fork() {
     let (mut fixture, gap) = restored_log();
     let fork = fixture.anchor(0, 9, 4);

@@ -154,9 +154,18 @@ async fn a_clone_is_refused_while_the_node_answers_and_ends_for_good() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_skips_admission_gets_nothing_and_is_reported() {
+    check_that_a_thief_gets_nothing("skips-admission").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_poses_as_the_logged_boot_gets_nothing_and_is_reported() {
+    check_that_a_thief_gets_nothing("borrows-boot").await;
+}
+
+async fn check_that_a_thief_gets_nothing(bug: &str) {
     let mut run = start_cluster().await;
     run.writer.put("prod/a", b"first", PutOptions::default()).await.unwrap();
-    let clone = ClonedNode::start_with_bug(&mut run, CLONED, Some("skips-admission"));
+    let clone = ClonedNode::start_with_bug(&mut run, CLONED, Some(bug));
     run.cluster.resume(CLONED).unwrap();
     wait_until("both nodes have rejected each request", TIMEOUT, async || {
         clone.log().matches("that started first answers").count() >= 6

@@ -511,6 +511,9 @@ bugs! {
     "A process with a copy of a node's keys skips admission, and asks for repairs and mask keys."
     SkipsAdmission "skips-admission" at "node/core/src/sabotage.rs" breaks "claim 17"
         Found "testing/cluster/tests/clone.rs" "clone::a_copy_that_skips_admission_gets_nothing_and_is_reported";
+    "Such a process presents the logged boot's statement, with its own TLS key."
+    BorrowsBoot "borrows-boot" at "node/src/run.rs" breaks "claim 17"
+        Found "testing/cluster/tests/clone.rs" "clone::a_copy_that_poses_as_the_logged_boot_gets_nothing_and_is_reported";
     "A gap that names no anchor still releases the audit log from its anchor."
     AnyGapReplacesAnchor "any-gap-replaces-anchor" at "node/state/src/restores.rs" breaks "claim 12"
         Fails "node/state/tests/anchors.rs" "anchors::a_gap_that_names_no_anchor_leaves_the_anchor_in_place";
