@@ -21,4 +21,5 @@ mod policy_suspensions;
 mod succession;
 mod upgrade;
 mod versions;
+mod wording;
 mod writes;
