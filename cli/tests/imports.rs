@@ -227,7 +227,7 @@ async fn a_repeated_import_carries_revocations_over_and_keeps_what_was_created_h
     old.rekey_bot("rekeyed");
     old.expect_exit(
         0,
-        "symbolon agent suspend suspended; symbolon agent remove removed; symbolon delete prod/deleted --all; \
+        "symbolon agent suspend suspended --for 1h; symbolon agent suspend suspended; symbolon agent remove removed; symbolon delete prod/deleted --all; \
          symbolon destroy prod/destroyed --all --yes; symbolon destroy prod/rewritten --all --yes; \
          symbolon data erase clinic 1002 --yes; \
          sed -i '/trial/d' policies/all.cedar; symbolon policy apply policies",
@@ -247,6 +247,42 @@ async fn a_repeated_import_carries_revocations_over_and_keeps_what_was_created_h
     assert!(!new.ok(&["policy", "show", "--text"]).contains("trial"));
     new.expect_exit(7, &reveal);
     new.expect_exit(0, import);
+    assert!(
+        !new.ok(&["agent", "list"]).contains("until"),
+        "the suspension is indefinite"
+    );
+
+    // A value that was replaced and then deleted must not stay, and an undeletion must not go unnoticed.
+    old.put("prod/key", b"second");
+    old.expect_exit(
+        0,
+        "symbolon delete prod/key --versions 2; symbolon undelete prod/deleted --all",
+    );
+    new.expect_output(8, &format!("{import} --yes"), "symbolon undelete prod/deleted");
+    assert!(!can_read("kept", "prod/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_warns_of_hidden_secrets_renumbers_leaks_and_rejects_its_own_cluster() {
+    let (old, new) = tokio::join!(World::with_a_bot(), World::with(Spec::default()));
+    let operator = old.cluster.paths().identity("op-1");
+    new.add_old_context(&old, &operator);
+    let import = "symbolon import --from old --access --yes";
+    assert!(!new.expect_exit(0, import).contains("may not list"));
+
+    old.put("prod/hr/salaries", b"hidden");
+    old.put("prod/key", b"leaked");
+    old.put("prod/key", b"clean");
+    old.ok(&["metadata", "set", "prod/key", "leaked=1"]);
+    let forbid = r#"forbid(principal in Group::"operators", action, resource in Folder::"prod/hr");"#;
+    fs::write(old.path("policies/hr.cedar"), forbid).unwrap();
+    old.ok(&["policy", "apply", "policies"]);
+    new.expect_output(0, import, r#"may forbid you to list what is in Folder::"prod/hr""#);
+    assert!(!new.ok(&["metadata", "get", "prod/key"]).contains("leaked"));
+    new.expect_output(0, import, "nothing to write");
+
+    old.add_old_context(&old, &operator);
+    old.expect_output(2, import, "this cluster itself");
 }
 
 #[tokio::test(flavor = "multi_thread")]

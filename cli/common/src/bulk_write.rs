@@ -175,8 +175,22 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
         let results = while_waiting("writing", client.put_many(&writes)).await;
         let results = writes.iter().zip(results);
         failures.extend(results.filter_map(|((path, ..), result)| Some((*path, result.err()?))));
+        // An interruption must leave few secrets without their settings.
+        write_metadata(client, batch, &mut failures).await;
     }
-    for (item, change) in planned {
+    match combine_failures(failures, items.len()) {
+        None => Ok(()),
+        Some(error) => Err(error.next("run it again to write the rest; completed writes are kept")),
+    }
+}
+
+/// Writes the metadata of those items in `batch` that are not among `failures`, and adds its own failures.
+async fn write_metadata<'a>(
+    client: &Client,
+    batch: &[(&'a ImportItem, &Change)],
+    failures: &mut Vec<(&'a str, Error)>,
+) {
+    for &(item, change) in batch {
         let write_failed = failures.iter().any(|(path, _)| *path == item.path.as_str());
         let Some(metadata) = item
             .metadata
@@ -201,10 +215,6 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
             let error = error.because("its value was written, but its metadata was not");
             failures.push((item.path.as_str(), error));
         }
-    }
-    match combine_failures(failures, items.len()) {
-        None => Ok(()),
-        Some(error) => Err(error.next("run it again to write the rest; completed writes are kept")),
     }
 }
 

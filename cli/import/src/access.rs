@@ -202,7 +202,8 @@ async fn compare_issuers(
                 ..original
             }),
             Some((issuer, _)) if issuer.id == original.id && original_revision > 1 => differences.conflict(format!(
-                "issuers/{name} was changed in both clusters; make it the same: symbolon issuer add"
+                "issuers/{name} was changed in the other cluster, and here by an operator or an earlier import; make it \
+                 the same: symbolon issuer add"
             )),
             Some((issuer, _)) if issuer.id != original.id && removed_there.is_none() => differences.conflict(format!(
                 "issuers/{name} is another issuer in each cluster; if this one was imported, remove it"

@@ -64,6 +64,15 @@ pub(super) async fn compare(
         .collect();
     let removed_here = revoked(new, missing.iter().map(|agent| agent.id.clone()).collect()).await?;
     let mut registrations = Vec::new();
+    for gateway in missing
+        .iter()
+        .filter(|agent| agent.kind == PrincipalKind::Gateway as u32)
+    {
+        differences.note(format!(
+            "{} serves only one cluster, so move it together with the programs that use its leases (docs/operations/move.md)",
+            gateway.name
+        ));
+    }
     for agent in missing {
         let reason = match reason_to_skip(&agent, now_ms) {
             _ if removed_here.as_ref().is_some_and(|ids| ids.contains(&agent.id)) => {
@@ -162,7 +171,8 @@ impl Comparison<'_> {
         let (change, parts) = self.change_to_follow(agent, original);
         let has_expired_there = original.expires_ms <= self.now_ms && agent.expires_ms > self.now_ms;
         let mut suspensions = active_suspensions(original);
-        if has_expired_there {
+        // Earlier builds show only the temporary one of two suspensions from everything.
+        if has_expired_there || original.suspended && self.revoked_there.is_none() {
             suspensions = vec![v1::Suspension::default()];
         }
         if !parts.is_empty() && self.may_change {
@@ -245,14 +255,13 @@ impl Comparison<'_> {
             (change.owner, change.purpose) = (original.owner.clone(), original.purpose.clone());
         } else if !parts.is_empty() {
             let text = format!(
-                "{name} differs in its {}, and was changed in this cluster",
+                "{name} differs in its {}, and was changed in this cluster, by an operator or an earlier import",
                 parts.join(" and ")
             );
-            let may_allow_more = has_other_groups || has_other_expiry && original.expires_ms < agent.expires_ms;
-            match may_allow_more && !is_unchanged_there {
+            match (has_other_groups || has_other_expiry) && !is_unchanged_there {
                 true => self
                     .differences
-                    .conflict(text + " and in the other; make it the same: symbolon agent change"),
+                    .conflict(text + "; make it the same in both: symbolon agent change"),
                 false => self.differences.note(text),
             }
             parts.clear();

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use symbolon_cli_common::bulk_write::{self, Change, ImportItem, combine_failures};
-use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::marks::{LEAKED_BEFORE_KEY, LEAKED_KEY};
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::secret_path;
@@ -34,9 +35,6 @@ pub(super) struct SourceSecret {
 /// paths.
 pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Result<Vec<SourceSecret>, Error> {
     let paths = while_waiting("listing", client.secrets_below(folder)).await?;
-    if paths.is_empty() {
-        return Err(usage("there is nothing to import"));
-    }
     let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
     let results = while_waiting("reading", client.get_many(&names, READ_PURPOSE)).await;
     let mut secrets = Vec::new();
@@ -83,7 +81,7 @@ pub(super) async fn compare(
     }
     let (mut items, mut origins) = (Vec::new(), Vec::new());
     let mut erased_folders = BTreeSet::new();
-    let mut skipped = 0;
+    let mut skipped = Vec::new();
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
     for secret in secrets {
         let path = secret.target.as_str();
@@ -113,15 +111,21 @@ pub(super) async fn compare(
             carry_revocations(&secret, stored, &origin, differences);
         }
         let Some(latest) = &secret.latest else {
-            skipped += 1;
+            skipped.push(path.to_owned());
             continue;
         };
-        let is_superseded = stored
+        let copy = stored
             .as_ref()
-            .is_some_and(|stored| is_superseded(latest, stored, &origin));
-        if is_superseded {
+            .and_then(|stored| superseded_copy(latest, stored, &origin));
+        if let Some(copy) = copy.filter(|copy| !copy.destroyed && origin.source_versions.contains_key(&copy.version)) {
+            differences.conflict(format!(
+                "{path} is deleted only in this cluster, perhaps by an earlier import; delete it in the other too, or: \
+                 symbolon undelete {path} --versions {}",
+                copy.version
+            ));
+        } else if copy.is_some() {
             differences.note(format!(
-                "{path} was changed or deleted in this cluster since its import, and stays so"
+                "{path} was changed or destroyed in this cluster since its import, and stays so"
             ));
         } else if let Some(version) = stored
             .as_ref()
@@ -132,14 +136,15 @@ pub(super) async fn compare(
                  keep more: symbolon metadata set {path} --max-versions N"
             ));
         } else if !erased_folders.contains(secret.target.split().0) {
-            items.push(import_item(&secret, latest, stored.as_ref()));
+            items.push(import_item(&secret, latest, stored.as_ref(), differences));
             origins.push((origin, latest.version, stored));
         }
     }
-    if skipped > 0 {
-        let secrets = format_count(skipped, "secret", "secrets");
+    if !skipped.is_empty() {
+        let secrets = format_count(skipped.len(), "secret", "secrets");
+        let paths = skipped.join(", ");
         say(&format!(
-            "note: skipped {secrets} whose latest version is deleted or expired"
+            "note: skipped {secrets} whose latest version is deleted or expired: {paths}"
         ));
     }
 
@@ -205,6 +210,11 @@ fn carry_revocations(
         match source_versions.iter().find(|source| source.version == *source_number) {
             Some(source) if source.destroyed => to_destroy.push(version.version),
             Some(source) if source.deleted && !version.deleted => to_delete.push(version.version),
+            // The other cluster has replaced this value, and no longer serves any.
+            _ if secret.latest.is_none() && version.version == stored.latest && !version.deleted => {
+                let has_expired_too = *source_number == secret.metadata.latest;
+                to_delete.extend((!has_expired_too).then_some(version.version));
+            }
             // A version that the other cluster no longer lists was displaced by newer ones, not revoked.
             _ => {}
         }
@@ -234,16 +244,20 @@ fn carry_revocations(
     }
 }
 
-/// Returns whether `latest` was imported before, and has been replaced, deleted or destroyed in this cluster since.
-/// Importing it again would undo that.
-fn is_superseded(latest: &Opened, stored: &v1::MetadataReply, origin: &Origin) -> bool {
+/// Returns this cluster's latest version if `latest` was imported before, and has been replaced, deleted or destroyed in
+/// this cluster since. Importing it again would undo that.
+fn superseded_copy<'a>(latest: &Opened, stored: &'a v1::MetadataReply, origin: &Origin) -> Option<&'a v1::VersionInfo> {
     let was_imported = origin
         .source_versions
         .values()
         .any(|version| *version == latest.version);
-    let is_current = origin.source_versions.get(&stored.latest) == Some(&latest.version)
-        && stored.versions.last().is_some_and(|version| !version.deleted);
-    was_imported && !is_current
+    let current = stored.versions.last().filter(|_| was_imported)?;
+    match origin.source_versions.get(&current.version) {
+        Some(version) if *version == latest.version => current.deleted.then_some(current),
+        // The other cluster was restored to an earlier version.
+        Some(_) => None,
+        None => Some(current),
+    }
 }
 
 /// Returns a version that was written in this cluster since an import, and that importing `latest` would push over the
@@ -263,10 +277,16 @@ fn displaced_version(latest: &Opened, stored: &v1::MetadataReply, origin: &Origi
         .find(is_own)
 }
 
-fn import_item(secret: &SourceSecret, latest: &Opened, stored: Option<&v1::MetadataReply>) -> ImportItem {
+fn import_item(
+    secret: &SourceSecret,
+    latest: &Opened,
+    stored: Option<&v1::MetadataReply>,
+    differences: &mut Differences,
+) -> ImportItem {
     let mut metadata = metadata_change(&secret.metadata);
     // An existing secret keeps its settings, even if it has no readable version.
-    if stored.is_some() {
+    if let Some(stored) = stored {
+        compare_settings(secret, stored, differences);
         metadata = MetadataChange {
             set: metadata.set,
             ..MetadataChange::default()
@@ -282,6 +302,54 @@ fn import_item(secret: &SourceSecret, latest: &Opened, stored: Option<&v1::Metad
         metadata: Some(metadata),
         // The recorded origin names the next version, so nobody else may write that one.
         expected_version: Some(stored.map_or(0, |stored| stored.latest)),
+    }
+}
+
+/// Names the settings and metadata entries that an import does not overwrite. An interrupted import leaves such
+/// differences too.
+fn compare_settings(secret: &SourceSecret, stored: &v1::MetadataReply, differences: &mut Differences) {
+    let path = &secret.target;
+    let (theirs, ours) = (
+        secret.metadata.settings.unwrap_or_default(),
+        stored.settings.unwrap_or_default(),
+    );
+    let keeps_more = theirs.max_versions != 0 && (ours.max_versions == 0 || ours.max_versions > theirs.max_versions);
+    let text = format!(
+        "{path} has other settings than in the other cluster (max versions {}, CAS required {}): symbolon metadata set",
+        theirs.max_versions, theirs.cas_required
+    );
+    if keeps_more || theirs.cas_required && !ours.cas_required {
+        differences.conflict(text);
+    } else if theirs != ours {
+        differences.note(text);
+    }
+    let is_theirs = |key: &str| secret.metadata.custom.iter().any(|entry| entry.key == key);
+    for entry in &stored.custom {
+        if entry.key != origin::METADATA_KEY && !is_theirs(&entry.key) {
+            differences.note(format!(
+                "{path} has the metadata key {} only in this cluster",
+                entry.key
+            ));
+        }
+    }
+}
+
+/// Translates the marks of leaks, which name versions of the other cluster. `version` is the copy of `source_version`.
+fn renumber_leak_marks(metadata: &mut MetadataChange, source_version: u64, version: u64) {
+    let mut take = |key: &str| {
+        let number: u64 = metadata.set.get(key)?.parse().ok()?;
+        metadata.set.remove(key);
+        Some(number)
+    };
+    let (leaked, leaked_before) = (take(LEAKED_KEY), take(LEAKED_BEFORE_KEY));
+    if leaked == Some(source_version) {
+        metadata.set.insert(LEAKED_KEY.to_owned(), version.to_string());
+    }
+    if let Some(first_clean) = leaked_before {
+        let first_clean = version + u64::from(first_clean > source_version);
+        metadata
+            .set
+            .insert(LEAKED_BEFORE_KEY.to_owned(), first_clean.to_string());
     }
 }
 
@@ -305,6 +373,14 @@ fn record_origin(
         ));
     }
     let Some(metadata) = &mut item.metadata else { return };
+    renumber_leak_marks(metadata, source_version, version);
+    let is_stored = |(key, text): (&String, &String)| {
+        let mut entries = stored.custom.iter();
+        entries.any(|entry| entry.key == *key && entry.text == *text)
+    };
+    if *change == Change::Metadata && metadata.set.iter().all(is_stored) {
+        *change = Change::None;
+    }
     let stored_keys = stored.custom.iter().map(|entry| &entry.key);
     let other_keys: BTreeSet<&String> = stored_keys.chain(metadata.set.keys()).collect();
     if other_keys.iter().filter(|key| **key != origin::METADATA_KEY).count() >= METADATA_ENTRIES_MAX {

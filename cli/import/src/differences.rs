@@ -13,7 +13,7 @@ pub(super) struct Differences {
     pub(super) revocations: Vec<Revocation>,
     /// The differences that are left alone, because they were made in this cluster.
     notes: Vec<String>,
-    /// The differences that may be revocations, and that the import cannot carry over.
+    /// The differences that may be changes of the other cluster, and that the import cannot carry over.
     conflicts: Vec<String>,
 }
 
@@ -47,14 +47,13 @@ impl Differences {
         Ok(())
     }
 
-    /// Fails if a possible revocation was not carried over, so that no script takes the import for complete.
+    /// Fails if a possible change was not carried over, so that no script takes the import for complete.
     pub(super) fn require_no_conflicts(&self) -> Result<(), Error> {
         if self.conflicts.is_empty() {
             return Ok(());
         }
         let conflicts = format_count(self.conflicts.len(), "difference", "differences");
-        let message =
-            format!("everything else was imported, but this cluster may still allow more: {conflicts} to resolve");
+        let message = format!("everything else was imported, but there is more to resolve: {conflicts}");
         Err(Error::new(Code::Conflict, message).next("follow the warnings above, and import again"))
     }
 }

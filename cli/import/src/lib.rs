@@ -15,13 +15,14 @@ mod origin;
 mod other_files;
 mod policies;
 mod source;
+mod visibility;
 
 use std::path::PathBuf;
 
 use clap::Args;
 use symbolon_cli_common::bulk_write::{Change, ImportItem, check, compare, write};
 use symbolon_cli_common::confirmation;
-use symbolon_cli_common::failure::{DONE, Error};
+use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_without_deadline;
@@ -121,8 +122,15 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
     let folder = import.source.as_deref().map(|folder| folder.to_string_lossy());
     let folder = folder.as_deref().unwrap_or_default().trim_matches('/');
     let to = import.to.as_deref().map(|to| to.trim_end_matches('/'));
+    if old.roster().cluster == client.roster().cluster && to.is_none_or(|to| to == folder) {
+        return Err(usage("--from names this cluster itself").next("check the two contexts in your configuration"));
+    }
     let secrets = cluster::read(&old, folder, to).await?;
     let mut plan = Plan::default();
+    visibility::warn_of_hidden_secrets(&old, folder).await?;
+    if secrets.is_empty() && !import.access {
+        return Err(usage("there is nothing to import"));
+    }
     if import.access {
         plan.access = Some(AccessImport::compare(&old, client, now_ms()?, &mut plan.access_differences).await?);
     }
@@ -179,12 +187,21 @@ async fn execute(plan: Plan, client: &Client, is_confirmed: bool, settings: &Set
 
     // Agents are revoked first, so that a stolen key never meets new policies or secrets. Policies come before secrets,
     // because they decide who may write.
-    revocation::apply_all(client, &plan.access_differences.revocations).await?;
-    if let Some(access) = plan.access {
-        access.write(client).await?;
+    let mut access_result = revocation::apply_all(client, &plan.access_differences.revocations).await;
+    if let (Some(access), Ok(())) = (plan.access, &access_result) {
+        access_result = access.write(client).await;
     }
-    revocation::apply_all(client, &plan.secret_differences.revocations).await?;
-    write(client, &plan.items, &plan.changes).await?;
+    // No failure may keep a secret from being revoked, and no such revocation keeps other secrets from being imported.
+    let revocation_result = revocation::apply_all(client, &plan.secret_differences.revocations).await;
+    let write_result = match access_result {
+        Ok(()) => write(client, &plan.items, &plan.changes).await,
+        Err(error) => Err(error.because("no secret was written, because they must not meet outdated permissions")),
+    };
+    if let (Err(error), Err(_)) = (&revocation_result, &write_result) {
+        symbolon_cli_common::failure::show(error);
+    }
+    write_result?;
+    revocation_result.map_err(|error| error.because("everything else was imported"))?;
     let mut summary = format!("{secrets} written, {} unchanged", plan.items.len() - write_count);
     if revocation_count > 0 {
         summary += &format!("; {revocations} repeated");

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use symbolon_client::v1;
 use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
 
-/// The key of the metadata entry. Its text is the other secret's id, followed by pairs such as `7=2`.
+/// The key of the metadata entry. Its text is the other secret's id, followed by pairs such as `7.CREATED=2`. A
+/// restored cluster reuses version numbers, so each one comes with its time of creation, in hexadecimal milliseconds.
 pub(super) const METADATA_KEY: &str = "imported-from";
 
 /// The versions of a secret that were imported from one secret of another cluster.
@@ -15,6 +16,8 @@ pub(super) struct Origin {
     secret_id: String,
     /// The version in the other cluster, by the version in this one.
     pub(super) source_versions: BTreeMap<u64, u64>,
+    /// The time at which each version was created in the other cluster, by its number there.
+    created_ms: BTreeMap<u64, u64>,
 }
 
 impl Origin {
@@ -24,12 +27,21 @@ impl Origin {
         let mut entries = stored.into_iter().flat_map(|stored| &stored.custom);
         let text = entries.find(|entry| entry.key == METADATA_KEY).map(|entry| &entry.text);
         let pairs = text.and_then(|text| text.strip_prefix(&secret_id)).unwrap_or_default();
+        let versions = source.versions.iter();
+        let created_ms: BTreeMap<u64, u64> = versions.map(|version| (version.version, version.created_ms)).collect();
         let parse = |pair: &str| {
             let (source_version, version) = pair.split_once('=')?;
-            Some((version.parse().ok()?, source_version.parse().ok()?))
+            let (source_version, time) = source_version.split_once('.')?;
+            let (source_version, time_ms) = (source_version.parse().ok()?, u64::from_str_radix(time, 16).ok()?);
+            let is_same = created_ms
+                .get(&source_version)
+                .is_none_or(|created_ms| *created_ms == time_ms);
+            // No version has the number 0, which marks the copy of a version that a restore has replaced.
+            Some((version.parse().ok()?, if is_same { source_version } else { 0 }))
         };
         Self {
             source_versions: pairs.split(' ').filter_map(parse).collect(),
+            created_ms,
             secret_id,
         }
     }
@@ -38,7 +50,8 @@ impl Origin {
     pub(super) fn to_text(&self) -> String {
         let mut text = self.secret_id.clone();
         for (version, source_version) in self.source_versions.iter().rev() {
-            let pair = format!(" {source_version}={version}");
+            let created_ms = self.created_ms.get(source_version).copied().unwrap_or_default();
+            let pair = format!(" {source_version}.{created_ms:x}={version}");
             if text.len() + pair.len() > METADATA_TEXT_BYTES_MAX {
                 break;
             }
@@ -61,6 +74,23 @@ mod tests {
             }],
             ..v1::MetadataReply::default()
         }
+    }
+
+    #[test]
+    fn a_version_number_that_a_restore_has_reused_is_not_taken_for_the_imported_one() {
+        let source = |created_ms| v1::MetadataReply {
+            versions: vec![v1::VersionInfo {
+                version: 2,
+                created_ms,
+                ..v1::VersionInfo::default()
+            }],
+            ..secret(1, "")
+        };
+        let mut origin = Origin::of(None, &source(1_000));
+        origin.source_versions.insert(1, 2);
+        let stored = secret(9, &origin.to_text());
+        let source_version = |created_ms| Origin::of(Some(&stored), &source(created_ms)).source_versions[&1];
+        assert_eq!((source_version(1_000), source_version(2_000)), (2, 0));
     }
 
     #[test]

@@ -495,6 +495,10 @@ const PRINCIPALS_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 2;
 fn principal_message(record: PrincipalRecord, level: u32, now_ms: u64) -> Result<v1::Principal, Fault> {
     let mut suspensions = symbolon_state::approvals::grants(&record)?.suspensions;
     suspensions.retain(|suspension| suspension.lasts(now_ms));
+    // A temporary suspension from everything would hide the indefinite one, because both set `suspended`.
+    if record.suspended && level >= levels::RESTORES {
+        suspensions.retain(|suspension| !suspension.path.is_empty());
+    }
     Ok(v1::Principal {
         id: record.id,
         tenant: record.tenant,
