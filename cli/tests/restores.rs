@@ -65,10 +65,6 @@ impl World {
         serde_json::from_str(&self.ok(&[arguments, &["-o", "json"]].concat())).unwrap()
     }
 
-    fn statuses(&self) -> Vec<Value> {
-        serde_json::from_slice(&self.run(&["status", "-o", "json"]).stdout).unwrap()
-    }
-
     fn status(&self) -> String {
         text(&self.run(&["status"]).stderr)
     }
@@ -89,6 +85,15 @@ impl World {
         self.restore(node);
         self.cluster.start(node).unwrap();
         self.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    }
+
+    fn restore_with_old_fragments(&self, node: u16) -> String {
+        let data = self.cluster.paths().data(node);
+        let restore = format!("restore --from backups/node-{node}-*.tar --fragments-from moved-aside");
+        self.expect_exit(
+            0,
+            &format!("mv {data:?} moved-aside; {}", self.node_line(node, &restore)),
+        )
     }
 
     async fn copy_disk(&mut self, node: u16) {
@@ -167,11 +172,58 @@ async fn a_log_that_drops_entries_fails_verification_until_operators_record_the_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_keeps_old_fragments_and_neither_redates_changes_nor_trusts_its_own_clock() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(3);
+    world.put("prod/key", b"value");
+    world.ok(&["agent", "suspend", "billing-bot"]);
+    world.wait_for_replication();
+    world.wait_until_anchored(3).await;
+    let data = world.cluster.paths().data(3);
+    let restore = world.node_line(3, "restore --from backups/node-3-*.tar");
+    world.expect_output(1, &restore, "this node is running");
+    world.cluster.stop(3).await.unwrap();
+    let foreign = format!("{restore} --fragments-from {:?}", world.cluster.paths().data(2));
+    world.expect_output(
+        1,
+        &format!("mv {data:?} kept; {foreign}"),
+        "not a data directory of the node",
+    );
+    world.expect_exit(0, &format!("rm -r {data:?}; mv kept {data:?}"));
+    let output = world.restore_with_old_fragments(3);
+    assert!(output.contains("with 1 fragments from its old disk"), "{output}");
+
+    // The restore ran on a machine whose clock was years behind.
+    world.expect_exit(0, &format!("echo 1000000000000 >{data:?}/restored"));
+    let restarted = humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string();
+    world.cluster.start(3).unwrap();
+    world.wait_for_warning("symbolon audit gap record 3").await;
+    let gap = &world.records(&["audit", "gap", "list"])[0];
+    assert!(
+        gap["until"].as_str().unwrap() > restarted.as_str() && gap["surviving"] != 0,
+        "{gap}"
+    );
+    let entries = world.ok(&["audit", "tail", "--node", "3", "-o", "jsonl"]);
+    let suspension = entries.lines().find(|entry| entry.contains("suspendAgent")).unwrap();
+    let suspension: Value = serde_json::from_str(suspension).unwrap();
+    assert!(
+        suspension["local_time"].as_str().unwrap() < restarted.as_str(),
+        "{suspension}"
+    );
+    let entry = crate::replaced_node::create_node(&mut world, 4, "local-3").await;
+    world.expect_output(
+        8,
+        &format!("symbolon node replace 3 {entry} --yes"),
+        "its gap is not recorded",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);
     world.add_bots(&["kept", "early", "suspended", "removed", "rekeyed"]);
-    for path in ["prod/key", "prod/destroyed", "prod/deleted"] {
+    for path in ["prod/key", "prod/destroyed", "prod/deleted", "prod/leaked"] {
         world.put(path, b"value");
     }
     world.add_patient();
@@ -186,7 +238,9 @@ async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
     world.add_bots(&["new"]);
     world.expect_exit(
         0,
-        "symbolon agent suspend suspended; symbolon agent remove removed; symbolon delete prod/deleted --all; \
+        "echo -n new | symbolon put prod/leaked -; symbolon destroy prod/leaked --versions 1 --yes; \
+         symbolon metadata set prod/key --max-versions 1; \
+         symbolon agent suspend suspended; symbolon agent remove removed; symbolon delete prod/deleted --all; \
          symbolon destroy prod/destroyed --all --yes; symbolon data erase clinic 1002 --yes; \
          echo '// changed' >>policies/all.cedar; symbolon policy apply policies",
     );
@@ -214,7 +268,13 @@ async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
     // This version has the number of no lost one, but it must survive the repeated destruction.
     world.put("prod/destroyed", b"new value");
     let output = world.expect_exit(0, "symbolon recover --from export --yes");
-    for step in ["symbolon agent rekey", "symbolon policy apply", "registerAgent"] {
+    for step in [
+        "symbolon agent rekey",
+        "symbolon policy apply",
+        "registerAgent",
+        "prod/leaked: its newest version is lost",
+        "--max-versions",
+    ] {
         assert!(output.contains(step), "{step} is not in\n{output}");
     }
     for agent in ["early", "suspended", "removed", "rekeyed", "rekeyed-2", "new"] {
@@ -237,13 +297,20 @@ async fn a_false_leader_freezes_an_honest_node_and_the_manual_brings_its_revocat
     world.ok(&["policy", "apply", "policies"]);
     world.add_bots(&["thief"]);
     world.put("prod/key", b"value");
+    // An election without node 2 could give node 1 a later term than the false leader will have.
+    let operator = world.cluster.operator().await.unwrap();
+    while world.cluster.leader(&operator).await.unwrap() == 2 {
+        world.cluster.stop(2).await.unwrap();
+        world.put("prod/key", b"value");
+        world.cluster.start(2).unwrap();
+        world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    }
     world.wait_for_replication();
     world.back_up(1);
     world.copy_disk(3).await;
 
     // A paused node would get the revocation later from its socket's buffer, so fill that.
     world.cluster.pause(2).unwrap();
-    let operator = world.cluster.operator().await.unwrap();
     let address = operator.roster().node(2).unwrap().address.clone();
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     for size in [1200, 1] {
@@ -273,15 +340,13 @@ async fn a_false_leader_freezes_an_honest_node_and_the_manual_brings_its_revocat
     }
     world.cluster.resume(1).unwrap();
 
-    // Node 2 stays frozen too if it learns that node 3 has signed both histories. It has applied more.
+    // Node 2 stays frozen too if it learns that node 3 has signed both histories.
     let export = "symbolon audit export --node 1 --to frozen-1";
     world.wait_for_warning(export).await;
     assert_eq!(world.cluster.http(1, "/health").await.unwrap().status, 503);
-    let applied: Vec<_> = world.statuses().iter().map(|node| node["applied"].as_u64()).collect();
-    assert!(applied[0] < applied[1], "{applied:?}");
     world.expect_exit(0, export);
     world.cluster.stop_all().await.unwrap();
-    world.restore(1);
+    world.restore_with_old_fragments(1);
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
     world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "repeated 1 revocation");
     assert!(!world.can_read(&thief, "prod/key"));

@@ -113,6 +113,9 @@ enum Command {
         /// A directory or .tar file from `backup`, or - for standard input
         #[arg(long)]
         from: PathBuf,
+        /// Also keep the fragments in this earlier data directory of the node, if it is still readable
+        #[arg(long, value_name = "DIRECTORY")]
+        fragments_from: Option<PathBuf>,
     },
     /// Test a backup: restore it next to the node's data, open all of it with the HSM token, and delete the copy
     ///
@@ -241,22 +244,31 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
                 (None, into) => print_stdout(&backup::backup_into(&config, &into.unwrap_or_default(), keep)?)?,
             }
         }
-        Command::Restore { config: path, from } => {
-            let config = Config::read(&path)?;
-            let source = Source::open(&from)?;
-            if service::must_run_as_service(&config) {
-                return Ok(service::run_with_backup(
-                    (&config, &path),
-                    &["restore".as_ref()],
-                    source,
-                )?);
-            }
-            let _owner = act_as_owner(&config)?;
-            print_stdout(&backup::restore(&config, source)?)?;
-        }
+        Command::Restore {
+            config,
+            from,
+            fragments_from,
+        } => restore(&config, &from, fragments_from.as_deref())?,
         Command::Drill { config, from, scratch } => drill(&config, &from, scratch.as_deref())?,
     }
     Ok(())
+}
+
+fn restore(path: &Path, from: &Path, old_data: Option<&Path>) -> Result<(), Box<dyn std::error::Error>> {
+    let config = Config::read(path)?;
+    let source = Source::open(from)?;
+    if service::must_run_as_service(&config) {
+        let old_data = old_data.map(std::path::absolute).transpose()?;
+        let mut arguments = vec![OsStr::new("restore")];
+        arguments.extend(
+            old_data
+                .iter()
+                .flat_map(|data| ["--fragments-from".as_ref(), data.as_os_str()]),
+        );
+        return Ok(service::run_with_backup((&config, path), &arguments, source)?);
+    }
+    let _owner = act_as_owner(&config)?;
+    Ok(print_stdout(&backup::restore(&config, source, old_data)?)?)
 }
 
 fn drill(path: &Path, from: &Path, scratch: Option<&Path>) -> Result<(), Box<dyn std::error::Error>> {

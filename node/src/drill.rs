@@ -91,7 +91,7 @@ async fn restore_and_verify(config: &Config, source: Source, room: &Room) -> Res
         "node {node} would come back from this backup\n\
          log        up to entry {applied}\n\
          fragments  {opened} opened with this node's token{without}\n\
-         audit log  {size} entries, whole; root {root}\n\
+         audit log  {size} entries, {completeness}; root {root}\n\
          time       {restored:.1} s to restore, {all:.1} s in all\n",
         node = config.node,
         applied = store.reader().applied_index()?,
@@ -101,6 +101,10 @@ async fn restore_and_verify(config: &Config, source: Source, room: &Room) -> Res
             missing => format!("; {missing} versions have none here, the other nodes hold theirs"),
         },
         size = audit.size(),
+        completeness = match audit.kept_from() {
+            0 => "whole".to_owned(),
+            archived => format!("of which {archived} are archived, and not in this backup"),
+        },
         root = hex::encode(root),
         restored = restore_time.as_secs_f64(),
         all = started.elapsed().as_secs_f64(),

@@ -2,6 +2,7 @@
 //! through an abstract Unix socket. The copy is deleted when that process closes the connection.
 
 use crate::backup::times::Event;
+use crate::config::Config;
 use std::io::{self, Read};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
@@ -23,19 +24,56 @@ const COPY_DIR: &str = "copy";
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How often the node checks its free disk space while a copy exists.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a backup waits for its copy before it says so.
+const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(5);
 /// The explanation for a copy that the node has removed before the backup was complete.
 pub(crate) const WITHDRAWN: &str =
     "the node has withdrawn its copy, because it restarted or its disk was filling up; make room, and try again";
 
-/// Returns the address of the abstract Unix socket on which a running node offers copies of its database. It is unique
-/// to the data directory.
-fn address(data: &Path) -> io::Result<SocketAddr> {
-    let path_hash = sha256(data.canonicalize()?.as_os_str().as_encoded_bytes());
-    SocketAddr::from_abstract_name(format!("symbolon/copies/{}", hex::encode(path_hash)))
+/// Returns the addresses of the abstract Unix socket on which a running node offers copies of its database: the current
+/// one, and that of earlier builds. Containers may share a network namespace and the path of their data directories, but
+/// then they listen on different ports.
+fn addresses(config: &Config) -> io::Result<[SocketAddr; 2]> {
+    let data = config
+        .data
+        .canonicalize()
+        .or_else(|_| std::path::absolute(&config.data))?;
+    let name = format!(
+        "symbolon/copies/{}",
+        hex::encode(sha256(data.as_os_str().as_encoded_bytes()))
+    );
+    let unique_name = format!(
+        "symbolon/copies/{}",
+        hex::encode(sha256(format!("{name} {}", config.listen).as_bytes()))
+    );
+    Ok([
+        SocketAddr::from_abstract_name(unique_name)?,
+        SocketAddr::from_abstract_name(name)?,
+    ])
+}
+
+fn connect(addresses: &[SocketAddr]) -> io::Result<Option<std::os::unix::net::UnixStream>> {
+    for address in addresses {
+        match std::os::unix::net::UnixStream::connect_addr(address) {
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
+            result => return result.map(Some),
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether the node runs, even if its data directory was moved away. This requests no copy.
+pub(crate) fn is_running(config: &Config) -> io::Result<bool> {
+    let [address, _] = addresses(config)?;
+    match std::os::unix::net::UnixListener::bind_addr(&address) {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => Ok(true),
+        result => result.map(|_| false),
+    }
 }
 
 /// Makes copies of the node's database for local backup processes, one at a time, until this process exits.
-pub(crate) async fn serve(member: Arc<Member>, data: PathBuf) {
+pub(crate) async fn serve(member: Arc<Member>, config: Config) {
+    let data = config.data.clone();
     let read_backup_time = || {
         member
             .backed_up_ms
@@ -43,7 +81,8 @@ pub(crate) async fn serve(member: Arc<Member>, data: PathBuf) {
     };
     read_backup_time();
     let listening = remove(&data).and_then(|()| {
-        let listener = std::os::unix::net::UnixListener::bind_addr(&address(&data)?)?;
+        let [address, _] = addresses(&config)?;
+        let listener = std::os::unix::net::UnixListener::bind_addr(&address)?;
         listener.set_nonblocking(true)?;
         UnixListener::from_std(listener)
     });
@@ -137,15 +176,22 @@ pub(crate) struct DatabaseCopy {
     _connection: std::os::unix::net::UnixStream,
 }
 
-/// Requests a copy of the store from the node that runs on `data`. Returns `None` if no node runs there.
-pub(crate) fn request_copy(data: &Path) -> io::Result<Option<DatabaseCopy>> {
-    let mut connection = match std::os::unix::net::UnixStream::connect_addr(&address(data)?) {
-        Ok(connection) => connection,
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(None),
-        Err(error) => return Err(error),
+/// Requests a copy of the store from the running node. Returns `None` if it does not run.
+pub(crate) fn request_copy(config: &Config) -> io::Result<Option<DatabaseCopy>> {
+    let data = &config.data;
+    let Some(mut connection) = connect(&addresses(config)?)? else {
+        return Ok(None);
     };
     let mut reply = String::new();
-    connection.read_to_string(&mut reply)?;
+    connection.set_read_timeout(Some(WAIT_NOTICE_DELAY))?;
+    if let Err(error) = connection.read_to_string(&mut reply) {
+        if error.kind() != io::ErrorKind::WouldBlock {
+            return Err(error);
+        }
+        eprintln!("waiting for the node, which serves one backup at a time");
+        connection.set_read_timeout(None)?;
+        connection.read_to_string(&mut reply)?;
+    }
     match reply.as_str() {
         "made" => Ok(Some(DatabaseCopy {
             store: data.join(COPY_DIR),

@@ -59,7 +59,7 @@ const BIND_RETRY_DELAY: Duration = Duration::from_millis(200);
 const BOOTS_AFTER_RESTORE_MAX: u32 = 6;
 /// The prefix of the database key under which the node stores E_e, the key that encrypts its fragments of an epoch. E_e
 /// is stored wrapped by the HSM token's wrapping key W_e.
-const EPOCH_KEY_PREFIX: u8 = 0x03;
+pub(crate) const EPOCH_KEY_PREFIX: u8 = 0x03;
 /// The prefix of the database key under which the node stores the seed of its sealing key pair for one epoch. Writers
 /// encrypt the node's fragments to that key pair. The seed is stored wrapped by the HSM token's wrapping key for the
 /// epoch (W_e).
@@ -517,7 +517,7 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     }
 
     if Event::UnopenedRestore.time_ms(&config.data) != 0 {
-        record_restore(&store, Event::Restore.time_ms(&config.data)).await?;
+        record_restore(&store, Event::Restore.time_ms(&config.data), store.audit()?.size()).await?;
         Event::UnopenedRestore.forget(&config.data)?;
     }
     let (boot, leaf) = next_boot(&store, roster, &token, config.node).await?;
@@ -687,7 +687,7 @@ impl NodeResources {
         if let Some(http) = &config.http {
             tasks.spawn(http::serve(http::member_routes(Arc::clone(&member)), http.listen));
         }
-        tasks.spawn(live_copy::serve(Arc::clone(&member), config.data.clone()));
+        tasks.spawn(live_copy::serve(Arc::clone(&member), config.clone()));
         tasks.spawn(announce_state(Arc::clone(&member)));
         let peers = Arc::clone(&server.peers);
         let genesis = self.genesis_chain.genesis().hash;

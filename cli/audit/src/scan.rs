@@ -257,18 +257,41 @@ pub async fn first_index_since(
     since_ms: u64,
     archives: &Archives,
 ) -> Result<u64, Error> {
+    let log = (client, node, archives);
+    let is_earlier = |leaf: &AuditLeaf| latest_time_ms(leaf).saturating_add(CLOCK_SKEW_MAX_MS) < since_ms;
+    let mut first = partition_point(log, end, is_earlier).await?;
+    // A node logs its unsealing before the older changes on which it then catches up, so check how that boot began.
+    while let Some(before) = first.checked_sub(1)
+        && let Some(previous) = read_entry(log, before).await?
+        && previous.source.is_empty()
+    {
+        let boot_start = partition_point(log, before, |leaf| leaf.boot_counter < previous.boot_counter).await?;
+        if read_entry(log, boot_start).await?.is_none_or(|leaf| is_earlier(&leaf)) {
+            break;
+        }
+        first = boot_start;
+    }
+    Ok(first)
+}
+
+/// A node's audit log, with the client and the archives through which it is read.
+type Log<'a> = (&'a Client, u16, &'a Archives);
+
+async fn read_entry((client, node, archives): Log<'_>, index: u64) -> Result<Option<Box<AuditLeaf>>, Error> {
+    let leaves = read_page(client, node, index, 1, archives).await?.unwrap_or_default();
+    leaves
+        .into_iter()
+        .next()
+        .map(|leaf| decode(node, index, leaf))
+        .transpose()
+}
+
+/// Returns the index of the first entry before `end` that is available and for which `is_earlier` does not hold.
+async fn partition_point(log: Log<'_>, end: u64, is_earlier: impl Fn(&AuditLeaf) -> bool) -> Result<u64, Error> {
     let (mut low, mut high) = (0, end);
     while low < high {
         let middle = low + (high - low) / 2;
-        let leaf = match read_page(client, node, middle, 1, archives).await? {
-            Ok(leaves) => leaves.into_iter().next(),
-            Err(_) => None,
-        };
-        let is_earlier = match leaf {
-            Some(leaf) => latest_time_ms(&*decode(node, middle, leaf)?).saturating_add(CLOCK_SKEW_MAX_MS) < since_ms,
-            None => true,
-        };
-        match is_earlier {
+        match read_entry(log, middle).await?.is_none_or(|leaf| is_earlier(&leaf)) {
             true => low = middle + 1,
             false => high = middle,
         }

@@ -85,7 +85,7 @@ pub fn advice(code: Code) -> &'static str {
             "Too few nodes respond, or they are electing a leader. `symbolon status` shows which nodes are missing."
         }
         Code::Frozen => {
-            "Other nodes contradict this node's history or state. Keep its disk as evidence, and compare all nodes in `symbolon status`."
+            "Other nodes contradict this node's history or state. Do not restart it, and follow docs/operations/frozen-node.md."
         }
         Code::DiskFull => {
             "Free or add disk space on the node. While its disk is full, the node rejects writes and loses nothing. If `symbolon status` shows `failed`, a disk write or sync failed: check the disk, and restart the node."

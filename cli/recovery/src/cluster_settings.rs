@@ -47,6 +47,22 @@ pub(crate) async fn plan(
                 add_removal(change, removal, may_remove, plan);
             }
             Effect::CertificateRevoked(serial) => serials.push((*change, serial)),
+            _ if change.action == "writeMetadata" => {
+                // One step is enough for each secret, and none once its metadata was set again.
+                let is_like = |other: &&Change| (&other.action, &other.subject) == (&change.action, &change.subject);
+                let is_last = lost.iter().rfind(|other| is_like(other)) == Some(change);
+                if is_last && !later.iter().any(is_like) && !secrets::is_rotation_record(&change.subject) {
+                    plan.report(
+                        change,
+                        "if it lowered --max-versions, the versions that it destroyed are back until you repeat it: \
+                         symbolon metadata set",
+                    );
+                }
+            }
+            _ if ["withdraw", "refuse"].contains(&change.action.as_str()) => plan.report(
+                change,
+                "an approval for this agent may be active again, so withdraw it: symbolon approve --withdraw",
+            ),
             _ if BOOKKEEPING_ACTIONS.contains(&change.action.as_str()) => {}
             _ => plan.report(change, "repeat it if it is still needed"),
         }

@@ -88,9 +88,7 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
     let plan = make_plan(&client, &changes, &operators).await?;
     print_plan(&plan, settings)?;
     if changes.lost.is_empty() && changes.unconfirmed.is_empty() && recover.frozen.is_none() {
-        say(
-            "warning: these logs have no change that the cluster lacks; use the last export from before the disks were lost",
-        );
+        say("warning: these logs have no change that the cluster lacks; check that this is the last export");
     }
     if !plan.revocations.is_empty() && !recover.dry_run {
         let revocations = format_count(plan.revocations.len(), "revocation", "revocations");

@@ -10,6 +10,7 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::times::format_timestamp;
+use symbolon_client::v1::AuditGap;
 use symbolon_client::{Client, Code};
 
 /// How far back from its last change a frozen node's log is compared with the others by default, in milliseconds.
@@ -142,14 +143,14 @@ fn warn_of_missing_entries(name: &str, counts: &ScanCounts) {
     }
 }
 
-/// Reads the changes in the cluster's logs from `since_ms` on. Also returns the nodes whose logs could be read, which must
-/// be at least t.
+/// Reads the changes in the cluster's logs from `since_ms` on. Also returns the gaps of each log that could be read.
+/// At least t must be readable.
 async fn read_logs(
     client: &Client,
     since_ms: u64,
     is_wanted: impl Fn(&Change) -> bool,
-) -> Result<(Tally, BTreeSet<u16>), Error> {
-    let (mut tally, mut read_nodes) = (Tally::default(), BTreeSet::new());
+) -> Result<(Tally, BTreeMap<u16, Vec<AuditGap>>), Error> {
+    let (mut tally, mut read_nodes) = (Tally::default(), BTreeMap::new());
     let archives = Archives::default();
     for node in client.roster().indices() {
         let scanning = scan(client, node, from_time(since_ms), &archives, |entry| {
@@ -157,7 +158,7 @@ async fn read_logs(
             Ok(())
         });
         match while_waiting("reading the audit logs", scanning).await {
-            Ok(_) => drop(read_nodes.insert(node)),
+            Ok(counts) => drop(read_nodes.insert(node, counts.gaps)),
             Err(error) if matches!(error.code, Code::Denied | Code::UnknownKey) => return Err(error),
             Err(error) => say(&format!(
                 "warning: cannot read the log of node {node}: {}",
@@ -188,7 +189,7 @@ pub(crate) async fn from_frozen_node(
         );
     }
     let mut exported = Tally::default();
-    let (_, counts) = scan_export(export, client.endpoint().genesis(), from_time(0), |entry| {
+    let (frozen, counts) = scan_export(export, client.endpoint().genesis(), from_time(0), |entry| {
         exported.add(&entry, |_| true);
         Ok(())
     })?;
@@ -197,7 +198,7 @@ pub(crate) async fn from_frozen_node(
     let end_ms = exported.last().map_or(0, |change| change.log_time_ms);
     let since_ms = since_ms.unwrap_or(end_ms.saturating_sub(FROZEN_HISTORY_MS));
     exported.retain(|change| change.log_time_ms >= since_ms);
-    let (live, read_nodes) = read_logs(client, since_ms, |change| change.log_time_ms >= since_ms).await?;
+    let (live, mut gaps) = read_logs(client, since_ms, |change| change.log_time_ms >= since_ms).await?;
     let mut holders: BTreeMap<Change, BTreeSet<u16>> = live.into_changes().collect();
     for change in &exported {
         holders.entry(change.clone()).or_default();
@@ -205,9 +206,19 @@ pub(crate) async fn from_frozen_node(
 
     // Logs that have diverged never agree again, so only the changes after the last common one matter.
     let mut changes = LostChanges::default();
+    gaps.remove(&frozen);
     for (change, holders) in holders {
+        // A restored node may have caught up from a snapshot, and then has no entries for what that covered.
+        let is_excused = |gaps: &[AuditGap]| {
+            gaps.iter()
+                .any(|gap| gap.overlaps(change.log_time_ms, change.log_time_ms))
+        };
+        let is_common = gaps.keys().any(|node| holders.contains(node))
+            && gaps
+                .iter()
+                .all(|(node, gaps)| holders.contains(node) || is_excused(gaps));
         match exported.contains(&change) {
-            true if holders == read_nodes => changes = LostChanges::default(),
+            true if is_common => changes = LostChanges::default(),
             true => changes.lost.push(change),
             false if holders.len() >= usize::from(client.roster().threshold) => changes.later.push(change),
             false => {}

@@ -41,13 +41,17 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         let later = later_by_path.get(path).map_or(&[][..], Vec::as_slice);
         let values_folder = values_folder_of_key(path);
         let is_write = |change: &&Change| matches!(change.effect(), Effect::Written(_));
-        if lost.last().is_some_and(is_write) {
+        let is_undeletion = |change: &&Change| matches!(change.effect(), Effect::Undeleted(_));
+        if lost.iter().any(is_undeletion) && !later.iter().any(is_undeletion) {
+            plan.advise(path, format!("versions had been undeleted: symbolon undelete {path}"));
+        }
+        if has_lost_its_value(&lost) {
             if values_folder.is_some() {
                 new_people += 1;
-            } else if !is_stored_values(path) && !later.iter().any(is_write) {
+            } else if !is_stored_values(path) && !is_rotation_record(path) && !later.iter().any(is_write) {
                 plan.advise(
                     path,
-                    "its newest version is lost, so an older value may be back; store it again",
+                    "its newest version is lost, so it has an older value or none; store it again",
                 );
             }
         }
@@ -84,6 +88,28 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         plan.advise("data", advice);
     }
     Ok(())
+}
+
+/// Returns whether a secret is a gateway's own record, which the next rotation writes again.
+pub(crate) fn is_rotation_record(path: &str) -> bool {
+    path.starts_with("rotation/")
+}
+
+/// Returns whether the lost changes wrote a version, and did not delete or destroy the last such version afterwards.
+fn has_lost_its_value(lost: &[&Change]) -> bool {
+    let newest = lost
+        .iter()
+        .fold(None, |newest, change| match (change.effect(), newest) {
+            (Effect::Written(version), _) => Some((version, true)),
+            (Effect::Deleted(versions) | Effect::Destroyed(versions), Some((version, _)))
+                if versions.includes(version) =>
+            {
+                Some((version, false))
+            }
+            (Effect::Undeleted(versions), Some((version, _))) if versions.includes(version) => Some((version, true)),
+            _ => newest,
+        });
+    newest.is_some_and(|(_, is_readable)| is_readable)
 }
 
 fn is_stored_values(path: &str) -> bool {
@@ -152,7 +178,7 @@ fn plan_versions(
     plan.revocations.extend(Revocation::delete(path, to_delete));
     if let Some(versions) = describe_versions(&to_check) {
         let advice = format!(
-            "{versions} may have been destroyed, so deleting may not be enough: symbolon destroy {path} --version N"
+            "{versions} may have been destroyed, so deleting may not be enough: symbolon destroy {path} --versions N"
         );
         plan.advise(path, advice);
     }

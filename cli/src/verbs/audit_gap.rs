@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Subcommand;
 use symbolon_audit::gap::describe_loss;
+use symbolon_audit::scan::replaced_nodes;
 use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -20,6 +21,7 @@ use super::command::{SaveOptions, SignedChange, submit_or_save};
 #[derive(Debug, Subcommand)]
 pub(crate) enum AuditGap {
     /// List the gaps in all nodes' logs, including those that operators have not recorded yet
+    #[command(after_help = "Example:\n  symbolon audit gap list")]
     List,
     /// Record the gaps of restored nodes, so that their logs verify again
     #[command(after_help = "Example:
@@ -48,12 +50,22 @@ pub(super) async fn gap(verb: &AuditGap, settings: &Settings) -> Result<u8, Erro
 
 async fn list(client: &Client, settings: &Settings) -> Result<u8, Error> {
     let mut records = Vec::new();
-    for (node, status) in while_waiting("querying every node", client.status()).await {
-        for signed in while_waiting("fetching gaps", audit::gaps(client, node)).await? {
+    for node in replaced_nodes(client)?.into_iter().chain(client.roster().indices()) {
+        let gaps = match while_waiting("fetching gaps", audit::gaps(client, node)).await {
+            // Earlier builds have no gaps, and do not answer for replaced nodes.
+            Err(error) if error.code == Code::Malformed => continue,
+            result => result?,
+        };
+        for signed in gaps {
             let state = if signed.is_confirmed { "recorded" } else { "unconfirmed" };
             records.push(gap_record(&signed.gap, state, signed.signers));
         }
+    }
+    for (node, status) in while_waiting("querying every node", client.status()).await {
         match status {
+            Ok(status) if status.restored_ms != 0 && status.build_level < symbolon_wire::FEATURE_LEVEL => say(
+                &format!("warning: node {node} was restored, but its build cannot describe its gap; upgrade it"),
+            ),
             Ok(status) => records.extend(
                 status
                     .unrecorded_gap
@@ -65,7 +77,7 @@ async fn list(client: &Client, settings: &Settings) -> Result<u8, Error> {
             )),
         }
     }
-    settings.output.list(&records, "no audit log has a gap")?;
+    settings.output.list(&records, "no gap is known")?;
     Ok(DONE)
 }
 

@@ -159,7 +159,9 @@ fn verify(directory: &Path, genesis: &Hash, settings: &Settings) -> Result<u8, E
             Error::new(Code::AuditBroken, "the report is incomplete"),
             Error::because,
         );
-        return Err(error.because("the logs that it has verify, and its tables follow from them"));
+        return Err(error
+            .because("the logs that it has verify, and its tables follow from them")
+            .next("judge what is missing; a report on a period without gaps is complete"));
     }
     say(&format!(
         "{}; changes.csv and use.csv follow from them, for {}. The other files are not checked",

@@ -430,6 +430,14 @@ async fn submit(client: &Client, change: &RosterChange, settings: &Settings) -> 
         let answers = while_waiting("querying every node", client.status()).await;
         for (node, answer) in answers.iter().filter(|(node, _)| leaving.contains(node)) {
             match answer {
+                Ok(status) if status.unrecorded_gap.is_some() && !status.audit_fault.is_empty() => {
+                    let message =
+                        format!("the audit log of node {node} cannot be saved, because its gap is not recorded");
+                    return Err(Error::new(Code::Conflict, message).next(format!(
+                        "nothing was changed. If you have restored the node: symbolon audit gap record {node}; otherwise \
+                         save its entries (symbolon audit export --node {node} --format jsonl --to FILE), and stop it"
+                    )));
+                }
                 Ok(_) => audit_saved_logs::save(client, *node, settings).await?,
                 Err(_) => say(&format!(
                     "note: the audit log of node {node} cannot be saved, because that node does not answer; keep its backups"

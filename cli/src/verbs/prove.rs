@@ -74,6 +74,9 @@ pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Erro
         let proving = audit::prove(&client, request, PROOF_TIMEOUT);
         match while_waiting("waiting until it is cosigned and anchored", proving).await {
             Ok((proof, proven)) => {
+                if let Wanted::Entry { node, entry } = request {
+                    note_reused_number(&client, *node, *entry).await?;
+                }
                 records.push(record(&proven));
                 proofs.push(proof);
             }
@@ -105,6 +108,18 @@ pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Erro
             Ok(DONE)
         }
     }
+}
+
+/// Says so if a restore may have given the number `entry` to another entry than the one that the user has in mind.
+async fn note_reused_number(client: &Client, node: u16, entry: u64) -> Result<(), Error> {
+    let gaps = while_waiting("fetching gaps", audit::gaps(client, node)).await?;
+    if let Some(signed) = gaps.iter().rfind(|signed| signed.gap.surviving_size <= entry) {
+        let loss = symbolon_audit::gap::describe_loss(&signed.gap);
+        say(&format!(
+            "note: {loss}. Before that, {node}:{entry} may have been another entry"
+        ));
+    }
+    Ok(())
 }
 
 fn write_proofs(to: &Path, client: &Client, proofs: Vec<Proof>) -> Result<(), Error> {

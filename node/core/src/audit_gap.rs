@@ -29,7 +29,7 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
     let recorded = recorded(member)?;
     let is_unrecorded =
         |restored_ms: &u64| *restored_ms != 0 && recorded.iter().all(|gap| gap.until_ms != *restored_ms);
-    let restored_ms = Some(member.restored_ms).filter(is_unrecorded);
+    let restored_ms = Some(member.restore.time_ms()).filter(is_unrecorded);
     let rolled_back_boot = match contradiction.map(|contradiction| contradiction.rollback) {
         None if restored_ms.is_some() => None,
         Some(Some(rollback)) => Some(rollback.boot_counter),
@@ -39,10 +39,13 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
 
     // The boot that signed a lost checkpoint was running before the restore, so all later boots came after it.
     let size = member.audit.durable_size();
-    let mut surviving_size = first_index_where(member, size, |leaf| {
-        restored_ms.is_some_and(|restored_ms| leaf.local_time_ms >= restored_ms)
-            || rolled_back_boot.is_some_and(|boot_counter| leaf.boot_counter > boot_counter)
-    })?;
+    let mut surviving_size = match restored_ms.and(member.restore.surviving_entries) {
+        Some(entries) => entries,
+        None => first_index_where(member, size, |leaf| {
+            restored_ms.is_some_and(|restored_ms| leaf.local_time_ms >= restored_ms)
+                || rolled_back_boot.is_some_and(|boot_counter| leaf.boot_counter > boot_counter)
+        })?,
+    };
     let anchor = query::audit_anchor(&ViewAdapter::new(&member.store.reader()), member.node)?;
     let lost_anchor = match anchor.unwrap_or_default().head()? {
         Some(head) if !member.audit.has_prefix(head)? => Some(head),
@@ -53,10 +56,7 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
     }
 
     let time_of = |index| Ok::<_, AuditFault>(entry(member, index)?.map(|leaf| leaf.local_time_ms));
-    let until_ms = match restored_ms {
-        Some(restored_ms) => restored_ms,
-        None => time_of(surviving_size)?.unwrap_or_else(|| member.host.wall_ms()),
-    };
+    let until_ms = restored_ms.unwrap_or(member.restore.started_ms);
     let from_ms = surviving_size.checked_sub(1).map(time_of).transpose()?.flatten();
     Ok(Some(v1::AuditGap {
         node: member.node.into(),

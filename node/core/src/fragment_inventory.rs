@@ -183,6 +183,11 @@ pub(crate) async fn check_and_repair(member: Arc<Member>, events: mpsc::Unbounde
     let mut retry_unproven = true;
     // The number of missing fragments when the other nodes last repaired some.
     let mut missing_before = u64::MAX;
+    // A restored node may have fragments from its old disk, for versions that it does not know until it has caught up.
+    if member.is_rejoining() {
+        // The member holds the sender, so this never fails.
+        let _ = serving_state.wait_for(|state| *state == ServingState::Serving).await;
+    }
     loop {
         if let Err(fault) = erase_orphans(&member.store, &member.local).await {
             tracing::error!(%fault, "failed to erase local fragments of removed versions");

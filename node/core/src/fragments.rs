@@ -30,7 +30,7 @@ const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
 /// a restart or a snapshot.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// The first key byte of the local (unreplicated) records that hold this node's fragments.
-pub(crate) const OWN_RECORD_KIND: u8 = 0x01;
+pub const OWN_RECORD_KIND: u8 = 0x01;
 /// The first key byte of the local (unreplicated) records that hold unproven fragments. These are repaired fragments
 /// that could not be verified against their dealing.
 pub(crate) const UNPROVEN_RECORD_KIND: u8 = 0x0c;

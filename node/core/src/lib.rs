@@ -68,6 +68,7 @@ mod watchers;
 pub use archive::{Archive, ArchiveError};
 pub use audit::AuditMode;
 pub use fragment_inventory::is_readable;
+pub use fragments::OWN_RECORD_KIND;
 pub use fragments::own_key;
 pub use host::Host;
 pub use issuer_keys::{IssuerKeySource, NoIssuerKeySource};

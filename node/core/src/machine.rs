@@ -106,6 +106,8 @@ pub struct NodeMachine {
     effects: mpsc::UnboundedSender<Effect>,
     /// The channel for audit entries about applied changes, and the host whose clock timestamps them.
     audit_sender: Option<(mpsc::UnboundedSender<v1::AuditLeaf>, Arc<dyn Host>)>,
+    /// The signing key of this process's boot, by which it recognizes that boot in the log.
+    own_boot_key: Option<symbolon_crypto::sign::VerifyingKey>,
     /// The follow-up work that the current batch of log entries causes. It is sent to the node's tasks once readers can
     /// see the batch.
     pending_effects: Vec<Effect>,
@@ -133,6 +135,7 @@ impl NodeMachine {
             published,
             effects,
             audit_sender: None,
+            own_boot_key: None,
             pending_effects: Vec::new(),
             changes: Arc::default(),
             changes_until: None,
@@ -152,9 +155,22 @@ impl NodeMachine {
         mut self,
         audit_sender: mpsc::UnboundedSender<v1::AuditLeaf>,
         host: Arc<dyn Host>,
+        boot: &crate::Boot,
     ) -> Self {
         self.audit_sender = Some((audit_sender, host));
+        self.own_boot_key = Some(boot.own_key.clone());
         self
+    }
+
+    /// Returns the time for the audit entry of the change that is being applied. Until its own boot is in the log, a node
+    /// is catching up on earlier changes, so it uses the clock readings that were logged with them.
+    fn change_time_ms(&self, host: &dyn Host) -> u64 {
+        let mut logged_keys = self.next.boots.values().map(|boot| &boot.signing_key);
+        let is_current = logged_keys.any(|key| Some(key) == self.own_boot_key.as_ref());
+        match is_current {
+            true => host.wall_ms(),
+            false => self.next.clocks_ms.max(self.next.log_time_ms),
+        }
     }
 
     /// Queues an audit entry for the change that `entry` made, if operators signed it.
@@ -166,7 +182,7 @@ impl NodeMachine {
         let stamp = operator_actions::ChangeStamp {
             index: entry.index,
             log_time_ms: self.next.log_time_ms,
-            local_time_ms: host.wall_ms(),
+            local_time_ms: self.change_time_ms(host.as_ref()),
         };
         let leaf = if entry.kind == Kind::Successor.number() {
             let next = machine.successor();
@@ -312,7 +328,7 @@ impl StateMachine for NodeMachine {
                     if let Some((audit_sender, host)) = &self.audit_sender {
                         // The recorder runs until the node stops.
                         let _ = audit_sender.send(v1::AuditLeaf {
-                            local_time_ms: host.wall_ms(),
+                            local_time_ms: self.change_time_ms(host.as_ref()),
                             ..*leaf
                         });
                     }

@@ -213,8 +213,6 @@ pub struct Member {
     pub(crate) duplicates: DuplicateProcesses,
     /// The interface to the operators' keys that unseal this node.
     pub(crate) unseal: Arc<dyn UnsealKeys>,
-    /// When this node's data was restored from a backup, in Unix milliseconds, or 0 if it never was.
-    pub(crate) restored_ms: u64,
     /// What this node has found out about that restore.
     pub(crate) restore: RestoreState,
     /// When the newest complete backup of this node began, in Unix milliseconds, or 0 if none is known.

@@ -129,7 +129,7 @@ async fn append(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) -> R
 pub(crate) struct ChangeStamp {
     pub(crate) index: u64,
     pub(crate) log_time_ms: u64,
-    /// The time on this node's wall clock.
+    /// The time on this node's wall clock, or on the logged clocks while it catches up.
     pub(crate) local_time_ms: u64,
 }
 

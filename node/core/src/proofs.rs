@@ -55,7 +55,7 @@ impl RequestContext<'_> {
         self.require_registered()?;
         let log = u16::try_from(request.node)
             .ok()
-            .filter(|log| self.member.roster.node(*log).is_some())
+            .filter(|log| self.member.rosters.all().any(|roster| roster.node(*log).is_some()))
             .ok_or_else(|| {
                 let message = format!("the roster has no node {}", request.node);
                 error(Code::Malformed, message, "see: symbolon status")

@@ -12,16 +12,38 @@ use symbolon_wire::v1;
 /// The key of the local record that describes the last restore of this node's data.
 const RESTORE_KEY: &[u8] = &[0x0f];
 
-/// Records that the store was restored from a backup at `restored_ms`. Call this when it is first opened afterwards.
+/// The key of the local record of what that restore has left.
+const REMAINS_KEY: &[u8] = &[0x0f, 1];
+
+/// What a node found when it first opened its store after a restore.
+#[derive(Clone, Copy, Message)]
+struct Remains {
+    /// The time that the restore command has noted, which identifies the restore.
+    #[prost(uint64, tag = "1")]
+    noted_ms: u64,
+    #[prost(uint64, tag = "2")]
+    audit_size: u64,
+}
+
+/// Records that the store was restored from a backup at `restored_ms`, with an audit log of `audit_size` entries. Call
+/// this when it is first opened afterwards.
 ///
 /// # Errors
 /// [`StoreFault`].
-pub async fn record_restore(store: &Store, restored_ms: u64) -> Result<(), StoreFault> {
+pub async fn record_restore(store: &Store, restored_ms: u64, audit_size: u64) -> Result<(), StoreFault> {
     let status = v1::RestoreStatus {
         restored_ms,
         ..v1::RestoreStatus::default()
     };
-    save(&store.local(), &status).await
+    let remains = Remains {
+        noted_ms: restored_ms,
+        audit_size,
+    };
+    let records = vec![
+        LocalOp::Put(RESTORE_KEY.to_vec(), status.encode_to_vec().into()),
+        LocalOp::Put(REMAINS_KEY.to_vec(), remains.encode_to_vec().into()),
+    ];
+    store.local().write_from_reserve(records, Durability::Synced).await
 }
 
 async fn save(local: &LocalRecords, status: &v1::RestoreStatus) -> Result<(), StoreFault> {
@@ -32,27 +54,47 @@ async fn save(local: &LocalRecords, status: &v1::RestoreStatus) -> Result<(), St
 /// A running node's knowledge about the last restore of its data.
 pub(crate) struct RestoreState {
     status: Mutex<Option<v1::RestoreStatus>>,
+    /// The time that the restore command has noted, or 0. Earlier builds have recorded nothing else.
+    noted_ms: u64,
+    /// The number of audit entries that the backup had.
+    pub(crate) surviving_entries: Option<u64>,
+    /// When this process began to take part, in Unix milliseconds.
+    pub(crate) started_ms: u64,
     /// The other nodes that were rejoining at the same time. It is locked during updates, to keep them in order.
     rejoining_peers: tokio::sync::Mutex<BTreeSet<u16>>,
 }
 
 impl RestoreState {
     /// Loads the record of the restore at `restored_ms`. A record of another restore came with the backup.
-    pub(crate) fn open(local: &LocalRecords, restored_ms: u64) -> Result<Self, StoreFault> {
+    pub(crate) fn open(local: &LocalRecords, restored_ms: u64, started_ms: u64) -> Result<Self, StoreFault> {
         let corrupt = |_| StoreFault::Corrupt {
             what: "restore record",
             kind: 0x0f,
         };
         let status = local.get(RESTORE_KEY)?.map(v1::RestoreStatus::decode);
         let status = status.transpose().map_err(corrupt)?;
+        let remains = local
+            .get(REMAINS_KEY)?
+            .map(Remains::decode)
+            .transpose()
+            .map_err(corrupt)?;
+        let remains = remains.filter(|remains| remains.noted_ms == restored_ms);
         Ok(Self {
-            status: Mutex::new(status.filter(|status| status.restored_ms == restored_ms)),
+            status: Mutex::new(remains.and(status)),
+            noted_ms: restored_ms,
+            surviving_entries: remains.map(|remains| remains.audit_size),
+            started_ms,
             rejoining_peers: tokio::sync::Mutex::default(),
         })
     }
 
     pub(crate) fn status(&self) -> Option<v1::RestoreStatus> {
         *self.status.lock()
+    }
+
+    /// Returns the time of the last restore in Unix milliseconds, or 0 if there was none.
+    pub(crate) fn time_ms(&self) -> u64 {
+        self.status().map_or(self.noted_ms, |status| status.restored_ms)
     }
 }
 
@@ -81,8 +123,12 @@ impl Member {
         .await;
     }
 
+    /// Notes that this node serves again. The restore is dated now, because a new machine may have had a wrong clock, and
+    /// a date that is too early would hide a part of the gap.
     pub(crate) async fn note_rejoined(&self) {
-        self.update_restore(|status, _| status.rejoined = true).await;
+        let now_ms = self.host.wall_ms().max(self.published.load().clocks_ms);
+        self.update_restore(|status, _| (status.rejoined, status.restored_ms) = (true, now_ms))
+            .await;
     }
 
     /// Changes and stores the record of the restore, but only while this node is rejoining.

@@ -270,7 +270,7 @@ impl Member {
             Arc::clone(&published),
             effects,
         );
-        let mut machine = machine.with_audit_sender(audit_sender, Arc::clone(&host));
+        let mut machine = machine.with_audit_sender(audit_sender, Arc::clone(&host), &boot);
         let (mut admission_position, mut reading_sequence) = (None, 0);
         if let Some(handover) = handover {
             (admission_position, reading_sequence) = (handover.reported_log_position, handover.reading_sequence);
@@ -317,7 +317,7 @@ impl Member {
         let tasks = Tasks::default();
         let audit = Arc::new(NodeAudit::new(store.audit()?, audit, archive, tasks.clone()));
         let audit_witness = AuditWitnessState::open(&store, &roster, &audit)?;
-        let restore = RestoreState::open(&store.local(), restored_ms)?;
+        let restore = RestoreState::open(&store.local(), restored_ms, host.wall_ms())?;
         let (releases, decision_queue) = DecisionSender::new();
         let masks = Secret::try_fill(|seed: &mut [u8; 32]| host.random(seed));
         let masks = MaskSeed::new(masks.map_err(StartError::Randomness)?);
@@ -341,7 +341,6 @@ impl Member {
             peers,
             duplicates: DuplicateProcesses::default(),
             unseal,
-            restored_ms,
             restore,
             backed_up_ms: AtomicU64::new(0),
             address,

@@ -86,7 +86,7 @@ pub fn status(member: &Member) -> v1::StatusReply {
         clock_ms: member.host.wall_ms(),
         clocks_ms: published.clocks_ms,
         readings: readings(member),
-        restored_ms: member.restored_ms,
+        restored_ms: member.restore.time_ms(),
         backed_up_ms: member.backed_up_ms.load(Ordering::Relaxed),
         restore: member.restore.status(),
         restore_confirmed_ms: restores::confirmed_ms(&ViewAdapter::new(&member.store.reader())).unwrap_or_default(),

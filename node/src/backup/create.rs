@@ -42,7 +42,7 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<String, BackupCommand
 }
 
 /// Adds a backup whose name has the node and the time to `directory`. Only if that succeeds, it removes this node's
-/// oldest backups there, so that `keep` remain. Returns a summary for the user.
+/// oldest backups there, so that `keep` remain, or fewer if they crowd the node's own disk. Returns a summary for the user.
 pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize) -> Result<String, BackupCommandError> {
     require_outside_data(config, directory)?;
     token::create_data_directory(directory).map_err(file_error(directory))?;
@@ -64,7 +64,14 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
     // The new backup stays even if a wrong clock has given it an early name.
     let mut earlier = dated_files(directory, &prefix, "tar")?;
     earlier.retain(|other| *other != path);
-    for old in earlier.iter().rev().skip(keep.get() - 1) {
+    let room = Room::at(directory, config)?;
+    for (position, old) in earlier.iter().enumerate() {
+        if earlier.len() - position < keep.get() {
+            if room.leaves_node_room_to_grow()? {
+                break;
+            }
+            eprintln!("warning: keeping fewer than {keep} backups, because the node needs this disk; use another one");
+        }
         std::fs::remove_file(old).map_err(file_error(old))?;
         summary += &format!("removed {}\n", old.display());
     }
@@ -95,7 +102,7 @@ fn write_backup(
 ) -> Result<String, BackupCommandError> {
     let room = destination.check(config)?;
     let taken_ms = clocks::wall_ms();
-    let live_copy = live_copy::request_copy(&config.data).map_err(file_error(&config.data))?;
+    let live_copy = live_copy::request_copy(config).map_err(file_error(&config.data))?;
     let store = match &live_copy {
         Some(copy) => copy.store.clone(),
         None => config.data.join(STORE_DIR),

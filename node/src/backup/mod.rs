@@ -39,7 +39,8 @@ pub(crate) enum BackupCommandError {
     },
     /// The backup file is truncated.
     #[error(
-        "the backup is incomplete, because it ends too early or lacks a file: copy it again, or use another backup"
+        "the backup is incomplete, because it ends too early or lacks a file: copy it again, or use another backup. If \
+         you have packed a backup directory yourself, unpack it, and pass the directory"
     )]
     Truncated,
     /// A file in the backup differs from the checksum in the backup's manifest.
@@ -63,6 +64,15 @@ pub(crate) enum BackupCommandError {
         /// The node to restore.
         node: u16,
     },
+    /// The directory from which to take fragments belongs to another node.
+    #[error("{} is not a data directory of the node that this backup is from", data.display())]
+    OtherData {
+        /// The directory.
+        data: PathBuf,
+    },
+    /// The node to restore is running.
+    #[error("this node is running. If its data is really lost, stop it first: systemctl stop symbolon-node")]
+    Running,
     /// The node's data directory already contains data, which a restore never overwrites.
     #[error(
         "{} already holds a node's data, which a restore never overwrites. Move it away, and keep it until the node serves: \

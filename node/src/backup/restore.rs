@@ -10,11 +10,12 @@ use super::{
 use crate::config::Config;
 use crate::key_file::KeyFile;
 use crate::token::{self, Token, TokenError};
-use crate::{clocks, rosters};
+use crate::{clocks, live_copy, rosters};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
+use symbolon_node_core::OWN_RECORD_KIND;
 use symbolon_store::backup::{self, BackupError};
 
 /// The name of the temporary directory into which a backup is unpacked, inside the data directory.
@@ -46,20 +47,34 @@ impl Source {
     }
 }
 
-/// Restores a backup as a stopped node's data. Returns a summary for the user.
-pub(crate) fn restore(config: &Config, source: Source) -> Result<String, BackupCommandError> {
+/// Restores a backup as a stopped node's data, and adds the fragments in `old_data`, an earlier data directory of the
+/// node. Returns a summary for the user.
+pub(crate) fn restore(config: &Config, source: Source, old_data: Option<&Path>) -> Result<String, BackupCommandError> {
+    if live_copy::is_running(config).map_err(file_error(&config.data))? {
+        return Err(BackupCommandError::Running);
+    }
     if config.data.join(STORE_DIR).exists() {
         return Err(BackupCommandError::HasData {
             data: config.data.clone(),
         });
     }
-    let taken_ms = restore_data(config, source, &Room::at(&config.data, config)?)?;
+    let mut kept = String::new();
+    let add_fragments = |backup: &Path| {
+        if let Some(old_data) = old_data {
+            kept = format!(
+                ", with {} fragments from its old disk",
+                copy_fragments(old_data, backup)?
+            );
+        }
+        Ok(())
+    };
+    let taken_ms = restore_with(config, source, &Room::at(&config.data, config)?, add_fragments)?;
     let backup = match taken_ms {
         Some(taken_ms) => format!("its backup of {}", format_time(taken_ms)),
         None => "its backup".to_owned(),
     };
     Ok(format!(
-        "restored node {} from {backup}\n\
+        "restored node {} from {backup}{kept}\n\
          It has forgotten what it acknowledged since. Start it, and then follow the advice of: symbolon status\n",
         config.node
     ))
@@ -67,10 +82,33 @@ pub(crate) fn restore(config: &Config, source: Source) -> Result<String, BackupC
 
 /// Creates the node's data from a backup. Returns when the backup was taken, if it says so.
 pub(crate) fn restore_data(config: &Config, source: Source, room: &Room) -> Result<Option<u64>, BackupCommandError> {
+    restore_with(config, source, room, |_| Ok(()))
+}
+
+/// Adds the fragments in an old data directory to an unpacked backup. Returns how many the backup lacked.
+fn copy_fragments(old_data: &Path, backup: &Path) -> Result<u64, BackupCommandError> {
+    let (old_store, store) = (old_data.join(STORE_DIR), backup.join(STORE_DIR));
+    // Each node's wrapped epoch keys differ, and another node's records could never be decrypted.
+    if !backup::share_local_records(&old_store, &store, &[crate::run::EPOCH_KEY_PREFIX])? {
+        return Err(BackupCommandError::OtherData {
+            data: old_data.to_owned(),
+        });
+    }
+    Ok(backup::copy_local_records(&old_store, &store, &[OWN_RECORD_KIND])?)
+}
+
+/// Does what [`restore_data`] does, and calls `complete` on the verified backup before it becomes the node's data.
+fn restore_with(
+    config: &Config,
+    source: Source,
+    room: &Room,
+    complete: impl FnOnce(&Path) -> Result<(), BackupCommandError>,
+) -> Result<Option<u64>, BackupCommandError> {
     let staging = working_directory(&config.data, STAGING_DIR)?;
     token::create_data_directory(&staging).map_err(file_error(&staging))?;
     let restored = archive::unpack(source.0, &staging, room).and_then(|()| {
         let taken_ms = verify(config, &staging)?;
+        complete(&staging)?;
         move_into_place(&staging, &config.data, taken_ms).map(|()| taken_ms)
     });
     remove_working_directory(&staging)?;

@@ -32,6 +32,13 @@ impl Room {
         self.reserve_bytes > 0
     }
 
+    /// Returns whether this is another disk than the node's, or a quarter of it is free beyond the reserve.
+    pub(super) fn leaves_node_room_to_grow(&self) -> Result<bool, BackupCommandError> {
+        let disk = statvfs(&self.directory).map_err(|errno| file_error(&self.directory)(errno.into()))?;
+        let spare_blocks = disk.blocks_available().saturating_sub(disk.blocks() / 4);
+        Ok(!self.shares_disk_with_node() || spare_blocks.saturating_mul(disk.fragment_size()) >= self.reserve_bytes)
+    }
+
     /// Fails unless `bytes` more can be written.
     pub(super) fn require(&self, bytes: u64) -> Result<(), BackupCommandError> {
         let disk = statvfs(&self.directory).map_err(|errno| file_error(&self.directory)(errno.into()))?;

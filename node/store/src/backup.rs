@@ -159,6 +159,56 @@ pub fn check(from: &Path) -> Result<CheckSummary, BackupError> {
     Ok(summary)
 }
 
+/// Returns whether the first local record whose key begins with `prefix` is the same in two stores.
+///
+/// # Errors
+/// Returns [`BackupError`] on failure.
+pub fn share_local_records(first: &Path, second: &Path, prefix: &[u8]) -> Result<bool, BackupError> {
+    let error = crate::rocks::fault::rocksdb_error("comparing records");
+    let prefix = crate::keys::local(prefix);
+    let first_record = |store: &Path| -> Result<_, BackupError> {
+        let families = family_descriptors(BLOCK_CACHE_BYTES);
+        let db = DB::open_cf_descriptors_read_only(&Options::default(), existing_database(store)?, families, false);
+        let db = db.map_err(&error)?;
+        let family = db.cf_handle(Space::Local.name());
+        let family = family.ok_or_else(|| crate::rocks::fault::missing_family_error(Space::Local))?;
+        let mut records = db.iterator_cf(family, IteratorMode::From(&prefix, rocksdb::Direction::Forward));
+        Ok(records.next().transpose().map_err(&error)?)
+    };
+    Ok(first_record(first)? == first_record(second)?)
+}
+
+/// Adds the local records whose keys begin with `prefix` from the store in `from` to the one in `to`, unless that has
+/// them. They stay encrypted, so both stores must be one node's. Returns how many were added.
+///
+/// # Errors
+/// Returns [`BackupError`] on failure, with [`StoreFault::Corrupt`] if a store is damaged.
+pub fn copy_local_records(from: &Path, to: &Path, prefix: &[u8]) -> Result<u64, BackupError> {
+    let error = crate::rocks::fault::rocksdb_error("copying records");
+    let missing_family = || crate::rocks::fault::missing_family_error(Space::Local);
+    let (options, families) = (Options::default(), || family_descriptors(BLOCK_CACHE_BYTES));
+    let source = DB::open_cf_descriptors_read_only(&options, existing_database(from)?, families(), false);
+    let source = source.map_err(&error)?;
+    let target = DB::open_cf_descriptors(&options, existing_database(to)?, families()).map_err(&error)?;
+    let source_family = source.cf_handle(Space::Local.name()).ok_or_else(missing_family)?;
+    let target_family = target.cf_handle(Space::Local.name()).ok_or_else(missing_family)?;
+
+    let prefix = crate::keys::local(prefix);
+    let mut added = 0;
+    for pair in source.iterator_cf(source_family, IteratorMode::From(&prefix, rocksdb::Direction::Forward)) {
+        let (key, value) = pair.map_err(&error)?;
+        if !key.starts_with(&prefix) {
+            break;
+        }
+        if target.get_pinned_cf(target_family, &key).map_err(&error)?.is_none() {
+            target.put_cf(target_family, key, value).map_err(&error)?;
+            added += 1;
+        }
+    }
+    target.flush_cf(target_family).map_err(&error)?;
+    Ok(added)
+}
+
 fn existing_database(store: &Path) -> Result<PathBuf, BackupError> {
     let database = store.join(DATABASE_DIRECTORY);
     if database.join(CURRENT_FILE).is_file() {

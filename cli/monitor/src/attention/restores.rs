@@ -41,9 +41,15 @@ pub(super) fn items(answers: &[Answer], statuses: &[(u16, &StatusReply)]) -> Vec
 }
 
 fn remaining_steps(restore: ClusterRestore) -> String {
+    let loss = match restore.survivor {
+        None => "all changes since its backups".to_owned(),
+        Some(node) => {
+            format!("any change that node {node}, which kept its disk, lacked (if it was up to date, do only step 5)")
+        }
+    };
     format!(
-        "the cluster was restored at {}, and has lost all changes since its backups. Removed agents and operators, and \
-         erased people, may be back. Keep clients away until these steps are done:\n  \
+        "the cluster was restored at {}, and has lost {loss}. Removed agents and operators, and erased people, \
+         may be back. Keep clients away until these steps are done:\n  \
          1. repeat the lost revocations and erasures: symbolon recover --from LAST-AUDIT-EXPORT\n  \
          2. if it rotates passwords: symbolon rotation run\n  \
          3. if it issues JWTs or certificates: symbolon token rekey --leaked, and symbolon ca rekey --leaked\n  \
