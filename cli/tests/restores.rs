@@ -241,6 +241,7 @@ async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
         "echo -n new | symbolon put prod/leaked -; symbolon destroy prod/leaked --versions 1 --yes; \
          symbolon metadata set prod/key --max-versions 1; \
          symbolon agent suspend suspended; symbolon agent remove removed; symbolon delete prod/deleted --all; \
+         symbolon undelete prod/deleted --all; symbolon delete prod/deleted --all; \
          symbolon destroy prod/destroyed --all --yes; symbolon data erase clinic 1002 --yes; \
          echo '// changed' >>policies/all.cedar; symbolon policy apply policies",
     );
@@ -277,6 +278,7 @@ async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
     ] {
         assert!(output.contains(step), "{step} is not in\n{output}");
     }
+    assert!(!output.contains("symbolon undelete"), "{output}");
     for agent in ["early", "suspended", "removed", "rekeyed", "rekeyed-2", "new"] {
         assert!(!can_read(agent, "prod/key"), "{agent}");
     }

@@ -589,8 +589,7 @@ async fn next_boot(
     {
         statement.tls_key = boot.statement.tls_key.clone();
         let boot_counter = statement.boot_counter;
-        let (signing, checkpoint) = (&statement.signing_key, statement.checkpoint_key.as_ref().try_into());
-        let checkpoint = checkpoint.map_err(|_| RunError::BootKeys)?;
+        let (signing, checkpoint) = (&statement.signing_key, &statement.checkpoint_key);
         let message = Signer { boot_counter, ..signer }.boot(&roster.hash, signing, &statement.tls_key, checkpoint);
         statement.signature = token.root.sign(&token.identity, &message)?.to_vec().into();
         return Ok((Boot { statement, ..boot }, leaf));

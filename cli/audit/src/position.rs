@@ -110,6 +110,11 @@ pub(crate) async fn read_page(
     start: Start,
 ) -> Result<Page, Error> {
     let status = client.node_status(node).await?;
+    // A restore is dated when the node rejoins, and two dates would pass for two restores.
+    if status.restore.is_some_and(|restore| !restore.rejoined) {
+        let message = format!("node {node} was restored, and does not serve yet");
+        return Err(Error::new(symbolon_client::Code::Booting, message));
+    }
     let mut reader = Reader {
         client,
         node,

@@ -266,10 +266,14 @@ pub async fn first_index_since(
         && previous.source.is_empty()
     {
         let boot_start = partition_point(log, before, |leaf| leaf.boot_counter < previous.boot_counter).await?;
-        if read_entry(log, boot_start).await?.is_none_or(|leaf| is_earlier(&leaf)) {
-            break;
+        // A restored node may have logged it under the boot before.
+        let mut start = None;
+        for index in [boot_start.saturating_sub(1), boot_start] {
+            let is_late = read_entry(log, index).await?.is_some_and(|leaf| !is_earlier(&leaf));
+            start = start.or(is_late.then_some(index));
         }
-        first = boot_start;
+        let Some(start) = start else { break };
+        first = partition_point(log, start, is_earlier).await?;
     }
     Ok(first)
 }

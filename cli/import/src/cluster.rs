@@ -222,6 +222,22 @@ fn carry_revocations(
     differences.revocations.extend(Revocation::destroy(path, to_destroy));
     differences.revocations.extend(Revocation::delete(path, to_delete));
 
+    // The record has room only for recent versions, and a restore of the other cluster may have replaced an original.
+    let is_record_full = origin.source_versions.len() >= origin::VERSIONS_RECORDED_MIN;
+    let first_recorded = origin.source_versions.keys().next().copied().filter(|_| is_record_full);
+    let is_untraced =
+        |version: &u64| origin.source_versions.get(version) == Some(&0) || Some(*version) < first_recorded;
+    let readable = stored.versions.iter().filter(|version| !version.deleted);
+    let untraced: Vec<u64> = readable.map(|version| version.version).filter(is_untraced).collect();
+    if let Some(versions) = describe_versions(&untraced)
+        && source_versions.iter().any(|source| source.deleted)
+    {
+        differences.conflict(format!(
+            "versions of {path} were deleted or destroyed in the other cluster, and the originals of this one's \
+             {versions} are no longer known: symbolon delete {path} --versions N, or symbolon destroy"
+        ));
+    }
+
     let Some(versions) = describe_versions(&unknown) else {
         return;
     };
@@ -244,7 +260,7 @@ fn carry_revocations(
     }
 }
 
-/// Returns this cluster's latest version if `latest` was imported before, and has been replaced, deleted or destroyed in
+/// Returns the version that shows that `latest` was imported before, and has been replaced, deleted or destroyed in
 /// this cluster since. Importing it again would undo that.
 fn superseded_copy<'a>(latest: &Opened, stored: &'a v1::MetadataReply, origin: &Origin) -> Option<&'a v1::VersionInfo> {
     let was_imported = origin
@@ -254,8 +270,12 @@ fn superseded_copy<'a>(latest: &Opened, stored: &'a v1::MetadataReply, origin: &
     let current = stored.versions.last().filter(|_| was_imported)?;
     match origin.source_versions.get(&current.version) {
         Some(version) if *version == latest.version => current.deleted.then_some(current),
-        // The other cluster was restored to an earlier version.
-        Some(_) => None,
+        // The other cluster was restored to an earlier version, which may have been revoked since.
+        Some(_) => {
+            let is_copy = |copy: &&v1::VersionInfo| origin.source_versions.get(&copy.version) == Some(&latest.version);
+            let copies = stored.versions.iter().filter(is_copy);
+            copies.chain([current]).find(|version| version.deleted)
+        }
         None => Some(current),
     }
 }

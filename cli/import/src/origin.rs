@@ -10,6 +10,9 @@ use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
 /// restored cluster reuses version numbers, so each one comes with its time of creation, in hexadecimal milliseconds.
 pub(super) const METADATA_KEY: &str = "imported-from";
 
+/// The number of versions that always fit into the metadata entry. One with as many may have lost older ones.
+pub(super) const VERSIONS_RECORDED_MIN: usize = 16;
+
 /// The versions of a secret that were imported from one secret of another cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Origin {

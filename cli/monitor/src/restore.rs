@@ -35,7 +35,7 @@ impl ClusterRestore {
             survivor: statuses(answers).find_map(|(node, status)| {
                 status
                     .restore
-                    .is_none_or(|restore| !restore.with_cluster)
+                    .map_or(status.restored_ms == 0, |restore| !restore.with_cluster)
                     .then_some(node)
             }),
             is_confirmed: {

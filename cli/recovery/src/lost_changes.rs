@@ -10,7 +10,6 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::times::format_timestamp;
-use symbolon_client::v1::AuditGap;
 use symbolon_client::{Client, Code};
 
 /// How far back from its last change a frozen node's log is compared with the others by default, in milliseconds.
@@ -57,7 +56,7 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
     let since_ms = exported
         .first()
         .map_or(since_ms, |(first, _)| first.log_time_ms.min(since_ms));
-    let (live, _) = read_logs(client, since_ms, is_wanted).await?;
+    let live = read_logs(client, since_ms, is_wanted).await?;
     let live = live.into_changes().filter(|(_, nodes)| nodes.len() >= threshold);
     let mut live: BTreeSet<Change> = live.map(|(change, _)| change).collect();
 
@@ -143,14 +142,9 @@ fn warn_of_missing_entries(name: &str, counts: &ScanCounts) {
     }
 }
 
-/// Reads the changes in the cluster's logs from `since_ms` on. Also returns the gaps of each log that could be read.
-/// At least t must be readable.
-async fn read_logs(
-    client: &Client,
-    since_ms: u64,
-    is_wanted: impl Fn(&Change) -> bool,
-) -> Result<(Tally, BTreeMap<u16, Vec<AuditGap>>), Error> {
-    let (mut tally, mut read_nodes) = (Tally::default(), BTreeMap::new());
+/// Reads the changes in the cluster's logs from `since_ms` on. At least t of them must be readable.
+async fn read_logs(client: &Client, since_ms: u64, is_wanted: impl Fn(&Change) -> bool) -> Result<Tally, Error> {
+    let (mut tally, mut readable) = (Tally::default(), 0);
     let archives = Archives::default();
     for node in client.roster().indices() {
         let scanning = scan(client, node, from_time(since_ms), &archives, |entry| {
@@ -158,7 +152,7 @@ async fn read_logs(
             Ok(())
         });
         match while_waiting("reading the audit logs", scanning).await {
-            Ok(counts) => drop(read_nodes.insert(node, counts.gaps)),
+            Ok(_) => readable += 1,
             Err(error) if matches!(error.code, Code::Denied | Code::UnknownKey) => return Err(error),
             Err(error) => say(&format!(
                 "warning: cannot read the log of node {node}: {}",
@@ -167,16 +161,16 @@ async fn read_logs(
         }
     }
     let threshold = usize::from(client.roster().threshold);
-    if read_nodes.len() < threshold {
+    if readable < threshold {
         let message = format!("fewer than {threshold} of the cluster's audit logs can be read; nothing was changed");
         return Err(Error::new(Code::NoQuorum, message).next("symbolon status"));
     }
-    Ok((tally, read_nodes))
+    Ok(tally)
 }
 
 /// Compares the exported log of a frozen node with the cluster's own logs.
 ///
-/// A false leader may have logged a change that it has later undone, so a change counts as lost if any of them lacks it.
+/// A false leader may have logged a change that it has later undone, so a change counts as lost unless t logs have it.
 pub(crate) async fn from_frozen_node(
     client: &Client,
     export: &Path,
@@ -198,7 +192,7 @@ pub(crate) async fn from_frozen_node(
     let end_ms = exported.last().map_or(0, |change| change.log_time_ms);
     let since_ms = since_ms.unwrap_or(end_ms.saturating_sub(FROZEN_HISTORY_MS));
     exported.retain(|change| change.log_time_ms >= since_ms);
-    let (live, mut gaps) = read_logs(client, since_ms, |change| change.log_time_ms >= since_ms).await?;
+    let live = read_logs(client, since_ms, |change| change.log_time_ms >= since_ms).await?;
     let mut holders: BTreeMap<Change, BTreeSet<u16>> = live.into_changes().collect();
     for change in &exported {
         holders.entry(change.clone()).or_default();
@@ -206,21 +200,18 @@ pub(crate) async fn from_frozen_node(
 
     // Logs that have diverged never agree again, so only the changes after the last common one matter.
     let mut changes = LostChanges::default();
-    gaps.remove(&frozen);
-    for (change, holders) in holders {
-        // A restored node may have caught up from a snapshot, and then has no entries for what that covered.
-        let is_excused = |gaps: &[AuditGap]| {
-            gaps.iter()
-                .any(|gap| gap.overlaps(change.log_time_ms, change.log_time_ms))
-        };
-        let is_common = gaps.keys().any(|node| holders.contains(node))
-            && gaps
-                .iter()
-                .all(|(node, gaps)| holders.contains(node) || is_excused(gaps));
+    let threshold = usize::from(client.roster().threshold);
+    let is_restored = client
+        .node_status(frozen)
+        .await
+        .is_ok_and(|status| status.state == "serving");
+    for (change, mut holders) in holders {
+        // Until that node is restored, its log is the exported one.
+        holders.retain(|node| is_restored || *node != frozen);
         match exported.contains(&change) {
-            true if is_common => changes = LostChanges::default(),
+            true if holders.len() >= threshold => changes = LostChanges::default(),
             true => changes.lost.push(change),
-            false if holders.len() >= usize::from(client.roster().threshold) => changes.later.push(change),
+            false if holders.len() >= threshold => changes.later.push(change),
             false => {}
         }
     }

@@ -9,6 +9,7 @@ use symbolon_cli_common::output::format_count;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, Code};
 use symbolon_data::erase::{is_erased, values_folder_of_key};
+use symbolon_wire::limits::VERSIONS_MAX;
 use symbolon_wire::v1;
 
 use crate::lost_changes::LostChanges;
@@ -41,14 +42,19 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         let later = later_by_path.get(path).map_or(&[][..], Vec::as_slice);
         let values_folder = values_folder_of_key(path);
         let is_write = |change: &&Change| matches!(change.effect(), Effect::Written(_));
-        let is_undeletion = |change: &&Change| matches!(change.effect(), Effect::Undeleted(_));
-        if lost.iter().any(is_undeletion) && !later.iter().any(is_undeletion) {
-            plan.advise(path, format!("versions had been undeleted: symbolon undelete {path}"));
+        let undeleted = undeleted_versions(&lost, later);
+        if !undeleted.is_empty() {
+            let versions: Vec<String> = undeleted.iter().map(u64::to_string).collect();
+            let command = format!("symbolon undelete {path} --versions {}", versions.join(","));
+            plan.advise(path, format!("versions had been undeleted: {command}"));
         }
         if has_lost_its_value(&lost) {
             if values_folder.is_some() {
                 new_people += 1;
-            } else if !is_stored_values(path) && !is_rotation_record(path) && !later.iter().any(is_write) {
+            } else if !is_stored_values(path)
+                && !later.iter().any(is_write)
+                && !is_rewritten_record(client, path).await?
+            {
                 plan.advise(
                     path,
                     "its newest version is lost, so it has an older value or none; store it again",
@@ -90,9 +96,39 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
     Ok(())
 }
 
-/// Returns whether a secret is a gateway's own record, which the next rotation writes again.
+/// Returns whether a secret is the record of a rotation, which the gateway updates at each run.
 pub(crate) fn is_rotation_record(path: &str) -> bool {
-    path.starts_with("rotation/")
+    path == "rotation/overdue" || path.starts_with("rotation/secrets/")
+}
+
+/// Returns whether a secret is the record of a rotation that still exists, so that the next run writes it again.
+async fn is_rewritten_record(client: &Client, path: &str) -> Result<bool, Error> {
+    if !is_rotation_record(path) {
+        return Ok(false);
+    }
+    match client.metadata(path).await {
+        Err(error) if matches!(error.code, Code::NotFound | Code::Denied) => Ok(false),
+        result => result.map(|_| true),
+    }
+}
+
+/// Returns the versions whose last change, lost or later, is a lost undeletion.
+fn undeleted_versions(lost: &[&Change], later: &[&Change]) -> BTreeSet<u64> {
+    let mut undeleted = BTreeSet::new();
+    for (position, change) in lost.iter().chain(later).enumerate() {
+        match change.effect() {
+            Effect::Undeleted(versions) if position < lost.len() => {
+                // No command changes more versions than a secret can have.
+                let candidates = versions.range().take(VERSIONS_MAX as usize);
+                undeleted.extend(candidates.filter(|version| versions.includes(*version)));
+            }
+            Effect::Undeleted(versions) | Effect::Deleted(versions) | Effect::Destroyed(versions) => {
+                undeleted.retain(|version| !versions.range().contains(version));
+            }
+            _ => {}
+        }
+    }
+    undeleted
 }
 
 /// Returns whether the lost changes wrote a version, and did not delete or destroy the last such version afterwards.

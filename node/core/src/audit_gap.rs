@@ -39,13 +39,13 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
 
     // The boot that signed a lost checkpoint was running before the restore, so all later boots came after it.
     let size = member.audit.durable_size();
-    let mut surviving_size = match restored_ms.and(member.restore.surviving_entries) {
-        Some(entries) => entries,
-        None => first_index_where(member, size, |leaf| {
-            restored_ms.is_some_and(|restored_ms| leaf.local_time_ms >= restored_ms)
-                || rolled_back_boot.is_some_and(|boot_counter| leaf.boot_counter > boot_counter)
-        })?,
-    };
+    let surviving_entries = restored_ms.and(member.restore.surviving_entries);
+    let estimate_from_ms = restored_ms.filter(|_| surviving_entries.is_none());
+    // An earlier loss that was never recorded belongs to this gap too.
+    let mut surviving_size = first_index_where(member, surviving_entries.unwrap_or(size), |leaf| {
+        estimate_from_ms.is_some_and(|restored_ms| leaf.local_time_ms >= restored_ms)
+            || rolled_back_boot.is_some_and(|boot_counter| leaf.boot_counter > boot_counter)
+    })?;
     let anchor = query::audit_anchor(&ViewAdapter::new(&member.store.reader()), member.node)?;
     let lost_anchor = match anchor.unwrap_or_default().head()? {
         Some(head) if !member.audit.has_prefix(head)? => Some(head),

@@ -64,16 +64,29 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
     // The new backup stays even if a wrong clock has given it an early name.
     let mut earlier = dated_files(directory, &prefix, "tar")?;
     earlier.retain(|other| *other != path);
-    let room = Room::at(directory, config)?;
-    for (position, old) in earlier.iter().enumerate() {
-        if earlier.len() - position < keep.get() {
-            if room.leaves_node_room_to_grow()? {
+    let (expired, retained) = earlier.split_at(earlier.len().saturating_sub(keep.get() - 1));
+    let mut remove = |old: &Path| {
+        summary += &format!("removed {}\n", old.display());
+        std::fs::remove_file(old).map_err(file_error(old))
+    };
+    expired.iter().try_for_each(|old| remove(old))?;
+
+    // Removing more is worth it only if that gives the node its room. The two newest backups always stay.
+    let shortage = Room::at(directory, config)?.shortage_for_growth()?;
+    let dispensable = retained.split_last().map_or(&[][..], |(_, older)| older);
+    let size = |path: &PathBuf| path.metadata().map_or(0, |file| file.len());
+    if shortage > 0 {
+        eprintln!("warning: less than a quarter of the node's disk is free; keep the backups on another disk");
+    }
+    if dispensable.iter().map(size).sum::<u64>() >= shortage {
+        let mut freed = 0;
+        for old in dispensable {
+            if freed >= shortage {
                 break;
             }
-            eprintln!("warning: keeping fewer than {keep} backups, because the node needs this disk; use another one");
+            freed += size(old);
+            remove(old)?;
         }
-        std::fs::remove_file(old).map_err(file_error(old))?;
-        summary += &format!("removed {}\n", old.display());
     }
     Ok(summary)
 }

@@ -32,11 +32,16 @@ impl Room {
         self.reserve_bytes > 0
     }
 
-    /// Returns whether this is another disk than the node's, or a quarter of it is free beyond the reserve.
-    pub(super) fn leaves_node_room_to_grow(&self) -> Result<bool, BackupCommandError> {
+    /// Returns how many bytes must be freed so that the node has a quarter of its disk beyond the reserve, or 0 if this is
+    /// another disk.
+    pub(super) fn shortage_for_growth(&self) -> Result<u64, BackupCommandError> {
+        if !self.shares_disk_with_node() {
+            return Ok(0);
+        }
         let disk = statvfs(&self.directory).map_err(|errno| file_error(&self.directory)(errno.into()))?;
-        let spare_blocks = disk.blocks_available().saturating_sub(disk.blocks() / 4);
-        Ok(!self.shares_disk_with_node() || spare_blocks.saturating_mul(disk.fragment_size()) >= self.reserve_bytes)
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
+        let wanted = bytes(disk.blocks() / 4).saturating_add(self.reserve_bytes);
+        Ok(wanted.saturating_sub(bytes(disk.blocks_available())))
     }
 
     /// Fails unless `bytes` more can be written.

@@ -44,7 +44,7 @@ fn remaining_steps(restore: ClusterRestore) -> String {
     let loss = match restore.survivor {
         None => "all changes since its backups".to_owned(),
         Some(node) => {
-            format!("any change that node {node}, which kept its disk, lacked (if it was up to date, do only step 5)")
+            format!("any change that node {node}, which says that it kept its disk, lacked")
         }
     };
     format!(
