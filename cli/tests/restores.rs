@@ -223,7 +223,13 @@ async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);
     world.add_bots(&["kept", "early", "suspended", "removed", "rekeyed"]);
-    for path in ["prod/key", "prod/destroyed", "prod/deleted", "prod/leaked"] {
+    for path in [
+        "prod/key",
+        "prod/destroyed",
+        "prod/deleted",
+        "prod/leaked",
+        "prod/replaced",
+    ] {
         world.put(path, b"value");
     }
     world.add_patient();
@@ -238,7 +244,9 @@ async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
     world.add_bots(&["new"]);
     world.expect_exit(
         0,
-        "echo -n new | symbolon put prod/leaked -; symbolon destroy prod/leaked --versions 1 --yes; \
+        "echo -n new | symbolon put prod/replaced -; symbolon destroy prod/replaced --versions 2 --yes; \
+         symbolon agent change kept --owner another; \
+         echo -n new | symbolon put prod/leaked -; symbolon destroy prod/leaked --versions 1 --yes; \
          symbolon metadata set prod/key --max-versions 1; \
          symbolon agent suspend suspended; symbolon agent remove removed; symbolon delete prod/deleted --all; \
          symbolon undelete prod/deleted --all; symbolon delete prod/deleted --all; \
@@ -257,6 +265,8 @@ async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
     world.wait_for_warning("symbolon recover --from").await;
     let can_read = |agent: &str, path: &str| world.can_read(&world.path(agent), path);
     assert!(!can_read("early", "prod/key") && can_read("removed", "prod/key"));
+
+    world.expect_output(9, "symbolon audit verify", "symbolon audit gap record 3");
 
     // One log is not believed, and neither is a changed export.
     world.expect_output(2, "symbolon recover --from export/node-1 --yes", "2 are needed");
@@ -278,7 +288,11 @@ async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
     ] {
         assert!(output.contains(step), "{step} is not in\n{output}");
     }
-    assert!(!output.contains("symbolon undelete"), "{output}");
+    assert!(
+        !output.contains("symbolon undelete") && output.contains("owner another"),
+        "{output}"
+    );
+    assert!(!can_read("kept", "prod/replaced"));
     for agent in ["early", "suspended", "removed", "rekeyed", "rekeyed-2", "new"] {
         assert!(!can_read(agent, "prod/key"), "{agent}");
     }

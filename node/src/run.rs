@@ -517,7 +517,13 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     }
 
     if Event::UnopenedRestore.time_ms(&config.data) != 0 {
-        record_restore(&store, Event::Restore.time_ms(&config.data), store.audit()?.size()).await?;
+        record_restore(
+            &store,
+            config.node,
+            Event::Restore.time_ms(&config.data),
+            store.audit()?.size(),
+        )
+        .await?;
         Event::UnopenedRestore.forget(&config.data)?;
     }
     let (boot, leaf) = next_boot(&store, roster, &token, config.node).await?;

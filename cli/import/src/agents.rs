@@ -258,11 +258,11 @@ impl Comparison<'_> {
                 "{name} differs in its {}, and was changed in this cluster, by an operator or an earlier import",
                 parts.join(" and ")
             );
-            match (has_other_groups || has_other_expiry) && !is_unchanged_there {
-                true => self
+            match is_unchanged_there {
+                false => self
                     .differences
                     .conflict(text + "; make it the same in both: symbolon agent change"),
-                false => self.differences.note(text),
+                true => self.differences.note(text),
             }
             parts.clear();
         }

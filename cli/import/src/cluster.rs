@@ -127,14 +127,6 @@ pub(super) async fn compare(
             differences.note(format!(
                 "{path} was changed or destroyed in this cluster since its import, and stays so"
             ));
-        } else if let Some(version) = stored
-            .as_ref()
-            .and_then(|stored| displaced_version(latest, stored, &origin))
-        {
-            differences.conflict(format!(
-                "{path} was changed in both clusters, and importing it would destroy this cluster's version {version}; \
-                 keep more: symbolon metadata set {path} --max-versions N"
-            ));
         } else if !erased_folders.contains(secret.target.split().0) {
             items.push(import_item(&secret, latest, stored.as_ref(), differences));
             origins.push((origin, latest.version, stored));
@@ -156,6 +148,13 @@ pub(super) async fn compare(
         None => vec![Change::New; items.len()],
     };
     for ((item, change), (origin, source_version, stored)) in items.iter_mut().zip(&mut changes).zip(origins) {
+        let writes_value = matches!(change, Change::New | Change::Changed { .. });
+        let overwritten = stored.as_ref().filter(|_| writes_value);
+        if let Some(conflict) = overwritten.and_then(|stored| describe_harm(&item.path, stored, &origin)) {
+            differences.conflict(conflict);
+            *change = Change::None;
+            continue;
+        }
         record_origin((item, change), origin, (source_version, stored), differences);
     }
     Ok((items, changes))
@@ -247,7 +246,10 @@ fn carry_revocations(
     let latest_ms = source_versions.last().map_or(0, |latest| latest.created_ms);
     let is_older = |version: &v1::VersionInfo| unknown.contains(&version.version) && version.created_ms < latest_ms;
     let may_have_revoked_copy = is_revoked || has_revoked_version && stored.versions.iter().any(is_older);
-    if may_have_revoked_copy && origin.source_versions.is_empty() {
+    let last_imported = origin.source_versions.values().max().copied().unwrap_or_default();
+    let is_unrecorded = |source: &v1::VersionInfo| source.deleted && source.version > last_imported;
+    let may_be_interrupted = source_versions.iter().any(is_unrecorded);
+    if may_have_revoked_copy && (origin.source_versions.is_empty() || may_be_interrupted) {
         // An earlier build, or an interrupted import, has not recorded what it imported.
         differences.conflict(format!(
             "versions of {path} were deleted or destroyed in the other cluster, but this one has {versions} of unknown \
@@ -280,21 +282,23 @@ fn superseded_copy<'a>(latest: &Opened, stored: &'a v1::MetadataReply, origin: &
     }
 }
 
-/// Returns a version that was written in this cluster since an import, and that importing `latest` would push over the
-/// secret's limit.
-fn displaced_version(latest: &Opened, stored: &v1::MetadataReply, origin: &Origin) -> Option<u64> {
-    let (first_imported, _) = origin.source_versions.first_key_value()?;
-    let limit = stored.settings?.max_versions;
-    if limit == 0 || origin.source_versions.get(&stored.latest) == Some(&latest.version) {
-        return None;
+/// Explains why no new version may be imported on top of `stored`, if that would lose data of either cluster.
+fn describe_harm(path: &Path, stored: &v1::MetadataReply, origin: &Origin) -> Option<String> {
+    if values_folder_of_key(path.as_str()).is_some() {
+        return Some(format!(
+            "each cluster has created its own key for the person at {path}, so this one cannot reveal that person in the \
+             other's copies; tokenize that data again"
+        ));
     }
-    let is_displaced = |number: &u64| number + limit <= stored.latest + 1;
-    let is_own = |number: &u64| number > first_imported && !origin.source_versions.contains_key(number);
+    let limit = stored.settings?.max_versions;
+    let is_displaced = |number: &u64| limit != 0 && number + limit <= stored.latest + 1;
     let versions = stored.versions.iter().filter(|version| !version.destroyed);
-    versions
-        .map(|version| version.version)
-        .filter(is_displaced)
-        .find(is_own)
+    let mut displaced = versions.map(|version| version.version).filter(is_displaced);
+    let version = displaced.find(|number| !origin.source_versions.contains_key(number))?;
+    Some(format!(
+        "{path} is skipped, because importing it would destroy this cluster's version {version}; keep more: symbolon \
+         metadata set {path} --max-versions N"
+    ))
 }
 
 fn import_item(
@@ -381,14 +385,14 @@ fn record_origin(
     differences: &mut Differences,
 ) {
     let stored = stored.unwrap_or_default();
-    let is_own_version = !origin.source_versions.is_empty() && !origin.source_versions.contains_key(&stored.latest);
+    let is_own_version = stored.latest != 0 && !origin.source_versions.contains_key(&stored.latest);
     let version = match change {
         Change::New | Change::Changed { .. } => stored.latest + 1,
         Change::Metadata | Change::None => stored.latest,
     };
     if is_own_version && version > stored.latest {
         differences.note(format!(
-            "{} was changed in both clusters; this cluster's value stays as version {}",
+            "{} has another value in this cluster, which stays as version {}",
             item.path, stored.latest
         ));
     }

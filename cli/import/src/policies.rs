@@ -22,8 +22,12 @@ struct PolicyHistory {
     texts: BTreeMap<String, BTreeSet<Hash>>,
     /// The files that were removed at some time, even if they were added again.
     removed: BTreeSet<String>,
-    /// The files of the version that was added last, which is the oldest one.
-    oldest_names: BTreeSet<String>,
+    /// The files that went back to an earlier text at some time.
+    reverted: BTreeSet<String>,
+    /// The hashes of the files of the version that was added last, which is the oldest one.
+    oldest: BTreeMap<String, Hash>,
+    /// Whether the cluster's build cannot show its earlier policies.
+    is_unknown: bool,
 }
 
 impl PolicyHistory {
@@ -32,7 +36,10 @@ impl PolicyHistory {
         for version in (1..current.version).rev().take(VERSIONS_COMPARED_MAX) {
             match client.policies_at(version).await? {
                 Some(sources) => history.add_version(&sources),
-                None => break,
+                None => {
+                    history.is_unknown = true;
+                    break;
+                }
             }
         }
         Ok(history)
@@ -46,20 +53,23 @@ impl PolicyHistory {
                 .collect(),
             ..Self::default()
         };
-        history.oldest_names = history.current.keys().cloned().collect();
+        history.oldest = hashes(current);
         history.add_version(current);
         history
     }
 
     /// Adds the version before those that were added so far.
     fn add_version(&mut self, sources: &[v1::PolicySource]) {
-        let names: BTreeSet<String> = sources.iter().map(|file| file.name.clone()).collect();
-        self.removed.extend(names.difference(&self.oldest_names).cloned());
-        self.oldest_names = names;
-        for file in sources {
-            let texts = self.texts.entry(file.name.clone()).or_default();
-            texts.insert(sha256(file.text.as_bytes()));
+        let files = hashes(sources);
+        for (name, hash) in &files {
+            let is_repeated = !self.texts.entry(name.clone()).or_default().insert(*hash);
+            match self.oldest.get(name) {
+                None => drop(self.removed.insert(name.clone())),
+                Some(later) if later != hash && is_repeated => drop(self.reverted.insert(name.clone())),
+                Some(_) => {}
+            }
         }
+        self.oldest = files;
     }
 
     fn has_had(&self, name: &str, text: &str) -> bool {
@@ -73,6 +83,11 @@ impl PolicyHistory {
         };
         self.texts.iter().any(is_shared)
     }
+}
+
+fn hashes(sources: &[v1::PolicySource]) -> BTreeMap<String, Hash> {
+    let hash = |file: &v1::PolicySource| (file.name.clone(), sha256(file.text.as_bytes()));
+    sources.iter().map(hash).collect()
 }
 
 /// Returns the command that gives this cluster, `new`, the changes of policies of the other one, if there are any.
@@ -105,6 +120,16 @@ pub(super) async fn compare(
     }
     let merged = merge(&old_history, &new_history, differences);
     let is_changed = merged != new_history.current;
+    let names: BTreeSet<&String> = merged.keys().chain(new_history.current.keys()).collect();
+    for name in names {
+        let action = match (new_history.current.get(name), merged.get(name)) {
+            (before, after) if before == after => continue,
+            (None, _) => "added",
+            (_, None) => "removed",
+            _ => "changed",
+        };
+        differences.note(format!("the policy file {name} will be {action}"));
+    }
     let sources = merged.into_iter().map(|(name, text)| v1::PolicySource { name, text });
     Ok(is_changed.then(|| v1::SetPolicies {
         previous,
@@ -119,7 +144,7 @@ fn merge(old: &PolicyHistory, new: &PolicyHistory, differences: &mut Differences
     for name in names {
         let (theirs, ours) = (old.current.get(name), new.current.get(name));
         let is_ours_imported = match ours {
-            Some(text) => old.has_had(name, text),
+            Some(text) => old.has_had(name, text) && !new.reverted.contains(name),
             None => !new.texts.contains_key(name),
         };
         // An import may have removed the file here, before the other cluster added it again.
@@ -127,7 +152,7 @@ fn merge(old: &PolicyHistory, new: &PolicyHistory, differences: &mut Differences
         match (theirs, ours) {
             _ if theirs == ours => {}
             (None, _) if is_ours_imported => drop(merged.remove(name)),
-            (None, _) if !old.texts.contains_key(name) => {
+            (None, _) if !old.texts.contains_key(name) && !old.is_unknown => {
                 differences.note(format!("the policy file {name} exists only in this cluster"));
             }
             (Some(text), _) if new.has_had(name, text) && !may_be_imported => {
@@ -181,6 +206,7 @@ mod tests {
             (&["1", "2"], &["1", ""], "", true),
             (&["1", "2", "1"], &["1", "2"], "2", true),
             (&["1", "", "1"], &["1", ""], "", true),
+            (&["1", "2", "3"], &["1", "2", "1"], "1", true),
         ] {
             let mut differences = Differences::default();
             let merged = merge(&history(old), &history(new), &mut differences);

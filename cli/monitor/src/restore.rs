@@ -16,8 +16,6 @@ pub struct ClusterRestore {
     pub surviving_index: u64,
     /// Whether an operator has confirmed that the steps after this restore are done.
     pub is_confirmed: bool,
-    /// A node that says that it has kept its disk.
-    pub survivor: Option<u16>,
 }
 
 impl ClusterRestore {
@@ -32,12 +30,6 @@ impl ClusterRestore {
             time_ms,
             last_node_ms: restores.last()?.restored_ms,
             surviving_index: indices.filter(|index| *index != 0).min()?,
-            survivor: statuses(answers).find_map(|(node, status)| {
-                status
-                    .restore
-                    .map_or(status.restored_ms == 0, |restore| !restore.with_cluster)
-                    .then_some(node)
-            }),
             is_confirmed: {
                 let is_confirming = |(_, status): &(u16, &StatusReply)| status.restore_confirmed_ms >= time_ms;
                 statuses(answers).filter(is_confirming).count() > answers.len() / 2

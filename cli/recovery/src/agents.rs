@@ -97,6 +97,16 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
         }
     }
 
+    // Policies can test an agent's owner and purpose.
+    let changes_description = |change: &&Change| {
+        let mut parts = change.details.split("; ");
+        matches!(change.effect(), Effect::AgentChanged(_))
+            && parts.any(|part| part.starts_with("owner ") || part.starts_with("purpose "))
+    };
+    for change in changes.lost.iter().filter(changes_description) {
+        plan.report(change, "policies may depend on it, so repeat it: symbolon agent change");
+    }
+
     // Joining is not logged, so the key of an invitation that was used may work again.
     let is_reopened = |agent: &&&v1::Principal| {
         agent.invited_until_ms > context.now_ms && !later_histories.contains_key(agent.name.as_str())

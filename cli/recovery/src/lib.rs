@@ -76,7 +76,13 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
             Error::new(Code::Denied, message).next("use the identity of an operator from the time of the backups")
         );
     }
-    let restore = ClusterRestore::of(&while_waiting("querying every node", client.status()).await);
+    let answers = while_waiting("querying every node", client.status()).await;
+    if let (Some((_, Err(error))), true) = (answers.first(), answers.iter().all(|(_, answer)| answer.is_err())) {
+        return Err(error
+            .clone()
+            .because("a restored cluster knows only the keys from the time of its backups"));
+    }
+    let restore = ClusterRestore::of(&answers);
     if recover.done {
         return confirm_restore(&client, restore).await.map(|()| DONE);
     }

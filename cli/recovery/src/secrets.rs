@@ -48,7 +48,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             let command = format!("symbolon undelete {path} --versions {}", versions.join(","));
             plan.advise(path, format!("versions had been undeleted: {command}"));
         }
-        if has_lost_its_value(&lost) {
+        if newest_write(&lost).is_some_and(|(_, is_readable)| is_readable) {
             if values_folder.is_some() {
                 new_people += 1;
             } else if !is_stored_values(path)
@@ -85,6 +85,16 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 erased_folders.insert(values_folder);
             }
             _ => plan_versions(path, (&lost, later), stored, changes.is_certain, plan),
+        }
+    }
+    let is_lost_write = |change: &&Change| matches!(change.effect(), Effect::Written(1));
+    for change in changes.lost.iter().filter(is_lost_write) {
+        if let ["data", rule_set, "keys"] = change.subject.split('/').collect::<Vec<_>>().as_slice() {
+            let advice = format!(
+                "this rule set is lost. If you add it again, people get other tokens, so erase its erased people again by \
+                 their ids: symbolon data erase {rule_set} ID"
+            );
+            plan.advise(&change.subject, advice);
         }
     }
     if new_people > 0 {
@@ -131,9 +141,9 @@ fn undeleted_versions(lost: &[&Change], later: &[&Change]) -> BTreeSet<u64> {
     undeleted
 }
 
-/// Returns whether the lost changes wrote a version, and did not delete or destroy the last such version afterwards.
-fn has_lost_its_value(lost: &[&Change]) -> bool {
-    let newest = lost
+/// Returns the last version that `changes` wrote, and whether they left it readable.
+fn newest_write(changes: &[&Change]) -> Option<(u64, bool)> {
+    changes
         .iter()
         .fold(None, |newest, change| match (change.effect(), newest) {
             (Effect::Written(version), _) => Some((version, true)),
@@ -144,8 +154,7 @@ fn has_lost_its_value(lost: &[&Change]) -> bool {
             }
             (Effect::Undeleted(versions), Some((version, _))) if versions.includes(version) => Some((version, true)),
             _ => newest,
-        });
-    newest.is_some_and(|(_, is_readable)| is_readable)
+        })
 }
 
 fn is_stored_values(path: &str) -> bool {
@@ -195,9 +204,20 @@ fn plan_versions(
     plan: &mut Plan,
 ) {
     let (mut to_destroy, mut to_delete, mut to_check) = (Vec::new(), Vec::new(), Vec::new());
-    let versions = stored.into_iter().flat_map(|stored| stored.versions);
-    for version in versions.filter(|version| !version.destroyed) {
-        let fate = fate_of(&version, lost, later);
+    let stored = stored.unwrap_or_default();
+    let limit = stored.settings.unwrap_or_default().max_versions;
+    // If the newest value was revoked, the secret served none, so the value that it had replaced must not return.
+    let revoked_write = newest_write(lost).filter(|(_, is_readable)| !is_readable && newest_write(later).is_none());
+    for version in stored.versions.iter().filter(|version| !version.destroyed) {
+        let fate = match (fate_of(version, lost, later), revoked_write) {
+            (Fate::Kept | Fate::Deleted, Some((written, _))) if limit != 0 && version.version + limit <= written => {
+                Fate::PossiblyDestroyed
+            }
+            (Fate::Kept, Some((written, _))) if version.version == stored.latest && stored.latest < written => {
+                Fate::Deleted
+            }
+            (fate, _) => fate,
+        };
         match fate {
             Fate::Kept => continue,
             Fate::Destroyed if is_certain => {

@@ -232,7 +232,11 @@ async fn copy_logs(client: &Client, report: &Path, options: &Options<'_>) -> Res
     }
     for (node, saved) in &options.replaced_nodes {
         if saved.exists() {
-            audit::verify_dir(saved, client.endpoint().genesis())?;
+            let recorded = audit::verify_dir(saved, client.endpoint().genesis())?.gaps;
+            let lost = recorded.iter().map(|signed| &signed.gap);
+            for gap in lost.filter(|gap| gap.overlaps(period.since_ms, period.until_ms)) {
+                add_gap(describe_loss(gap), gap.from_ms..gap.until_ms);
+            }
             copy_directory(saved, &log_directory(report, *node)).map_err(|error| file(saved, &error))?;
             nodes.push(*node);
         }

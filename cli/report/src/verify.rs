@@ -79,6 +79,12 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
                 audited.node
             )));
         }
+        let recorded = audited.gaps.iter().map(|signed| &signed.gap);
+        let losses = recorded.filter(|gap| gap.overlaps(period.since_ms, period.until_ms));
+        let losses = losses.map(symbolon_audit::gap::describe_loss);
+        verification
+            .gaps
+            .extend(losses.filter(|loss| !stated_gaps.contains(loss)));
         // A replaced node's log has no proof, because the other nodes no longer cosign it.
         if !check_proof(report, node, genesis)? && audited.size > 0 && rosters.newest().node(node).is_some() {
             verification

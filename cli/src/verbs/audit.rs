@@ -209,6 +209,7 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
         return Err(usage(message));
     }
     let client = connect_without_deadline(settings).await?;
+    audit_gap::warn_of_unrecorded_gaps(&client).await;
     let print_hint = || {
         say(&format!(
             "symbolon audit verify --dir {} checks it again, offline",
@@ -353,6 +354,11 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
     }
     let mut results = while_waiting("verifying the logs", tasks.join_all()).await;
     results.sort_by_key(|(node, _)| *node);
+    for (node, result) in results.iter_mut().filter(|(_, result)| result.is_ok()) {
+        if let Err(error) = audit_gap::require_no_unrecorded_gap(&client, *node).await {
+            *result = Err(error);
+        }
+    }
     print_verifications(results.into_iter().map(|(_, result)| result), settings)
 }
 

@@ -157,3 +157,27 @@ pub(super) fn note_gaps(log: &Audited) {
         )));
     }
 }
+
+/// Fails if a node reports a gap that operators have not recorded. After a restore of the whole cluster, no anchor shows it.
+pub(super) async fn require_no_unrecorded_gap(client: &Client, node: u16) -> Result<(), Error> {
+    match client.node_status(node).await?.unrecorded_gap {
+        None => Ok(()),
+        Some(gap) => Err(Error::new(Code::AuditBroken, describe_loss(&gap)).next(format!(
+            "if you have restored this node, record the gap: symbolon audit gap record {node}"
+        ))),
+    }
+}
+
+/// Warns of the gaps that an export cannot show, because operators have not recorded them.
+pub(super) async fn warn_of_unrecorded_gaps(client: &Client) {
+    let statuses = while_waiting("querying every node", client.status()).await;
+    for gap in statuses
+        .into_iter()
+        .filter_map(|(_, status)| status.ok()?.unrecorded_gap)
+    {
+        say(&format!(
+            "warning: {}; this gap is not recorded yet",
+            describe_loss(&gap)
+        ));
+    }
+}

@@ -1,6 +1,7 @@
 //! What a restored node finds out while it rejoins: whether it was restored alone or with the whole cluster, and how far
 //! the replicated log has survived. No decision depends on it, but `symbolon status` and `symbolon recover` use it.
 
+use crate::machine::ViewAdapter;
 use crate::member::Member;
 use parking_lot::Mutex;
 use prost::Message;
@@ -25,12 +26,27 @@ struct Remains {
     audit_size: u64,
 }
 
-/// Records that the store was restored from a backup at `restored_ms`, with an audit log of `audit_size` entries. Call
-/// this when it is first opened afterwards.
+/// Returns the audit size that an earlier restore has left, if the backup was taken before its gap was recorded.
+fn unrecorded_remains(store: &Store, node: u16) -> Result<Option<u64>, StoreFault> {
+    let local = store.local();
+    let status = local
+        .get(RESTORE_KEY)?
+        .and_then(|bytes| v1::RestoreStatus::decode(bytes).ok());
+    let remains = local.get(REMAINS_KEY)?.and_then(|bytes| Remains::decode(bytes).ok());
+    // If the gaps are unreadable, the earlier size is the safe choice.
+    let gaps = symbolon_state::restores::gaps(&ViewAdapter::new(&store.reader()), node).unwrap_or_default();
+    let mut recorded = gaps.into_iter().filter_map(|recorded| recorded.gap);
+    let is_unrecorded = status.is_some_and(|status| recorded.all(|gap| gap.until_ms != status.restored_ms));
+    Ok(remains.filter(|_| is_unrecorded).map(|remains| remains.audit_size))
+}
+
+/// Records that the store of `node` was restored from a backup at `restored_ms`, with an audit log of `audit_size`
+/// entries. Call this when it is first opened afterwards.
 ///
 /// # Errors
 /// [`StoreFault`].
-pub async fn record_restore(store: &Store, restored_ms: u64, audit_size: u64) -> Result<(), StoreFault> {
+pub async fn record_restore(store: &Store, node: u16, restored_ms: u64, audit_size: u64) -> Result<(), StoreFault> {
+    let audit_size = unrecorded_remains(store, node)?.unwrap_or(audit_size);
     let status = v1::RestoreStatus {
         restored_ms,
         ..v1::RestoreStatus::default()

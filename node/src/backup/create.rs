@@ -5,6 +5,7 @@ use super::archive::{self, Contents, HashingWriter, MANIFEST_FILE, Manifest};
 use super::times::Event;
 use super::{BackupCommandError, KEY_FILE, Room, STORE_DIR, file_error, is_stream, sync};
 use crate::config::Config;
+use crate::key_file::KeyFile;
 use crate::{clocks, live_copy, ownership, token};
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -114,6 +115,7 @@ fn write_backup(
     publish: impl FnOnce() -> Result<(), BackupCommandError>,
 ) -> Result<String, BackupCommandError> {
     let room = destination.check(config)?;
+    require_usable_keys(config)?;
     let taken_ms = clocks::wall_ms();
     let live_copy = live_copy::request_copy(config).map_err(file_error(&config.data))?;
     let store = match &live_copy {
@@ -158,6 +160,18 @@ fn write_backup(
         summary += "It is on the same disk as the node's data, so copy it elsewhere.\n";
     }
     Ok(summary)
+}
+
+/// Fails if the key file is damaged. A running node no longer reads it, but no backup would open without it.
+fn require_usable_keys(config: &Config) -> Result<(), BackupCommandError> {
+    let path = KeyFile::path(&config.data);
+    let reason = match KeyFile::read(&config.data) {
+        Err(error) => error.to_string(),
+        Ok(_) if path.metadata().is_ok_and(|file| file.len() == 0) => "it is empty".to_owned(),
+        Ok(_) => return Ok(()),
+    };
+    let message = format!("no backup was made, because it could not be opened: {reason}");
+    Err(file_error(&path)(io::Error::other(message)))
 }
 
 /// Formats a time in milliseconds since 1970 as RFC 3339.

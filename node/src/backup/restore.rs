@@ -58,13 +58,14 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: Option<&Path>) 
             data: config.data.clone(),
         });
     }
-    let mut kept = String::new();
+    let mut fragment_note = String::new();
     let add_fragments = |backup: &Path| {
         if let Some(old_data) = old_data {
-            kept = format!(
-                ", with {} fragments from its old disk",
-                copy_fragments(old_data, backup)?
-            );
+            let count = copy_fragments(old_data, backup).map_err(|error| {
+                let message = format!("{error}; correct --fragments-from, or omit it");
+                file_error(old_data)(io::Error::other(message))
+            })?;
+            fragment_note = format!(", with {count} fragments from its old disk");
         }
         Ok(())
     };
@@ -74,7 +75,7 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: Option<&Path>) 
         None => "its backup".to_owned(),
     };
     Ok(format!(
-        "restored node {} from {backup}{kept}\n\
+        "restored node {} from {backup}{fragment_note}\n\
          It has forgotten what it acknowledged since. Start it, and then follow the advice of: symbolon status\n",
         config.node
     ))

@@ -135,13 +135,11 @@ pub struct CheckSummary {
 pub fn check(from: &Path) -> Result<CheckSummary, BackupError> {
     let database = existing_database(from)?;
     let read_error = crate::rocks::fault::rocksdb_error("reading the backup");
-    let db = DB::open_cf_descriptors_read_only(
-        &Options::default(),
-        &database,
-        family_descriptors(BLOCK_CACHE_BYTES),
-        false,
-    )
-    .map_err(&read_error)?;
+    // The default would accept a damaged write-ahead log, with which no node starts.
+    let mut options = Options::default();
+    options.set_wal_recovery_mode(rocksdb::DBRecoveryMode::TolerateCorruptedTailRecords);
+    let db = DB::open_cf_descriptors_read_only(&options, &database, family_descriptors(BLOCK_CACHE_BYTES), false)
+        .map_err(&read_error)?;
     let mut summary = CheckSummary::default();
     for space in Space::ALL {
         let family = db

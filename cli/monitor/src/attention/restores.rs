@@ -41,14 +41,9 @@ pub(super) fn items(answers: &[Answer], statuses: &[(u16, &StatusReply)]) -> Vec
 }
 
 fn remaining_steps(restore: ClusterRestore) -> String {
-    let loss = match restore.survivor {
-        None => "all changes since its backups".to_owned(),
-        Some(node) => {
-            format!("any change that node {node}, which says that it kept its disk, lacked")
-        }
-    };
     format!(
-        "the cluster was restored at {}, and has lost {loss}. Removed agents and operators, and erased people, \
+        "the cluster was restored at {}, and has lost the changes that no remaining disk or backup had. \
+         Removed agents and operators, and erased people, \
          may be back. Keep clients away until these steps are done:\n  \
          1. repeat the lost revocations and erasures: symbolon recover --from LAST-AUDIT-EXPORT\n  \
          2. if it rotates passwords: symbolon rotation run\n  \
