@@ -88,12 +88,6 @@ impl World {
     fn files_of_root(&self, directory: &Path) -> String {
         self.expect_exit(0, &format!("find {directory:?} -user root"))
     }
-
-    fn disk_usage_kib(&self, directory: &Path) -> u64 {
-        // A file may vanish while it is being counted.
-        let output = self.expect_exit(0, &format!("du -sk {directory:?} 2>/dev/null | cut -f1"));
-        output.trim().parse().unwrap()
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -162,13 +156,14 @@ async fn a_backup_needs_no_space_on_the_node_s_disk_and_its_age_is_shown() {
 
     // The second one stays in progress while nobody reads its output.
     let data = world.cluster.paths().data(1);
-    let before_kib = world.disk_usage_kib(&data);
+    world.expect_exit(0, "touch started");
     let mut command = world.line(&world.node_line(1, "backup --to -"));
     let mut backup = command.stdout(Stdio::piped()).spawn().unwrap();
     let mut output = backup.stdout.take().unwrap();
     output.read_exact(&mut [0; 4096]).unwrap();
-    let growth_kib = world.disk_usage_kib(&data).saturating_sub(before_kib);
-    assert!(growth_kib < VALUES * VALUE_KIB / 8, "{growth_kib} KiB");
+    // The database may compact its own files meanwhile, so only those beside it count.
+    let large_copies = format!("find {data:?} -path {data:?}/db -prune -o -size +1M -newer started -links 1 -print");
+    assert_eq!(world.expect_exit(0, &large_copies), "");
     let rest_bytes = std::io::copy(&mut output, &mut std::io::sink()).unwrap();
     assert!(backup.wait().unwrap().success() && rest_bytes > 1024 * VALUES * VALUE_KIB);
 
