@@ -20,6 +20,8 @@ struct PolicyHistory {
     current: BTreeMap<String, String>,
     /// The hashes of all texts of each file, including the current one.
     texts: BTreeMap<String, BTreeSet<Hash>>,
+    /// The same hashes, newest first.
+    recency: BTreeMap<String, Vec<Hash>>,
     /// The files that were removed at some time, even if they were added again.
     removed: BTreeSet<String>,
     /// The files that went back to an earlier text at some time.
@@ -63,6 +65,10 @@ impl PolicyHistory {
         let files = hashes(sources);
         for (name, hash) in &files {
             let is_repeated = !self.texts.entry(name.clone()).or_default().insert(*hash);
+            self.recency
+                .entry(name.clone())
+                .or_default()
+                .extend((!is_repeated).then_some(*hash));
             match self.oldest.get(name) {
                 None => drop(self.removed.insert(name.clone())),
                 Some(later) if later != hash && is_repeated => drop(self.reverted.insert(name.clone())),
@@ -75,6 +81,14 @@ impl PolicyHistory {
     fn has_had(&self, name: &str, text: &str) -> bool {
         let texts = self.texts.get(name);
         texts.is_some_and(|texts| texts.contains(&sha256(text.as_bytes())))
+    }
+
+    /// Returns whether an import may have given `importer` its `text` of a file. Imports only move forward, so it must be
+    /// the newest of this cluster's texts that `importer` has had.
+    fn is_last_import(&self, importer: &Self, name: &str, text: &str) -> bool {
+        let was_there = |hash: &&Hash| importer.texts.get(name).is_some_and(|texts| texts.contains(*hash));
+        let newest_shared = self.recency.get(name).and_then(|hashes| hashes.iter().find(was_there));
+        newest_shared == Some(&sha256(text.as_bytes())) && !importer.reverted.contains(name)
     }
 
     fn shares_a_file_with(&self, other: &Self) -> bool {
@@ -144,11 +158,12 @@ fn merge(old: &PolicyHistory, new: &PolicyHistory, differences: &mut Differences
     for name in names {
         let (theirs, ours) = (old.current.get(name), new.current.get(name));
         let is_ours_imported = match ours {
-            Some(text) => old.has_had(name, text) && !new.reverted.contains(name),
+            Some(text) => old.is_last_import(new, name, text),
             None => !new.texts.contains_key(name),
         };
         // An import may have removed the file here, before the other cluster added it again.
-        let may_be_imported = is_ours_imported && ours.is_some() || ours.is_none() && old.removed.contains(name);
+        let may_be_imported =
+            ours.is_some_and(|text| old.has_had(name, text)) || ours.is_none() && old.removed.contains(name);
         match (theirs, ours) {
             _ if theirs == ours => {}
             (None, _) if is_ours_imported => drop(merged.remove(name)),
@@ -206,6 +221,7 @@ mod tests {
             (&["1", "2"], &["1", ""], "", true),
             (&["1", "2", "1"], &["1", "2"], "2", true),
             (&["1", "", "1"], &["1", ""], "", true),
+            (&["1", "2", "3"], &["2", "1"], "1", true),
             (&["1", "2", "3"], &["1", "2", "1"], "1", true),
         ] {
             let mut differences = Differences::default();
