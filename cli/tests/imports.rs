@@ -301,10 +301,16 @@ async fn an_import_reports_a_conflict_instead_of_destroying_a_value_or_keeping_a
     let (old, new) = tokio::join!(World::with_a_bot(), World::with_a_bot());
     new.add_old_context(&old, &old.cluster.paths().identity("op-1"));
     old.put("prod/single", b"first");
+    old.put("prod/both", b"first");
     old.ok(&["metadata", "set", "prod/single", "--max-versions", "1"]);
     new.expect_exit(0, "symbolon import --from old --yes");
     new.put("prod/single", b"written here");
+    new.put("prod/both", b"written here");
+    old.put("prod/both", b"second");
     old.put("prod/single", b"second");
+    old.put("prod/own", b"value");
+    new.put("prod/own", b"written here");
+    new.ok(&["metadata", "set", "prod/own", "--max-versions", "1"]);
     // This copy has no record of its origin, like those of earlier builds.
     old.put("prod/leaked", b"leaked");
     new.put("prod/leaked", b"leaked");
@@ -316,10 +322,77 @@ async fn an_import_reports_a_conflict_instead_of_destroying_a_value_or_keeping_a
     .await;
     old.ok(&["destroy", "prod/leaked", "--versions", "1", "--yes"]);
     let output = new.expect_exit(8, "symbolon import --from old --yes");
-    for advice in ["symbolon destroy prod/leaked", "prod/single --max-versions"] {
+    for advice in [
+        "symbolon destroy prod/leaked",
+        "prod/own --max-versions",
+        "symbolon delete prod/both --versions 2",
+    ] {
         assert!(output.contains(advice), "{output}");
     }
-    assert_eq!(new.ok(&["get", "prod/single"]), "written here");
+    for path in ["prod/single", "prod/both", "prod/own"] {
+        assert_eq!(new.ok(&["get", path]), "written here");
+    }
+    new.expect_exit(
+        8,
+        "symbolon delete prod/both --versions 2; symbolon import --from old --yes",
+    );
+    assert_eq!(new.ok(&["get", "prod/both"]), "second");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_import_follows_the_other_cluster_until_this_one_changes_the_same_thing() {
+    let (old, new) = tokio::join!(World::with(Spec::default()), World::with(Spec::default()));
+    old.ok(&["policy", "apply", "policies"]);
+    old.add_bots(&["worker"]);
+    old.put("prod/key", b"value");
+    new.add_old_context(&old, &old.cluster.paths().identity("op-1"));
+    let import = "symbolon import --from old --access --yes";
+    new.expect_exit(0, import);
+    let state = |world: &World| {
+        let agents = ["owner", "groups"].map(|field| world.ok(&["agent", "list", "--field", field]));
+        (
+            agents,
+            world.ok(&["policy", "show", "--text"]),
+            world.ok(&["issuer", "list", "--field", "keys"]),
+        )
+    };
+    let set_issuer = |key_id: &str| {
+        let key = IssuerSigningKey::new(key_id, SigningKey::generate(&mut rand::rng()));
+        fs::write(old.path("keys.json"), key.key_set_json()).unwrap();
+        old.expect_exit(
+            0,
+            "symbolon issuer add oidc --name ci --url https://ci.example.org --keys keys.json",
+        );
+    };
+    for (key_id, change) in [
+        (
+            "a",
+            "symbolon agent change worker --join admins --owner a; cp policies/all.cedar first; echo //a >>policies/all.cedar",
+        ),
+        (
+            "b",
+            "symbolon agent change worker --leave admins --owner b; cp first policies/all.cedar",
+        ),
+        (
+            "c",
+            "symbolon agent change worker --leave bots --join other; echo //a >>policies/all.cedar",
+        ),
+    ] {
+        set_issuer(key_id);
+        old.expect_exit(0, &format!("{change}; symbolon policy apply policies"));
+        new.expect_exit(0, import);
+        assert_eq!(state(&new), state(&old), "{change}");
+    }
+    assert!(!new.can_read(&old.path("worker"), "prod/key"));
+
+    new.expect_exit(0, "symbolon agent change worker --owner here");
+    old.expect_exit(0, "symbolon agent change worker --owner there --leave other");
+    new.expect_output(8, import, "worker differs in its description, and both");
+    let ([owners, groups], ..) = state(&new);
+    assert!(
+        owners.contains("here") && !groups.contains("other"),
+        "{owners} {groups}"
+    );
 }
 
 impl World {

@@ -7,10 +7,11 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, v1};
 use symbolon_recovery::revocation::Revocation;
-use symbolon_wire::Code;
 use symbolon_wire::v1::command_body::Payload;
+use symbolon_wire::{Code, Message as _};
 
 use crate::differences::Differences;
+use crate::last_import::LastImport;
 use crate::{agents, policies};
 
 /// The policies, OIDC issuers and agents to import: those that the source cluster has and the destination cluster
@@ -19,6 +20,7 @@ pub(super) struct AccessImport {
     policies: Option<v1::SetPolicies>,
     issuers: Vec<v1::SetIssuer>,
     agents: Vec<v1::RegisterPrincipal>,
+    last_import: LastImport,
 }
 
 impl AccessImport {
@@ -28,18 +30,22 @@ impl AccessImport {
         old: &Client,
         new: &Client,
         now_ms: u64,
+        mut last_import: LastImport,
         differences: &mut Differences,
     ) -> Result<Self, Error> {
         warn_about_audiences(old).await?;
         let may_change = new.operators().await?.identity_signatures <= 1;
-        let policies = while_waiting("comparing the policies", policies::compare(old, new, differences)).await?;
-        let agents = agents::compare(old, new, (may_change, now_ms), differences);
+        let policies = policies::compare(old, new, &mut last_import, differences);
+        let policies = while_waiting("comparing the policies", policies).await?;
+        let agents = agents::compare(old, new, (may_change, now_ms), &mut last_import, differences);
         let agents = while_waiting("comparing the agents", agents).await?;
-        let issuers = while_waiting("comparing the issuers", compare_issuers(old, new, differences)).await?;
+        let issuers = compare_issuers(old, new, &mut last_import, differences);
+        let issuers = while_waiting("comparing the issuers", issuers).await?;
         Ok(Self {
             policies,
             issuers,
             agents,
+            last_import,
         })
     }
 
@@ -72,6 +78,7 @@ impl AccessImport {
         }
     }
 
+    /// Writes the policies, issuers and agents, and records the import. Call this after the revocations have succeeded.
     pub(super) async fn write(self, client: &Client) -> Result<(), Error> {
         let with_signature_advice = |error: Error| {
             match error.code {
@@ -106,6 +113,7 @@ impl AccessImport {
                 format_count(agent_count, "agent", "agents")
             ));
         }
+        self.last_import.save();
         Ok(())
     }
 }
@@ -150,6 +158,7 @@ async fn issuers_of(client: &Client) -> Result<Vec<(v1::SetIssuer, u64)>, Error>
 async fn compare_issuers(
     old: &Client,
     new: &Client,
+    last_import: &mut LastImport,
     differences: &mut Differences,
 ) -> Result<Vec<v1::SetIssuer>, Error> {
     let (originals, issuers) = (issuers_of(old).await?, issuers_of(new).await?);
@@ -181,29 +190,41 @@ async fn compare_issuers(
     let mut to_write = Vec::new();
     for (original, original_revision) in originals {
         let name = original.name.clone();
-        match issuers
+        let (subject, theirs) = (
+            format!("issuers/{}", hex::encode(&original.id)),
+            original.encode_to_vec(),
+        );
+        let counterpart = issuers
             .iter()
-            .find(|(issuer, _)| issuer.name == name && !is_removed_there(issuer))
-        {
+            .find(|(issuer, _)| issuer.name == name && !is_removed_there(issuer));
+        // The first revision is the import itself.
+        let should_follow = counterpart.is_some_and(|(issuer, revision)| {
+            issuer.id == original.id
+                && last_import.should_follow(&subject, (&issuer.encode_to_vec(), &theirs), *revision == 1)
+        });
+        match counterpart {
             None if removed_here.contains(&original.id) => {
                 differences.note(format!(
                     "issuers/{name} is skipped because it was removed in this cluster"
                 ));
             }
-            None => to_write.push(original),
+            None => {
+                last_import.plan(&subject, &theirs);
+                to_write.push(original);
+            }
             // The old policies would give access to the jobs of another identity provider.
             Some((issuer, _)) if issuer.url != original.url => {
                 let message = format!("both clusters have an issuer {}, with different URLs", printable(&name));
                 return Err(usage(message).next("omit --access, and merge the policies: symbolon issuer list"));
             }
             Some((issuer, _)) if *issuer == original => {}
-            Some((issuer, 1)) if issuer.id == original.id => to_write.push(v1::SetIssuer {
-                previous: 1,
+            Some((_, revision)) if should_follow => to_write.push(v1::SetIssuer {
+                previous: *revision,
                 ..original
             }),
             Some((issuer, _)) if issuer.id == original.id && original_revision > 1 => differences.conflict(format!(
-                "issuers/{name} was changed in the other cluster, and here by an operator or an earlier import; make it \
-                 the same: symbolon issuer add"
+                "issuers/{name} differs, and both clusters may have changed it; make it the same in both: symbolon issuer \
+                 add"
             )),
             Some((issuer, _)) if issuer.id != original.id && removed_there.is_none() => differences.conflict(format!(
                 "issuers/{name} is another issuer in each cluster; if this one was imported, remove it"

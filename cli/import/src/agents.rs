@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use serde_json::json;
 use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, v1};
 use symbolon_crypto::enc::sha256;
@@ -13,6 +14,7 @@ use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1::command_body::Payload;
 
 use crate::differences::Differences;
+use crate::last_import::LastImport;
 
 /// What the comparison of all agents shares.
 struct Comparison<'a> {
@@ -21,7 +23,44 @@ struct Comparison<'a> {
     /// Whether one signature is enough to change an agent.
     may_change: bool,
     now_ms: u64,
+    last_import: &'a mut LastImport,
     differences: &'a mut Differences,
+}
+
+/// A part of an agent's registration that changes independently of the others.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Groups,
+    Expiry,
+    Description,
+    Keys,
+}
+
+impl Part {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Groups => "groups",
+            Self::Expiry => "expiry",
+            Self::Description => "description",
+            Self::Keys => "keys",
+        }
+    }
+
+    /// Returns the subject under which [`LastImport`] records this part.
+    fn subject(self, agent: &v1::Principal) -> String {
+        format!("agents/{}/{}", hex::encode(&agent.id), self.name())
+    }
+
+    /// Encodes this part, so that equal ones have the same bytes.
+    fn value(self, agent: &v1::Principal) -> Vec<u8> {
+        let value = match self {
+            Self::Groups => json!(BTreeSet::from_iter(&agent.groups)),
+            Self::Expiry => json!(agent.expires_ms),
+            Self::Description => json!([agent.owner, agent.purpose]),
+            Self::Keys => json!(agent.keys.iter().map(hex::encode).collect::<BTreeSet<_>>()),
+        };
+        value.to_string().into_bytes()
+    }
 }
 
 /// Returns the agents of `old` that `new` lacks, and adds everything else to `differences`.
@@ -29,6 +68,7 @@ pub(super) async fn compare(
     old: &Client,
     new: &Client,
     (may_change, now_ms): (bool, u64),
+    last_import: &mut LastImport,
     differences: &mut Differences,
 ) -> Result<Vec<v1::RegisterPrincipal>, Error> {
     let (originals, agents) = (agents_of(old).await?, agents_of(new).await?);
@@ -44,6 +84,7 @@ pub(super) async fn compare(
         revoked_there: revoked(old, agents.values().flat_map(ids_and_keys).collect()).await?,
         may_change,
         now_ms,
+        last_import,
         differences,
     };
     let mut taken_names = BTreeSet::new();
@@ -83,7 +124,12 @@ pub(super) async fn compare(
         };
         match reason {
             Some(reason) => differences.note(format!("{} is skipped because it {reason}", agent.name)),
-            None => registrations.push(registration(agent, new)),
+            None => {
+                for part in [Part::Groups, Part::Expiry, Part::Description, Part::Keys] {
+                    last_import.plan(&part.subject(&agent), &part.value(&agent));
+                }
+                registrations.push(registration(agent, new));
+            }
         }
     }
     Ok(registrations)
@@ -213,9 +259,48 @@ impl Comparison<'_> {
         };
         // The registration itself is the first revision. A cluster that does not count revisions reports 0.
         let (is_unchanged_here, is_unchanged_there) = (agent.revision == 1, original.revision == 1);
+        let mut should_follow = |part: Part| {
+            let values = (&part.value(agent)[..], &part.value(original)[..]);
+            self.last_import
+                .should_follow(&part.subject(agent), values, is_unchanged_here)
+        };
+
+        let (mut parts, mut own_parts) = (Vec::new(), Vec::new());
+        // An agent that has expired there is suspended instead.
+        let is_compared = |part: &Part| *part != Part::Expiry || original.expires_ms > self.now_ms;
+        for part in [Part::Groups, Part::Expiry, Part::Description]
+            .into_iter()
+            .filter(is_compared)
+        {
+            if should_follow(part) {
+                parts.push(part.name());
+                match part {
+                    Part::Groups => {
+                        change.groups = Some(v1::Groups {
+                            names: original.groups.clone(),
+                        })
+                    }
+                    Part::Expiry => change.expires_ms = original.expires_ms,
+                    _ => (change.owner, change.purpose) = (original.owner.clone(), original.purpose.clone()),
+                }
+            } else if part.value(agent) != part.value(original) {
+                own_parts.push(part.name());
+            }
+        }
+        if !own_parts.is_empty() {
+            let text = format!("{name} differs in its {}", own_parts.join(" and "));
+            match is_unchanged_there {
+                true => self.differences.note(text + ", which was changed in this cluster"),
+                false => self.differences.conflict(
+                    text + ", and both clusters may have changed it; make it the same in both: symbolon agent change",
+                ),
+            }
+        }
+
+        let has_imported_keys = should_follow(Part::Keys);
         let is_revoked = |key: &&Bytes| match &self.revoked_there {
             Some(revoked) => revoked.contains(&key_hash(key)),
-            None => is_unchanged_here && !original.keys.contains(key),
+            None => has_imported_keys && !original.keys.contains(key),
         };
         let own_keys = agent
             .keys
@@ -223,7 +308,7 @@ impl Comparison<'_> {
             .filter(|key| !original.keys.contains(key) && !is_revoked(key));
         let own_keys: Vec<Bytes> = own_keys.cloned().collect();
         let lacks_keys = original.keys.iter().any(|key| !agent.keys.contains(key));
-        if agent.keys.iter().any(|key| is_revoked(&key)) || is_unchanged_here && lacks_keys {
+        if agent.keys.iter().any(|key| is_revoked(&key)) || has_imported_keys && lacks_keys {
             change.keys = original.keys.iter().chain(&own_keys).cloned().collect();
         } else if !own_keys.is_empty() || lacks_keys {
             let text = format!("{name} has other keys in this cluster, and keeps them");
@@ -234,39 +319,7 @@ impl Comparison<'_> {
                     .conflict(text + "; if they were replaced there: symbolon agent rekey"),
             }
         }
-
-        let has_other_groups = BTreeSet::from_iter(&agent.groups) != BTreeSet::from_iter(&original.groups);
-        let has_other_expiry = agent.expires_ms != original.expires_ms && original.expires_ms > self.now_ms;
-        let has_other_description = (&agent.owner, &agent.purpose) != (&original.owner, &original.purpose);
-        let attributes = [
-            (has_other_groups, "groups"),
-            (has_other_expiry, "expiry"),
-            (has_other_description, "description"),
-        ];
-        let mut parts: Vec<&str> = attributes
-            .iter()
-            .filter(|(differs, _)| *differs)
-            .map(|(_, part)| *part)
-            .collect();
-        if is_unchanged_here {
-            let names = original.groups.clone();
-            change.groups = has_other_groups.then_some(v1::Groups { names });
-            change.expires_ms = if has_other_expiry { original.expires_ms } else { 0 };
-            (change.owner, change.purpose) = (original.owner.clone(), original.purpose.clone());
-        } else if !parts.is_empty() {
-            let text = format!(
-                "{name} differs in its {}, and was changed in this cluster, by an operator or an earlier import",
-                parts.join(" and ")
-            );
-            match is_unchanged_there {
-                false => self
-                    .differences
-                    .conflict(text + "; make it the same in both: symbolon agent change"),
-                true => self.differences.note(text),
-            }
-            parts.clear();
-        }
-        parts.extend((!change.keys.is_empty()).then_some("keys"));
+        parts.extend((!change.keys.is_empty()).then_some(Part::Keys.name()));
         (change, parts)
     }
 }

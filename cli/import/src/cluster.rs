@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use symbolon_cli_common::bulk_write::{self, Change, ImportItem, combine_failures};
 use symbolon_cli_common::failure::Error;
-use symbolon_cli_common::marks::{LEAKED_BEFORE_KEY, LEAKED_KEY};
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::secret_path;
@@ -18,6 +17,7 @@ use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
 use crate::differences::Differences;
+use crate::metadata::{self, renumber_leak_marks};
 use crate::origin::{self, Origin};
 
 const READ_PURPOSE: &str = "import into another cluster";
@@ -106,7 +106,7 @@ pub(super) async fn compare(
                 }
             }
         }
-        let origin = Origin::of(stored.as_ref(), &secret.metadata);
+        let mut origin = Origin::of(stored.as_ref(), &secret.metadata);
         if let Some(stored) = &stored {
             carry_revocations(&secret, stored, &origin, differences);
         }
@@ -128,7 +128,13 @@ pub(super) async fn compare(
                 "{path} was changed or destroyed in this cluster since its import, and stays so"
             ));
         } else if !erased_folders.contains(secret.target.split().0) {
-            items.push(import_item(&secret, latest, stored.as_ref(), differences));
+            let metadata = metadata::merge(
+                &secret.target,
+                (&secret.metadata, stored.as_ref()),
+                &mut origin,
+                differences,
+            );
+            items.push(import_item(&secret, latest, stored.as_ref(), metadata));
             origins.push((origin, latest.version, stored));
         }
     }
@@ -290,6 +296,17 @@ fn describe_harm(path: &Path, stored: &v1::MetadataReply, origin: &Origin) -> Op
              other's copies; tokenize that data again"
         ));
     }
+    let own_latest = stored
+        .versions
+        .last()
+        .filter(|latest| !origin.source_versions.contains_key(&latest.version));
+    if let Some(own) = own_latest.filter(|own| !own.deleted && !origin.source_versions.is_empty()) {
+        return Some(format!(
+            "{path} has a new value in each cluster, and this one keeps its own. Store the right one in both; or to take \
+             the other's: symbolon delete {path} --versions {}",
+            own.version
+        ));
+    }
     let limit = stored.settings?.max_versions;
     let is_displaced = |number: &u64| limit != 0 && number + limit <= stored.latest + 1;
     let versions = stored.versions.iter().filter(|version| !version.destroyed);
@@ -305,17 +322,8 @@ fn import_item(
     secret: &SourceSecret,
     latest: &Opened,
     stored: Option<&v1::MetadataReply>,
-    differences: &mut Differences,
+    metadata: MetadataChange,
 ) -> ImportItem {
-    let mut metadata = metadata_change(&secret.metadata);
-    // An existing secret keeps its settings, even if it has no readable version.
-    if let Some(stored) = stored {
-        compare_settings(secret, stored, differences);
-        metadata = MetadataChange {
-            set: metadata.set,
-            ..MetadataChange::default()
-        };
-    }
     let mut versions = secret.metadata.versions.iter();
     let version = versions.find(|version| version.version == latest.version);
     ImportItem {
@@ -326,54 +334,6 @@ fn import_item(
         metadata: Some(metadata),
         // The recorded origin names the next version, so nobody else may write that one.
         expected_version: Some(stored.map_or(0, |stored| stored.latest)),
-    }
-}
-
-/// Names the settings and metadata entries that an import does not overwrite. An interrupted import leaves such
-/// differences too.
-fn compare_settings(secret: &SourceSecret, stored: &v1::MetadataReply, differences: &mut Differences) {
-    let path = &secret.target;
-    let (theirs, ours) = (
-        secret.metadata.settings.unwrap_or_default(),
-        stored.settings.unwrap_or_default(),
-    );
-    let keeps_more = theirs.max_versions != 0 && (ours.max_versions == 0 || ours.max_versions > theirs.max_versions);
-    let text = format!(
-        "{path} has other settings than in the other cluster (max versions {}, CAS required {}): symbolon metadata set",
-        theirs.max_versions, theirs.cas_required
-    );
-    if keeps_more || theirs.cas_required && !ours.cas_required {
-        differences.conflict(text);
-    } else if theirs != ours {
-        differences.note(text);
-    }
-    let is_theirs = |key: &str| secret.metadata.custom.iter().any(|entry| entry.key == key);
-    for entry in &stored.custom {
-        if entry.key != origin::METADATA_KEY && !is_theirs(&entry.key) {
-            differences.note(format!(
-                "{path} has the metadata key {} only in this cluster",
-                entry.key
-            ));
-        }
-    }
-}
-
-/// Translates the marks of leaks, which name versions of the other cluster. `version` is the copy of `source_version`.
-fn renumber_leak_marks(metadata: &mut MetadataChange, source_version: u64, version: u64) {
-    let mut take = |key: &str| {
-        let number: u64 = metadata.set.get(key)?.parse().ok()?;
-        metadata.set.remove(key);
-        Some(number)
-    };
-    let (leaked, leaked_before) = (take(LEAKED_KEY), take(LEAKED_BEFORE_KEY));
-    if leaked == Some(source_version) {
-        metadata.set.insert(LEAKED_KEY.to_owned(), version.to_string());
-    }
-    if let Some(first_clean) = leaked_before {
-        let first_clean = version + u64::from(first_clean > source_version);
-        metadata
-            .set
-            .insert(LEAKED_BEFORE_KEY.to_owned(), first_clean.to_string());
     }
 }
 
@@ -413,21 +373,9 @@ fn record_origin(
             item.path
         ));
     }
-    if origin.source_versions.insert(version, source_version) != Some(source_version) && *change == Change::None {
+    let is_recorded = origin.source_versions.insert(version, source_version) == Some(source_version);
+    if *change == Change::None && !(is_recorded && origin.has_same_entries_hash_as(&stored)) {
         *change = Change::Metadata;
     }
     metadata.set.insert(origin::METADATA_KEY.to_owned(), origin.to_text());
-}
-
-/// Returns the change that copies the custom metadata and the settings in `metadata` to a new secret.
-fn metadata_change(metadata: &v1::MetadataReply) -> MetadataChange {
-    let settings = metadata.settings.unwrap_or_default();
-    let entries = metadata.custom.iter().filter(|entry| entry.key != origin::METADATA_KEY);
-    MetadataChange {
-        set: entries.map(|entry| (entry.key.clone(), entry.text.clone())).collect(),
-        replace: true,
-        max_versions: Some(settings.max_versions),
-        cas_required: Some(settings.cas_required),
-        ..MetadataChange::default()
-    }
 }

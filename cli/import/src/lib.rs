@@ -9,7 +9,9 @@ mod cluster;
 mod differences;
 mod env_text;
 mod json;
+mod last_import;
 mod loaders;
+mod metadata;
 mod move_secrets;
 mod origin;
 mod other_files;
@@ -33,6 +35,7 @@ use symbolon_recovery::revocation;
 
 use access::AccessImport;
 use differences::Differences;
+use last_import::LastImport;
 
 /// The arguments of `symbolon import`.
 #[derive(Debug, Args)]
@@ -132,7 +135,9 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
         return Err(usage("there is nothing to import"));
     }
     if import.access {
-        plan.access = Some(AccessImport::compare(&old, client, now_ms()?, &mut plan.access_differences).await?);
+        let last_import = LastImport::read(&old, client, old_settings)?;
+        let access = AccessImport::compare(&old, client, now_ms()?, last_import, &mut plan.access_differences);
+        plan.access = Some(access.await?);
     }
     let has_policies = !plan.access.as_ref().is_some_and(AccessImport::adds_first_policies);
     let readable_client = has_policies.then_some(client);
@@ -169,6 +174,9 @@ async fn execute(plan: Plan, client: &Client, is_confirmed: bool, settings: &Set
             true => "nothing to write: the cluster is already up to date",
             false => "nothing to write: the cluster is already up to date, apart from the differences above",
         });
+        if let Some(access) = plan.access {
+            access.write(client).await?;
+        }
         return require_no_conflicts();
     }
     let secrets = format_count(write_count, "secret", "secrets");

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use symbolon_client::v1;
 use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
 
-/// The key of the metadata entry. Its text is the other secret's id, followed by pairs such as `7.CREATED=2`. A
+/// The key of the metadata entry. Its text is the other secret's id, `entries=HASH`, and pairs such as `7.CREATED=2`. A
 /// restored cluster reuses version numbers, so each one comes with its time of creation, in hexadecimal milliseconds.
 pub(super) const METADATA_KEY: &str = "imported-from";
 
@@ -17,19 +17,31 @@ pub(super) const VERSIONS_RECORDED_MIN: usize = 16;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Origin {
     secret_id: String,
+    /// The hash of the other secret's metadata entries when they were last imported.
+    pub(super) entries_hash: Option<String>,
     /// The version in the other cluster, by the version in this one.
     pub(super) source_versions: BTreeMap<u64, u64>,
     /// The time at which each version was created in the other cluster, by its number there.
     created_ms: BTreeMap<u64, u64>,
 }
 
+/// Returns the pairs in the metadata entry of `stored`, if it was imported from the secret with the id `secret_id`.
+fn recorded_pairs<'a>(stored: &'a v1::MetadataReply, secret_id: &str) -> Option<&'a str> {
+    let entry = stored.custom.iter().find(|entry| entry.key == METADATA_KEY)?;
+    entry.text.strip_prefix(secret_id)
+}
+
+fn entries_hash(pairs: &str) -> Option<&str> {
+    pairs.split(' ').find_map(|pair| pair.strip_prefix("entries="))
+}
+
 impl Origin {
     /// Returns the versions of `stored` that were imported from `source`.
     pub(super) fn of(stored: Option<&v1::MetadataReply>, source: &v1::MetadataReply) -> Self {
         let secret_id = hex::encode(&source.secret);
-        let mut entries = stored.into_iter().flat_map(|stored| &stored.custom);
-        let text = entries.find(|entry| entry.key == METADATA_KEY).map(|entry| &entry.text);
-        let pairs = text.and_then(|text| text.strip_prefix(&secret_id)).unwrap_or_default();
+        let pairs = stored
+            .and_then(|stored| recorded_pairs(stored, &secret_id))
+            .unwrap_or_default();
         let versions = source.versions.iter();
         let created_ms: BTreeMap<u64, u64> = versions.map(|version| (version.version, version.created_ms)).collect();
         let parse = |pair: &str| {
@@ -44,14 +56,21 @@ impl Origin {
         };
         Self {
             source_versions: pairs.split(' ').filter_map(parse).collect(),
+            entries_hash: entries_hash(pairs).map(str::to_owned),
             created_ms,
             secret_id,
         }
     }
 
+    /// Returns whether `stored` already records this origin's hash of the metadata entries.
+    pub(super) fn has_same_entries_hash_as(&self, stored: &v1::MetadataReply) -> bool {
+        recorded_pairs(stored, &self.secret_id).and_then(entries_hash) == self.entries_hash.as_deref()
+    }
+
     /// Returns the text of the metadata entry. It leaves out the oldest versions if they do not fit.
     pub(super) fn to_text(&self) -> String {
         let mut text = self.secret_id.clone();
+        text.extend(self.entries_hash.iter().map(|hash| format!(" entries={hash}")));
         for (version, source_version) in self.source_versions.iter().rev() {
             let created_ms = self.created_ms.get(source_version).copied().unwrap_or_default();
             let pair = format!(" {source_version}.{created_ms:x}={version}");

@@ -1,5 +1,5 @@
 //! Merges the policy files of another cluster into those of this one. Both clusters keep all versions of their policies,
-//! so a file counts as imported if the other cluster has ever had it with the same text.
+//! which shows for most files whether this cluster's text is from an import.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,119 +9,94 @@ use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
 
 use crate::differences::Differences;
+use crate::last_import::LastImport;
 
 /// The number of recent versions of a cluster's policies that are compared. A file that has changed more often since
 /// its import counts as changed in both clusters.
 const VERSIONS_COMPARED_MAX: usize = 1_000;
 
+/// The texts of policy files, by name.
+type Files = BTreeMap<String, String>;
+
+fn files(sources: &[v1::PolicySource]) -> Files {
+    let entry = |file: &v1::PolicySource| (file.name.clone(), file.text.clone());
+    sources.iter().map(entry).collect()
+}
+
 /// The policy files that a cluster has, and those that it has had.
 #[derive(Default)]
 struct PolicyHistory {
-    current: BTreeMap<String, String>,
-    /// The hashes of all texts of each file, including the current one.
-    texts: BTreeMap<String, BTreeSet<Hash>>,
-    /// The same hashes, newest first.
-    recency: BTreeMap<String, Vec<Hash>>,
-    /// The files that were removed at some time, even if they were added again.
-    removed: BTreeSet<String>,
-    /// The files that went back to an earlier text at some time.
-    reverted: BTreeSet<String>,
-    /// The hashes of the files of the version that was added last, which is the oldest one.
-    oldest: BTreeMap<String, Hash>,
+    current: Files,
+    /// The hashes of the files of each version, newest first.
+    versions: Vec<BTreeMap<String, Hash>>,
     /// Whether the cluster's build cannot show its earlier policies.
     is_unknown: bool,
 }
 
 impl PolicyHistory {
     async fn fetch(client: &Client, current: &v1::PoliciesReply) -> Result<Self, Error> {
-        let mut history = Self::starting_with(&current.sources);
+        let mut history = Self {
+            current: files(&current.sources),
+            ..Self::default()
+        };
+        history.add_earlier_version(&current.sources);
         for version in (1..current.version).rev().take(VERSIONS_COMPARED_MAX) {
-            match client.policies_at(version).await? {
-                Some(sources) => history.add_version(&sources),
-                None => {
-                    history.is_unknown = true;
-                    break;
-                }
-            }
+            let Some(sources) = client.policies_at(version).await? else {
+                history.is_unknown = true;
+                break;
+            };
+            history.add_earlier_version(&sources);
         }
         Ok(history)
     }
 
-    fn starting_with(current: &[v1::PolicySource]) -> Self {
-        let mut history = Self {
-            current: current
-                .iter()
-                .map(|file| (file.name.clone(), file.text.clone()))
-                .collect(),
-            ..Self::default()
-        };
-        history.oldest = hashes(current);
-        history.add_version(current);
-        history
+    fn add_earlier_version(&mut self, sources: &[v1::PolicySource]) {
+        let hash = |file: &v1::PolicySource| (file.name.clone(), sha256(file.text.as_bytes()));
+        self.versions.push(sources.iter().map(hash).collect());
     }
 
-    /// Adds the version before those that were added so far.
-    fn add_version(&mut self, sources: &[v1::PolicySource]) {
-        let files = hashes(sources);
-        for (name, hash) in &files {
-            let is_repeated = !self.texts.entry(name.clone()).or_default().insert(*hash);
-            self.recency
-                .entry(name.clone())
-                .or_default()
-                .extend((!is_repeated).then_some(*hash));
-            match self.oldest.get(name) {
-                None => drop(self.removed.insert(name.clone())),
-                Some(later) if later != hash && is_repeated => drop(self.reverted.insert(name.clone())),
-                Some(_) => {}
-            }
-        }
-        self.oldest = files;
-    }
-
-    fn has_had(&self, name: &str, text: &str) -> bool {
-        let texts = self.texts.get(name);
-        texts.is_some_and(|texts| texts.contains(&sha256(text.as_bytes())))
-    }
-
-    /// Returns whether an import may have given `importer` its `text` of a file. Imports only move forward, so it must be
-    /// the newest of this cluster's texts that `importer` has had.
-    fn is_last_import(&self, importer: &Self, name: &str, text: &str) -> bool {
-        let was_there = |hash: &&Hash| importer.texts.get(name).is_some_and(|texts| texts.contains(*hash));
-        let newest_shared = self.recency.get(name).and_then(|hashes| hashes.iter().find(was_there));
-        newest_shared == Some(&sha256(text.as_bytes())) && !importer.reverted.contains(name)
+    /// Returns the hashes of the texts that a file has had since it was first added, oldest first. `None` is a removal.
+    fn texts_of(&self, name: &str) -> Vec<Option<Hash>> {
+        let texts = self.versions.iter().rev().map(|files| files.get(name).copied());
+        let mut texts: Vec<_> = texts.skip_while(Option::is_none).collect();
+        texts.dedup();
+        texts
     }
 
     fn shares_a_file_with(&self, other: &Self) -> bool {
-        let is_shared = |(name, texts): (&String, &BTreeSet<Hash>)| {
-            other.texts.get(name).is_some_and(|others| !others.is_disjoint(texts))
-        };
-        self.texts.iter().any(is_shared)
+        let own_files: BTreeSet<_> = self.versions.iter().flatten().collect();
+        other.versions.iter().flatten().any(|file| own_files.contains(&file))
     }
 }
 
-fn hashes(sources: &[v1::PolicySource]) -> BTreeMap<String, Hash> {
-    let hash = |file: &v1::PolicySource| (file.name.clone(), sha256(file.text.as_bytes()));
-    sources.iter().map(hash).collect()
+/// Returns the subject and the value under which [`LastImport`] records a file, which may be absent.
+fn recorded(name: &str, files: &Files) -> (String, Vec<u8>) {
+    let value = files.get(name).map(|text| format!("text {text}"));
+    (format!("policies/{name}"), value.unwrap_or_default().into_bytes())
 }
 
 /// Returns the command that gives this cluster, `new`, the changes of policies of the other one, if there are any.
 pub(super) async fn compare(
     old: &Client,
     new: &Client,
+    last_import: &mut LastImport,
     differences: &mut Differences,
 ) -> Result<Option<v1::SetPolicies>, Error> {
     let (old_policies, new_policies) = (old.policies().await?, new.policies().await?);
     let previous = new_policies.version;
-    if old_policies.version == 0 || old_policies.sources == new_policies.sources {
+    if old_policies.version == 0 {
         return Ok(None);
     }
-    if previous == 0 {
-        let sources = old_policies.sources;
-        return Ok(Some(v1::SetPolicies { previous, sources }));
+    if previous == 0 || old_policies.sources == new_policies.sources {
+        let (files, sources) = (files(&old_policies.sources), old_policies.sources);
+        for (subject, value) in files.keys().map(|name| recorded(name, &files)) {
+            last_import.plan(&subject, &value);
+        }
+        return Ok((previous == 0).then_some(v1::SetPolicies { previous, sources }));
     }
     let old_history = PolicyHistory::fetch(old, &old_policies).await?;
     let new_history = PolicyHistory::fetch(new, &new_policies).await?;
-    if !new_history.shares_a_file_with(&old_history) {
+    if last_import.is_empty() && !new_history.shares_a_file_with(&old_history) {
         return Err(
             usage("this cluster has policies of its own, which differ from the other cluster's")
                 .because(
@@ -132,7 +107,7 @@ pub(super) async fn compare(
                 ),
         );
     }
-    let merged = merge(&old_history, &new_history, differences);
+    let merged = merge(&old_history, &new_history, last_import, differences);
     let is_changed = merged != new_history.current;
     let names: BTreeSet<&String> = merged.keys().chain(new_history.current.keys()).collect();
     for name in names {
@@ -151,38 +126,39 @@ pub(super) async fn compare(
     }))
 }
 
-/// Returns the files that `new` should have, by name.
-fn merge(old: &PolicyHistory, new: &PolicyHistory, differences: &mut Differences) -> BTreeMap<String, String> {
+/// Returns the files that `new` should have.
+fn merge(
+    old: &PolicyHistory,
+    new: &PolicyHistory,
+    last_import: &mut LastImport,
+    differences: &mut Differences,
+) -> Files {
     let mut merged = new.current.clone();
     let names: BTreeSet<&String> = old.current.keys().chain(new.current.keys()).collect();
     for name in names {
-        let (theirs, ours) = (old.current.get(name), new.current.get(name));
-        let is_ours_imported = match ours {
-            Some(text) => old.is_last_import(new, name, text),
-            None => !new.texts.contains_key(name),
-        };
-        // An import may have removed the file here, before the other cluster added it again.
-        let may_be_imported =
-            ours.is_some_and(|text| old.has_had(name, text)) || ours.is_none() && old.removed.contains(name);
-        match (theirs, ours) {
-            _ if theirs == ours => {}
-            (None, _) if is_ours_imported => drop(merged.remove(name)),
-            (None, _) if !old.texts.contains_key(name) && !old.is_unknown => {
-                differences.note(format!("the policy file {name} exists only in this cluster"));
-            }
-            (Some(text), _) if new.has_had(name, text) && !may_be_imported => {
-                differences.note(format!(
-                    "the policy file {name} was changed or removed in this cluster, and stays so"
-                ));
-            }
-            (Some(text), _) if is_ours_imported && !new.has_had(name, text) => {
-                drop(merged.insert(name.clone(), text.clone()))
-            }
-            // Both clusters have changed the file, or one of them has gone back to an earlier text.
-            _ => differences.conflict(format!(
+        let ((subject, theirs), (_, ours)) = (recorded(name, &old.current), recorded(name, &new.current));
+        let (their_texts, our_texts) = (old.texts_of(name), new.texts_of(name));
+        // Imports only move forward, so they leave a subsequence of the other cluster's texts.
+        let mut remaining = their_texts.iter();
+        let may_be_imported = our_texts.iter().all(|text| remaining.any(|other| other == text));
+        let has_had_theirs = their_texts.last().is_some_and(|text| our_texts.contains(text));
+
+        if last_import.should_follow(&subject, (&ours, &theirs), may_be_imported && !has_had_theirs) {
+            merged.remove(name);
+            merged.extend(old.current.get(name).map(|text| (name.clone(), text.clone())));
+        } else if ours == theirs {
+            continue;
+        } else if their_texts.is_empty() && !old.is_unknown {
+            differences.note(format!("the policy file {name} exists only in this cluster"));
+        } else if has_had_theirs && !may_be_imported && !last_import.has_changed(&subject, &theirs) {
+            differences.note(format!(
+                "the policy file {name} was changed or removed in this cluster, and stays so"
+            ));
+        } else {
+            differences.conflict(format!(
                 "the policy file {name} differs, and both clusters may have changed it; make it the same in both \
                  (symbolon policy show --text)"
-            )),
+            ));
         }
     }
     merged
@@ -201,13 +177,18 @@ mod tests {
             };
             Some(file).filter(|_| !text.is_empty()).into_iter().collect()
         };
-        let mut history = PolicyHistory::starting_with(&version(texts.last().unwrap()));
-        texts.iter().rev().for_each(|text| history.add_version(&version(text)));
+        let mut history = PolicyHistory {
+            current: files(&version(texts.last().unwrap())),
+            ..PolicyHistory::default()
+        };
+        for text in texts.iter().rev() {
+            history.add_earlier_version(&version(text));
+        }
         history
     }
 
     #[test]
-    fn only_imported_files_follow_the_other_cluster() {
+    fn without_a_record_only_files_that_are_certainly_imported_follow_the_other_cluster() {
         for (old, new, expected, has_conflict) in [
             (&["1", "2"][..], &["1"][..], "2", false),
             (&["1", ""], &["1"], "", false),
@@ -225,7 +206,12 @@ mod tests {
             (&["1", "2", "3"], &["1", "2", "1"], "1", true),
         ] {
             let mut differences = Differences::default();
-            let merged = merge(&history(old), &history(new), &mut differences);
+            let merged = merge(
+                &history(old),
+                &history(new),
+                &mut LastImport::default(),
+                &mut differences,
+            );
             let text = merged.get("a.cedar").map_or("", String::as_str);
             let found = (text, differences.require_no_conflicts().is_err());
             assert_eq!(found, (expected, has_conflict), "{old:?} into {new:?}");

@@ -50,7 +50,7 @@ pub(super) async fn warn_of_hidden_secrets(old: &Client, folder: &str) -> Result
         )));
     }
     let mut permits = rules.iter().filter(|rule| rule.policy.effect == Effect::Permit);
-    if folder.is_empty() && !permits.any(|rule| !rule.conditional && rule.resource == "every resource") {
+    if folder.is_empty() && !permits.any(|rule| !rule.conditional && rule.covers_every_resource) {
         say(&format!(
             "warning: no policy of the other cluster lets you list everything; {ADVICE}"
         ));

@@ -19,6 +19,8 @@ pub struct Rule {
     pub policy: PolicyRef,
     /// A human-readable description of the resources in the policy's scope.
     pub resource: String,
+    /// Whether the policy's scope has no constraint on the resource.
+    pub covers_every_resource: bool,
     /// Whether the policy also depends on the context of a request, such as the time or the source address. If the
     /// access review is not for a specific resource, this is true for any policy that has a condition.
     pub conditional: bool,
@@ -60,6 +62,7 @@ impl PolicySet {
         let to_rule = |checked: &CheckedPolicy, conditional| Rule {
             policy: checked.reference.clone(),
             resource: describe_resource_scope(&checked.policy),
+            covers_every_resource: checked.policy.resource_constraint() == ResourceConstraint::Any,
             conditional,
             expiry_ms: expiry_ms(&checked.expression),
         };
