@@ -207,3 +207,63 @@ async fn wrong_destinations_and_damaged_backups_are_rejected() {
         assert!(!data.join("db").exists(), "{backup}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_write_ahead_log_replaces_no_good_backup() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(2);
+    let backups = world.expect_exit(0, "ls backups");
+    for _ in 0..10 {
+        world.put("prod/key", &[7; 2_000]);
+    }
+    world.wait_for_replication();
+    world.cluster.kill(2).unwrap();
+    let data = world.cluster.paths().data(2);
+    let damage = format!("printf XXXXXXXX | dd of=$(ls -S {data:?}/db/db/*.log | head -1) bs=1 seek=5000 conv=notrunc");
+    world.expect_exit(0, &damage);
+    world.expect_exit(1, &world.node_line(2, "backup --into backups --keep 1"));
+    assert_eq!(world.expect_exit(0, "ls backups"), backups);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overlapping_backups_succeed_and_an_interrupted_drill_leaves_nothing() {
+    let world = World::with_a_bot().await;
+    let backup = world.node_line(1, "backup --into backups");
+    world.expect_exit(0, &format!("{backup} & first=$!; {backup} && wait $first"));
+    assert_eq!(world.expect_exit(0, "ls backups/*.tar").lines().count(), 2);
+
+    // The drill waits for its input.
+    let mut command = world.line(&format!(
+        "exec env {}",
+        world.node_line(1, "drill --from - --scratch scratch")
+    ));
+    let mut drill = command.stdin(Stdio::piped()).spawn().unwrap();
+    let _input = drill.stdin.take();
+    let copy_count = || world.path("scratch").read_dir().map_or(0, Iterator::count);
+    eventually("the drill has begun", async || copy_count() == 1).await;
+    world.expect_exit(0, &format!("kill {}", drill.id()));
+    assert!(!drill.wait().unwrap().success());
+    assert_eq!(copy_count(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_build_and_this_one_back_up_each_other_s_running_nodes() {
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/released");
+    if !released.exists() {
+        return println!("skipped: {} is not there", released.display());
+    }
+    let mut world = World::from_archive(&released.join("data-382c1efd.tar.zst"));
+    let unpack =
+        format!("mkdir old; tar -C old -xf {released:?}/bin-382c1efd.tar.zst; find $PWD/old -name symbolon-node");
+    let old = world.expect_exit(0, &unpack);
+    let old = Path::new(old.trim());
+    world.cluster.start_build(3, old).unwrap();
+    for node in [1, 2] {
+        world.cluster.start(node).unwrap();
+    }
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    world.back_up(3);
+    let config = world.cluster.paths().config(1);
+    world.expect_exit(0, &format!("{old:?} backup --config {config:?} --to released.tar"));
+    world.expect_exit(0, &world.node_line(1, "drill --from released.tar"));
+}

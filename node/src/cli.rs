@@ -95,7 +95,7 @@ enum Command {
         /// Configuration file
         #[arg(long, env = "SYMBOLON_NODE_CONFIG", default_value = "/etc/symbolon/node.toml")]
         config: PathBuf,
-        /// A new directory, a new file whose name ends in .tar, or - for standard output
+        /// A directory without a backup, a new file whose name ends in .tar, or - for standard output
         #[arg(long, required_unless_present = "into", conflicts_with_all = ["into", "keep"])]
         to: Option<PathBuf>,
         /// Add a dated .tar file to this directory, and then remove this node's oldest ones

@@ -62,7 +62,7 @@ impl From<symbolon_state::Fault> for DrillError {
 /// Tests whether a backup can restore this node, and returns a report of its contents. The test restores it inside
 /// `scratch`, or else beside the node's data, and reads every fragment and audit entry.
 pub(crate) async fn drill(mut config: Config, source: Source, scratch: Option<&Path>) -> Result<String, DrillError> {
-    let directory = backup::working_directory(scratch.unwrap_or(&config.data), SCRATCH_DIR)?;
+    let (directory, _removal) = backup::working_directory(scratch.unwrap_or(&config.data), SCRATCH_DIR)?;
     let room = Room::at(&directory, &config)?;
     config.data = directory;
     let report = restore_and_verify(&config, source, &room).await;

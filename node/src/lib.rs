@@ -28,6 +28,7 @@ mod service;
 mod setup;
 mod stop;
 mod streams;
+mod temporary;
 mod token;
 mod token_probe;
 mod unseal;

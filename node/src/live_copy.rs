@@ -1,6 +1,7 @@
 //! Makes copies of a running node's database for backups. A process of the node's user or of root requests a copy
 //! through an abstract Unix socket. The copy is deleted when that process closes the connection.
 
+use crate::backup::STORE_DIR;
 use crate::backup::times::Event;
 use crate::config::Config;
 use std::io::{self, Read};
@@ -10,6 +11,7 @@ use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use symbolon_consensus::{Storage, WriteKind};
 use symbolon_crypto::enc::sha256;
@@ -52,14 +54,17 @@ fn addresses(config: &Config) -> io::Result<[SocketAddr; 2]> {
     ])
 }
 
-fn connect(addresses: &[SocketAddr]) -> io::Result<Option<std::os::unix::net::UnixStream>> {
-    for address in addresses {
-        match std::os::unix::net::UnixStream::connect_addr(address) {
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
-            result => return result.map(Some),
-        }
+fn connect(address: &SocketAddr) -> io::Result<Option<std::os::unix::net::UnixStream>> {
+    match std::os::unix::net::UnixStream::connect_addr(address) {
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(None),
+        result => result.map(Some),
     }
-    Ok(None)
+}
+
+fn listen(address: &SocketAddr) -> io::Result<UnixListener> {
+    let listener = std::os::unix::net::UnixListener::bind_addr(address)?;
+    listener.set_nonblocking(true)?;
+    UnixListener::from_std(listener)
 }
 
 /// Returns whether the node runs, even if its data directory was moved away. This requests no copy.
@@ -81,19 +86,23 @@ pub(crate) async fn serve(member: Arc<Member>, config: Config) {
     };
     read_backup_time();
     let listening = remove(&data).and_then(|()| {
-        let [address, _] = addresses(&config)?;
-        let listener = std::os::unix::net::UnixListener::bind_addr(&address)?;
-        listener.set_nonblocking(true)?;
-        UnixListener::from_std(listener)
+        let [address, earlier_address] = addresses(&config)?;
+        // Another container's node may have taken the address of earlier builds.
+        let listeners = [listen(&address)?].into_iter().chain(listen(&earlier_address).ok());
+        Ok(listeners.collect::<Vec<_>>())
     });
-    let listener = match listening {
-        Ok(listener) => listener,
+    let listeners = match listening {
+        Ok(listeners) => listeners,
         Err(reason) => return tracing::warn!(%reason, "backups are unavailable while this node runs"),
     };
     let own_uid = nix::unistd::geteuid().as_raw();
     let owner_uid = data.metadata().map_or(own_uid, |data| data.uid());
     loop {
-        let stream = match listener.accept().await {
+        let accept = |context: &mut Context<'_>| {
+            let mut polls = listeners.iter().map(|listener| listener.poll_accept(context));
+            polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        };
+        let stream = match std::future::poll_fn(accept).await {
             Ok((stream, _)) => stream,
             Err(reason) => {
                 tracing::warn!(%reason, "failed to accept a request for a database copy");
@@ -178,8 +187,15 @@ pub(crate) struct DatabaseCopy {
 
 /// Requests a copy of the store from the running node. Returns `None` if it does not run.
 pub(crate) fn request_copy(config: &Config) -> io::Result<Option<DatabaseCopy>> {
-    let data = &config.data;
-    let Some(mut connection) = connect(&addresses(config)?)? else {
+    let [address, earlier_address] = addresses(config)?;
+    let connection = match connect(&address)? {
+        // If nothing has this store open, the earlier address can only be that of another container's node.
+        None if symbolon_store::backup::is_in_use(&config.data.join(STORE_DIR)).map_err(io::Error::other)? => {
+            connect(&earlier_address)?
+        }
+        connection => connection,
+    };
+    let Some(mut connection) = connection else {
         return Ok(None);
     };
     let mut reply = String::new();
@@ -194,7 +210,7 @@ pub(crate) fn request_copy(config: &Config) -> io::Result<Option<DatabaseCopy>> 
     }
     match reply.as_str() {
         "made" => Ok(Some(DatabaseCopy {
-            store: data.join(COPY_DIR),
+            store: config.data.join(COPY_DIR),
             _connection: connection,
         })),
         "" => Err(io::Error::other("run it as the same user as the node")),

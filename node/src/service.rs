@@ -4,6 +4,7 @@
 use crate::backup::Source;
 use crate::config::{Config, TokenConfig};
 use crate::key_file::KeyFile;
+use crate::temporary::RemovedOnSignal;
 use nix::unistd::{Gid, Uid, User, chown, geteuid};
 use std::ffi::OsStr;
 use std::io::Write;
@@ -120,7 +121,7 @@ fn command(config: &Config, path: &Path) -> Result<(Command, CredentialsDirector
     })?;
     let mut command = Command::new(std::env::current_exe().map_err(spawn_error)?);
     command
-        .env("CREDENTIALS_DIRECTORY", &credentials.0)
+        .env("CREDENTIALS_DIRECTORY", &credentials.path)
         .uid(user.into())
         .gid(group.into());
     let softhsm = path.with_file_name("softhsm2.conf");
@@ -194,16 +195,20 @@ fn run_with_input(command: &mut Command, input: &[u8]) -> std::io::Result<std::p
 
 /// A temporary directory that holds the HSM token's PIN, as systemd would pass it to the node's service. It is removed
 /// on drop.
-struct CredentialsDirectory(PathBuf);
+struct CredentialsDirectory {
+    path: PathBuf,
+    _removal: RemovedOnSignal,
+}
 
 impl CredentialsDirectory {
     fn create(user: Uid, group: Gid, pin: &[u8]) -> std::io::Result<Self> {
-        let directory = Self(PathBuf::from(format!(
-            "{RUNTIME_DIR}/symbolon-node.{}",
-            std::process::id()
-        )));
-        std::fs::DirBuilder::new().mode(0o700).create(&directory.0)?;
-        let path = directory.0.join("pin");
+        let path = PathBuf::from(format!("{RUNTIME_DIR}/symbolon-node.{}", std::process::id()));
+        let directory = Self {
+            _removal: RemovedOnSignal::new(&path)?,
+            path,
+        };
+        std::fs::DirBuilder::new().mode(0o700).create(&directory.path)?;
+        let path = directory.path.join("pin");
         let mut options = std::fs::OpenOptions::new();
         options
             .write(true)
@@ -211,7 +216,7 @@ impl CredentialsDirectory {
             .mode(0o400)
             .open(&path)?
             .write_all(pin)?;
-        for path in [&path, &directory.0] {
+        for path in [&path, &directory.path] {
             chown(path, Some(user), Some(group))?;
         }
         Ok(directory)
@@ -220,8 +225,8 @@ impl CredentialsDirectory {
 
 impl Drop for CredentialsDirectory {
     fn drop(&mut self) {
-        if let Err(reason) = std::fs::remove_dir_all(&self.0) {
-            eprintln!("warning: could not remove {}: {reason}", self.0.display());
+        if let Err(reason) = std::fs::remove_dir_all(&self.path) {
+            eprintln!("warning: could not remove {}: {reason}", self.path.display());
         }
     }
 }

@@ -7,7 +7,7 @@ use super::{BackupCommandError, KEY_FILE, Room, STORE_DIR, file_error, is_stream
 use crate::config::Config;
 use crate::key_file::KeyFile;
 use crate::{clocks, live_copy, ownership, token};
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io::{self, IsTerminal};
 use std::num::NonZeroUsize;
 use std::os::unix::fs::OpenOptionsExt;
@@ -47,9 +47,17 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<String, BackupCommand
 pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize) -> Result<String, BackupCommandError> {
     require_outside_data(config, directory)?;
     token::create_data_directory(directory).map_err(file_error(directory))?;
+    let _lock = lock_directory(directory)?;
     let prefix = format!("node-{}-", config.node);
-    let time = format_time(clocks::wall_ms()).replace(['-', ':'], "");
-    let path = directory.join(format!("{prefix}{time}.tar"));
+    let dated_path = || {
+        let time = format_time(clocks::wall_ms()).replace(['-', ':'], "");
+        directory.join(format!("{prefix}{time}.tar"))
+    };
+    // The previous backup may be from the same second.
+    if dated_path().exists() {
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    let path = dated_path();
     if path.exists() {
         return Err(BackupCommandError::Exists { path });
     }
@@ -90,6 +98,17 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
         }
     }
     Ok(summary)
+}
+
+/// Waits until no other backup is being added to `directory`, whose partial file would pass for an interrupted one.
+fn lock_directory(directory: &Path) -> Result<File, BackupCommandError> {
+    let lock = File::open(directory).map_err(file_error(directory))?;
+    // Some network file systems cannot lock a directory. There, one of two overlapping backups fails.
+    if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
+        eprintln!("waiting for another backup into {}", directory.display());
+        lock.lock().map_err(file_error(directory))?;
+    }
+    Ok(lock)
 }
 
 /// Returns the files in `directory` whose names are exactly those that [`backup_into`] gives, oldest first.

@@ -12,6 +12,7 @@ pub(crate) use create::{backup, backup_into};
 pub(crate) use restore::{Source, restore, restore_data};
 pub(crate) use space::Room;
 
+use crate::temporary::RemovedOnSignal;
 use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
@@ -144,7 +145,7 @@ fn is_stream(path: &Path) -> bool {
 
 /// Returns a working directory for this process inside `parent`, because two commands may run concurrently. Removes the
 /// working directories that killed commands left behind.
-pub(crate) fn working_directory(parent: &Path, name: &str) -> Result<PathBuf, BackupCommandError> {
+pub(crate) fn working_directory(parent: &Path, name: &str) -> Result<(PathBuf, RemovedOnSignal), BackupCommandError> {
     let entries = match std::fs::read_dir(parent) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         entries => Some(entries.map_err(file_error(parent))?),
@@ -163,7 +164,8 @@ pub(crate) fn working_directory(parent: &Path, name: &str) -> Result<PathBuf, Ba
     }
     let directory = parent.join(format!("{name}.{}", std::process::id()));
     remove_working_directory(&directory)?;
-    Ok(directory)
+    let removal = RemovedOnSignal::new(&directory).map_err(file_error(&directory))?;
+    Ok((directory, removal))
 }
 
 /// Removes a working directory, if it exists.

@@ -105,7 +105,7 @@ fn restore_with(
     room: &Room,
     complete: impl FnOnce(&Path) -> Result<(), BackupCommandError>,
 ) -> Result<Option<u64>, BackupCommandError> {
-    let staging = working_directory(&config.data, STAGING_DIR)?;
+    let (staging, _removal) = working_directory(&config.data, STAGING_DIR)?;
     token::create_data_directory(&staging).map_err(file_error(&staging))?;
     let restored = archive::unpack(source.0, &staging, room).and_then(|()| {
         let taken_ms = verify(config, &staging)?;

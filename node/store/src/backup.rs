@@ -74,17 +74,11 @@ impl ClosedStore {
         if is_in_use(store)? {
             return Err(BackupError::InUse { path: database });
         }
-        let mut directories = vec![PathBuf::from(DATABASE_DIRECTORY)];
-        if store.join(FROZEN_DIRECTORY).is_dir() {
-            // Other names belong to frozen states that are incomplete.
-            let is_log_index = |name: &String| name.parse::<u64>().is_ok();
-            let frozen = names_in(&store.join(FROZEN_DIRECTORY))?
-                .into_iter()
-                .filter(is_log_index);
-            directories.extend(frozen.map(|name| Path::new(FROZEN_DIRECTORY).join(name)));
-        }
         let mut files = Vec::new();
-        for directory in directories {
+        for directory in frozen_directories(store)?
+            .into_iter()
+            .chain([DATABASE_DIRECTORY.into()])
+        {
             // RocksDB writes its diagnostic messages to `LOG` and `LOG.old.*`.
             let holds_data = |name: &String| name != LOCK_FILE && !name.starts_with("LOG");
             let names = names_in(&store.join(&directory))?.into_iter().filter(holds_data);
@@ -128,17 +122,36 @@ pub struct CheckSummary {
     pub bytes: u64,
 }
 
-/// Reads the entire backup under `from`, and verifies the checksum of each block.
+/// Reads the entire backup under `from`, and verifies the checksum of each block. The summary leaves out the frozen states.
 ///
 /// # Errors
 /// Returns [`BackupError`] on failure, with [`StoreFault::Corrupt`] if the backup is damaged.
 pub fn check(from: &Path) -> Result<CheckSummary, BackupError> {
-    let database = existing_database(from)?;
+    let summary = check_database(&existing_database(from)?)?;
+    for frozen in frozen_directories(from)? {
+        check_database(&from.join(frozen))?;
+    }
+    Ok(summary)
+}
+
+/// Returns the directories of the complete frozen states, relative to the store's directory.
+fn frozen_directories(store: &Path) -> Result<Vec<PathBuf>, BackupError> {
+    let parent = store.join(FROZEN_DIRECTORY);
+    let names = if parent.is_dir() {
+        names_in(&parent)?
+    } else {
+        Vec::new()
+    };
+    let log_indices = names.into_iter().filter(|name| name.parse::<u64>().is_ok());
+    Ok(log_indices.map(|name| Path::new(FROZEN_DIRECTORY).join(name)).collect())
+}
+
+fn check_database(database: &Path) -> Result<CheckSummary, BackupError> {
     let read_error = crate::rocks::fault::rocksdb_error("reading the backup");
     // The default would accept a damaged write-ahead log, with which no node starts.
     let mut options = Options::default();
     options.set_wal_recovery_mode(rocksdb::DBRecoveryMode::TolerateCorruptedTailRecords);
-    let db = DB::open_cf_descriptors_read_only(&options, &database, family_descriptors(BLOCK_CACHE_BYTES), false)
+    let db = DB::open_cf_descriptors_read_only(&options, database, family_descriptors(BLOCK_CACHE_BYTES), false)
         .map_err(&read_error)?;
     let mut summary = CheckSummary::default();
     for space in Space::ALL {
