@@ -169,6 +169,61 @@ async fn a_log_that_drops_entries_fails_verification_until_operators_record_the_
         world.run(&["audit", "verify"]).status.success()
     })
     .await;
+    eventually("the SIEM learns of the gap", async || {
+        let events = world.ok(&["audit", "export", "--format", "ocsf"]);
+        events.contains("Gap in the audit log of node 2")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gap_covers_every_loss_of_repeated_restores() {
+    let mut world = World::with_a_bot().await;
+    let surviving = |world: &World| world.records(&["audit", "gap", "list"]).pop().unwrap()["surviving"].clone();
+    let grow_log = |world: &World| (0..5).for_each(|_| world.put("prod/key", b"value"));
+    let warning = "symbolon audit gap record 1";
+    world.back_up(1);
+    grow_log(&world);
+    world.expect_exit(0, &world.node_line(1, "backup --to abandoned.tar"));
+    world.restore_and_start(1).await;
+    world.wait_for_warning(warning).await;
+    let first_surviving = surviving(&world);
+
+    // The next backup has the first loss, whose gap is still unrecorded.
+    grow_log(&world);
+    world.back_up(1);
+    world.restore_and_start(1).await;
+    world.wait_for_warning(warning).await;
+    assert_eq!(surviving(&world), first_surviving);
+    world.expect_exit(0, warning);
+
+    // This backup is longer, but has nothing of what the node has logged since its first restore.
+    world.expect_exit(0, "mv abandoned.tar backups/node-1-*.tar");
+    world.restore_and_start(1).await;
+    world.wait_for_warning(warning).await;
+    assert_eq!(surviving(&world), first_surviving);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_report_names_a_gap_even_if_its_author_conceals_it_or_the_node_was_replaced() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(3);
+    world.restore_and_start(3).await;
+    world.wait_for_warning("symbolon audit gap record 3").await;
+    world.expect_exit(0, "symbolon audit gap record 3");
+    world.wait_for_replication();
+    let loss = "node 3 was restored at";
+    world.expect_output(9, "symbolon audit report --to report", loss);
+    let path = world.path("report/report.json");
+    let mut manifest: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    assert_ne!(manifest["stated_gaps"].take(), Value::Null);
+    manifest["stated_gaps"] = Value::Array(Vec::new());
+    std::fs::write(path, manifest.to_string()).unwrap();
+    world.expect_output(9, "symbolon audit report --dir report", loss);
+
+    let entry = crate::replaced_node::create_node(&mut world, 4, "local-3").await;
+    world.expect_exit(0, &format!("symbolon node replace 3 {entry} --yes"));
+    world.expect_output(9, "symbolon audit report --to later-report", loss);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -306,19 +361,32 @@ async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
     world.expect_exit(0, "symbolon audit verify");
 }
 
-/// Node 3 acknowledges a revocation with node 1, forgets it, and then forms a majority with node 2, which never got it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_false_leader_freezes_an_honest_node_and_the_manual_brings_its_revocation_back() {
+    recover_from_a_false_leader(false).await;
+}
+
+/// The revocation then needs an election without node 2, which can give the true log the later term.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_manual_also_works_if_the_deceived_node_was_the_leader() {
+    recover_from_a_false_leader(true).await;
+}
+
+/// Node 3 acknowledges a revocation with node 1, forgets it, and then forms a majority with node 2, which never got it.
+async fn recover_from_a_false_leader(is_node_2_leader: bool) {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);
     world.add_bots(&["thief"]);
     world.put("prod/key", b"value");
-    // An election without node 2 could give node 1 a later term than the false leader will have.
     let operator = world.cluster.operator().await.unwrap();
-    while world.cluster.leader(&operator).await.unwrap() == 2 {
-        world.cluster.stop(2).await.unwrap();
+    loop {
+        let leader = world.cluster.leader(&operator).await.unwrap();
+        if (leader == 2) == is_node_2_leader {
+            break;
+        }
+        world.cluster.stop(leader).await.unwrap();
         world.put("prod/key", b"value");
-        world.cluster.start(2).unwrap();
+        world.cluster.start(leader).unwrap();
         world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     }
     world.wait_for_replication();

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use symbolon_client::{AuditPage, AuditRange, Client, Code, Error};
 use symbolon_crypto::merkle::leaf_hash;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
+use symbolon_wire::v1::{AuditGap, AuditLeaf};
 
 use crate::follow::{Entry, decode};
 use crate::gap::{Gap, GapCause};
@@ -270,9 +271,26 @@ impl Reader<'_> {
         {
             let leaf = decode(node, index, leaf)?;
             self.page.position.boot = Some(leaf.boot_counter);
+            self.report_recorded_gaps(&leaf);
             self.page.entries.push(Entry { node, index, leaf });
         }
         Ok(())
+    }
+
+    /// Reports a gap of this log that `leaf` records, unless the node has reported that restore itself. A node whose disk
+    /// was rolled back knows of no restore.
+    fn report_recorded_gaps(&mut self, leaf: &AuditLeaf) {
+        let position = &mut self.page.position;
+        for gap in AuditGap::in_entry(leaf).filter(|gap| gap.node == u32::from(self.node)) {
+            if position
+                .restored_ms
+                .is_some_and(|reported_ms| reported_ms < gap.until_ms)
+            {
+                position.restored_ms = Some(gap.until_ms);
+                let cause = GapCause::Restored { time_ms: gap.until_ms };
+                self.page.gaps.push(Gap::new(self.node, gap.surviving_size, cause));
+            }
+        }
     }
 
     /// Finds where a restored log stops being the one that was read: at the first entry of a later boot.

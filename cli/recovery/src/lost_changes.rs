@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use symbolon_audit::changes::{Change, Tally};
+use symbolon_audit::changes::{Change, Effect, Tally};
 use symbolon_audit::gap::describe_loss;
 use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanCounts, ScanRange, find_exports, scan, scan_export};
 use symbolon_cli_common::failure::{Error, usage};
@@ -21,7 +21,7 @@ pub(crate) struct LostChanges {
     pub(crate) lost: Vec<Change>,
     /// Whether t logs have each change in `lost`. Otherwise one node may have invented them.
     pub(crate) is_certain: bool,
-    /// The lost changes that fewer than t of the exported logs have.
+    /// The changes for which too few logs show whether they happened, or whether they are lost.
     pub(crate) unconfirmed: Vec<Change>,
     /// The changes that the cluster has applied since the loss.
     pub(crate) later: Vec<Change>,
@@ -198,22 +198,93 @@ pub(crate) async fn from_frozen_node(
         holders.entry(change.clone()).or_default();
     }
 
-    // Logs that have diverged never agree again, so only the changes after the last common one matter.
-    let mut changes = LostChanges::default();
-    let threshold = usize::from(client.roster().threshold);
-    let is_restored = client
-        .node_status(frozen)
-        .await
-        .is_ok_and(|status| status.state == "serving");
-    for (change, mut holders) in holders {
-        // Until that node is restored, its log is the exported one.
-        holders.retain(|node| is_restored || *node != frozen);
-        match exported.contains(&change) {
-            true if holders.len() >= threshold => changes = LostChanges::default(),
-            true => changes.lost.push(change),
-            false if holders.len() >= threshold => changes.later.push(change),
-            false => {}
+    // Until that node is restored, its log is the exported one.
+    let status = client.node_status(frozen).await;
+    if !status.is_ok_and(|status| status.state == "serving") {
+        for holders in holders.values_mut() {
+            holders.remove(&frozen);
         }
     }
-    Ok(changes)
+    let compared = holders.into_iter().map(|(change, holders)| ComparedChange {
+        is_exported: exported.contains(&change),
+        holder_count: holders.len(),
+        change,
+    });
+    Ok(sort_out(compared.collect(), usize::from(client.roster().threshold)))
+}
+
+/// A change in the log of a frozen node or in those of the cluster.
+struct ComparedChange {
+    change: Change,
+    /// Whether the frozen node has applied it.
+    is_exported: bool,
+    /// The number of the cluster's logs that have it.
+    holder_count: usize,
+}
+
+/// Decides which of a frozen node's changes are lost. `compared` is oldest first.
+fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
+    let is_common = |compared: &ComparedChange| compared.is_exported && compared.holder_count >= threshold;
+    let last_common = compared.iter().rposition(is_common);
+    let mut changes = LostChanges::default();
+    for (position, compared) in compared.into_iter().enumerate() {
+        // A node that catches up from a snapshot logs none of its changes. But a false leader can also append its own
+        // history to the true one, so a later change that all have does not prove that an earlier one has survived.
+        let may_have_survived = Some(position) < last_common && compared.holder_count > 0;
+        if compared.holder_count >= threshold {
+            changes
+                .later
+                .extend((!changes.lost.is_empty()).then_some(compared.change));
+        } else if compared.is_exported && !may_have_survived {
+            changes.lost.push(compared.change);
+        } else if compared.is_exported && !is_addition(&compared.change) {
+            changes.unconfirmed.push(compared.change);
+        }
+    }
+    changes
+}
+
+fn is_addition(change: &Change) -> bool {
+    matches!(
+        change.effect(),
+        Effect::Written(_) | Effect::Undeleted(_) | Effect::AgentRegistered
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use symbolon_wire::v1::AuditLeaf;
+
+    #[test]
+    fn a_later_change_that_all_nodes_have_hides_no_lost_revocation() {
+        let changes = [
+            ("write", 1),
+            ("destroy", 1),
+            ("write", 2),
+            ("delete", 0),
+            ("write", 2),
+            ("delete", 1),
+        ];
+        let compared = (1..).zip(changes).map(|(state_index, (action, holder_count))| {
+            let leaf = AuditLeaf {
+                state_index,
+                action: action.to_owned(),
+                allowed: true,
+                request_hash: vec![1].into(),
+                ..AuditLeaf::default()
+            };
+            ComparedChange {
+                change: Change::of(&leaf).unwrap(),
+                is_exported: true,
+                holder_count,
+            }
+        });
+        let changes = sort_out(compared.collect(), 2);
+        let indices = |changes: Vec<Change>| changes.iter().map(|change| change.log_index).collect::<Vec<_>>();
+        assert_eq!(
+            [changes.lost, changes.unconfirmed, changes.later].map(indices),
+            [vec![4, 6], vec![2], vec![5]]
+        );
+    }
 }

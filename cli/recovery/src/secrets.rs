@@ -164,10 +164,12 @@ fn is_stored_values(path: &str) -> bool {
     )
 }
 
-/// What the lost changes have done to one version.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// What the lost changes have done to one version, from the mildest to the most final.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fate {
     Kept,
+    /// The version lies between others that one command has deleted, and the entry does not say more.
+    PossiblyDeleted,
     Deleted,
     /// The version lies between others that one command has destroyed, and the entry does not say more.
     PossiblyDestroyed,
@@ -190,7 +192,8 @@ fn fate_of(version: &v1::VersionInfo, lost: &[&Change], later: &[&Change]) -> Fa
             _ if fate == Fate::Destroyed => fate,
             Effect::Destroyed(versions) if versions.includes(number) => Fate::Destroyed,
             Effect::Destroyed(versions) if versions.range().contains(&number) => Fate::PossiblyDestroyed,
-            Effect::Deleted(versions) if versions.range().contains(&number) && fate == Fate::Kept => Fate::Deleted,
+            Effect::Deleted(versions) if versions.includes(number) => fate.max(Fate::Deleted),
+            Effect::Deleted(versions) if versions.range().contains(&number) => fate.max(Fate::PossiblyDeleted),
             Effect::Undeleted(versions) if versions.includes(number) => Fate::Kept,
             _ => fate,
         })
@@ -204,13 +207,16 @@ fn plan_versions(
     plan: &mut Plan,
 ) {
     let (mut to_destroy, mut to_delete, mut to_check) = (Vec::new(), Vec::new(), Vec::new());
+    let mut perhaps_kept = Vec::new();
     let stored = stored.unwrap_or_default();
     let limit = stored.settings.unwrap_or_default().max_versions;
     // If the newest value was revoked, the secret served none, so the value that it had replaced must not return.
     let revoked_write = newest_write(lost).filter(|(_, is_readable)| !is_readable && newest_write(later).is_none());
     for version in stored.versions.iter().filter(|version| !version.destroyed) {
         let fate = match (fate_of(version, lost, later), revoked_write) {
-            (Fate::Kept | Fate::Deleted, Some((written, _))) if limit != 0 && version.version + limit <= written => {
+            (Fate::Kept | Fate::PossiblyDeleted | Fate::Deleted, Some((written, _)))
+                if limit != 0 && version.version + limit <= written =>
+            {
                 Fate::PossiblyDestroyed
             }
             (Fate::Kept, Some((written, _))) if version.version == stored.latest && stored.latest < written => {
@@ -226,12 +232,20 @@ fn plan_versions(
             }
             // Nothing is destroyed on a guess, or on the word of one node.
             Fate::Destroyed | Fate::PossiblyDestroyed => to_check.push(version.version),
+            Fate::PossiblyDeleted => perhaps_kept.extend((!version.deleted).then_some(version.version)),
             Fate::Deleted => {}
         }
         to_delete.extend((!version.deleted).then_some(version.version));
     }
     plan.revocations.extend(Revocation::destroy(path, to_destroy));
     plan.revocations.extend(Revocation::delete(path, to_delete));
+    if let Some(versions) = describe_versions(&perhaps_kept) {
+        let advice = format!(
+            "the logs name only the first and the last of the deleted versions, so {versions} may not have been among \
+             them: symbolon undelete {path} --versions N"
+        );
+        plan.advise(path, advice);
+    }
     if let Some(versions) = describe_versions(&to_check) {
         let advice = format!(
             "{versions} may have been destroyed, so deleting may not be enough: symbolon destroy {path} --versions N"

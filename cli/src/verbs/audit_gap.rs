@@ -144,6 +144,12 @@ pub(super) fn describe(gaps: &[v1::AuditGap]) -> String {
 
 /// Prints a note about each gap of a verified log.
 pub(super) fn note_gaps(log: &Audited) {
+    if log.archived > 0 && log.anchored.is_none() {
+        say(&format!(
+            "note: the archived entries of node {} may record gaps that are not counted here: symbolon audit gap list",
+            log.node
+        ));
+    }
     for signed in &log.gaps {
         let caveat = match signed.is_confirmed {
             true => "",

@@ -67,7 +67,7 @@ pub async fn prove(client: &Client, wanted: &Wanted, within: Duration) -> Result
         receipt,
     };
     match request.run(within).await {
-        Err(error) if !error.culprits.is_empty() => Err(request.gap_error().await.unwrap_or(error)),
+        Err(error) if !error.culprits.is_empty() => Err(request.explain_by_gap(&error).await.unwrap_or(error)),
         result => result,
     }
 }
@@ -128,15 +128,22 @@ impl ProofFetcher<'_> {
         }
     }
 
-    /// Returns the error for a receipt whose entry is inside a gap that operators have recorded, which blames no node.
-    async fn gap_error(&self) -> Option<Error> {
+    /// Returns a better error than `blame` for a receipt from before a gap that operators have recorded. It blames no node
+    /// if the entry is inside the gap.
+    async fn explain_by_gap(&self, blame: &Error) -> Option<Error> {
         let receipt = self.receipt?;
         let (entry, _) = self.verify_receipt(receipt).ok()?;
         let reply = v1::ReadReply::decode(hex::decode(&receipt.reply).ok()?.as_slice()).ok()?;
-        let gaps = fetch_anchors(self.client, self.node).await.gaps;
-        let SignedGap { gap, signers, .. } = gaps.into_iter().find(|signed| {
-            signed.is_confirmed && entry >= signed.gap.surviving_size && reply.boot_counter < signed.gap.boot_counter
-        })?;
+        let mut gaps = fetch_anchors(self.client, self.node).await.gaps;
+        gaps.retain(|signed| signed.is_confirmed && reply.boot_counter < signed.gap.boot_counter);
+        let next_gap = gaps.first()?.gap.number;
+        let Some(SignedGap { gap, signers, .. }) = gaps.into_iter().find(|signed| entry >= signed.gap.surviving_size)
+        else {
+            return Some(blame.clone().because(format!(
+                "gap {next_gap} says that this entry has survived; that is an honest mistake only if the node was restored \
+                 twice before that gap was recorded, the second time from a newer backup"
+            )));
+        };
         let message = format!(
             "entry {entry} of node {} was lost when that node was restored",
             self.node

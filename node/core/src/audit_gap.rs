@@ -5,6 +5,8 @@ use crate::cosign::{self, RoundError};
 use crate::machine::ViewAdapter;
 use crate::member::{Member, ServingState};
 use bytes::Bytes;
+use symbolon_crypto::Hash;
+use symbolon_crypto::witness::TreeHead;
 use symbolon_state::{Fault, query, restores};
 use symbolon_store::AuditFault;
 use symbolon_wire::{audit, v1};
@@ -46,6 +48,14 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
         estimate_from_ms.is_some_and(|restored_ms| leaf.local_time_ms >= restored_ms)
             || rolled_back_boot.is_some_and(|boot_counter| leaf.boot_counter > boot_counter)
     })?;
+    // A backup from before an earlier restore lacks the history that has continued after that gap.
+    for gap in recorded.iter().rev() {
+        let continued = Hash::try_from(&gap.root[..]).map(|root| TreeHead { size: gap.size, root });
+        if continued.map_or(Ok(false), |head| member.audit.has_prefix(head))? {
+            break;
+        }
+        surviving_size = surviving_size.min(gap.surviving_size);
+    }
     let anchor = query::audit_anchor(&ViewAdapter::new(&member.store.reader()), member.node)?;
     let lost_anchor = match anchor.unwrap_or_default().head()? {
         Some(head) if !member.audit.has_prefix(head)? => Some(head),
