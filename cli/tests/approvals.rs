@@ -1,7 +1,6 @@
 //! Tests approvals, suspensions, notifications and risk scores on real nodes, with the commands in docs/approvals.md.
 
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use crate::leases::{ChildGuard, SYSTEMCTL, write_script};
@@ -213,17 +212,12 @@ async fn night_and_new_data_make_a_risk_that_needs_a_second_factor() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn beside_a_released_node_new_commands_name_it_and_all_nodes_agree() {
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/released");
-    if !released.exists() {
-        return println!("skipped: {} is not there", released.display());
-    }
+    let Some(released) = crate::on_a_cluster::released_builds() else {
+        return;
+    };
     let mut world = World::from_archive(&released.join("data-b093be5.tar.zst"));
-    let unpack = format!(
-        "mkdir old; tar -C old -xf {}/bin-b093be5.tar.zst; find $PWD/old -name symbolon-node",
-        released.display()
-    );
-    let old = world.expect_exit(0, &unpack);
-    world.cluster.start_build(3, Path::new(old.trim())).unwrap();
+    let old_node = world.released_node(&released, "b093be5");
+    world.cluster.start_build(3, &old_node).unwrap();
     for node in [1, 2] {
         world.cluster.start(node).unwrap();
     }

@@ -248,22 +248,18 @@ async fn overlapping_backups_succeed_and_an_interrupted_drill_leaves_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_released_build_and_this_one_back_up_each_other_s_running_nodes() {
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/released");
-    if !released.exists() {
-        return println!("skipped: {} is not there", released.display());
-    }
+    let Some(released) = crate::on_a_cluster::released_builds() else {
+        return;
+    };
     let mut world = World::from_archive(&released.join("data-382c1efd.tar.zst"));
-    let unpack =
-        format!("mkdir old; tar -C old -xf {released:?}/bin-382c1efd.tar.zst; find $PWD/old -name symbolon-node");
-    let old = world.expect_exit(0, &unpack);
-    let old = Path::new(old.trim());
-    world.cluster.start_build(3, old).unwrap();
+    let old_node = world.released_node(&released, "382c1efd");
+    world.cluster.start_build(3, &old_node).unwrap();
     for node in [1, 2] {
         world.cluster.start(node).unwrap();
     }
     world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     world.back_up(3);
     let config = world.cluster.paths().config(1);
-    world.expect_exit(0, &format!("{old:?} backup --config {config:?} --to released.tar"));
+    world.expect_exit(0, &format!("{old_node:?} backup --config {config:?} --to released.tar"));
     world.expect_exit(0, &world.node_line(1, "drill --from released.tar"));
 }

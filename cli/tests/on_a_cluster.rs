@@ -25,6 +25,16 @@ pub(crate) struct World {
     home: tempfile::TempDir,
 }
 
+/// Returns the directory with the programs and data of released builds. If it is missing, says that the test is skipped.
+pub(crate) fn released_builds() -> Option<PathBuf> {
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/released");
+    if !released.exists() {
+        println!("skipped: {} is not there", released.display());
+        return None;
+    }
+    Some(released)
+}
+
 impl World {
     /// Starts a cluster with two operators, both of whom must sign changes.
     async fn new() -> Self {
@@ -43,6 +53,13 @@ impl World {
         fs::create_dir(home.path().join("policies")).unwrap();
         fs::write(home.path().join("policies/all.cedar"), POLICIES).unwrap();
         Self { cluster, home }
+    }
+
+    /// Unpacks the programs of the release `commit` from the directory `released`, and returns its `symbolon-node`.
+    pub(crate) fn released_node(&self, released: &Path, commit: &str) -> PathBuf {
+        let unpack =
+            format!("mkdir old; tar -C old -xf {released:?}/bin-{commit}.tar.zst; find $PWD/old -name symbolon-node");
+        self.expect_exit(0, &unpack).trim().into()
     }
 
     /// Unpacks a cluster from `archive`, which holds the data that a released build stored. The nodes are not started.

@@ -9,6 +9,7 @@ use symbolon_devcluster::Spec;
 use symbolon_devcluster::limits::READY_TIMEOUT;
 
 use crate::console::Console;
+use crate::leases::ChildGuard;
 use crate::live::eventually;
 use crate::on_a_cluster::{World, text};
 
@@ -353,4 +354,27 @@ async fn a_node_that_is_restored_from_before_two_replacements_learns_of_them_fro
     world.expect_exit(0, &format!("{program} restore --config {config:?} --from 2.tar"));
     world.cluster.start(2).unwrap();
     wait_until_ready(&world, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_with_an_earlier_build_is_told_to_upgrade() {
+    let Some(released) = crate::on_a_cluster::released_builds() else {
+        return;
+    };
+    let mut world = World::with(Spec::default()).await;
+    let entry = create_node(&mut world, 4, "local-3").await;
+    world.cluster.stop(4).await.unwrap();
+    let old_node = world.released_node(&released, "382c1efd");
+    world.cluster.start_build(4, &old_node).unwrap();
+    let log = world.cluster.paths().log(4);
+    let _replace = ChildGuard(spawn_replace(&world, "3", &entry));
+    eventually("the new node is rejected", async || {
+        std::fs::read_to_string(&log)
+            .unwrap()
+            .contains("does not support feature level")
+    })
+    .await;
+    world.cluster.stop(4).await.unwrap();
+    world.cluster.start(4).unwrap();
+    wait_until_ready(&world, 4).await;
 }

@@ -443,3 +443,16 @@ async fn recover_from_a_false_leader(is_node_2_leader: bool) {
     .await;
     assert!(!world.can_read(&thief, "prod/key"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_s_holder_is_warned_of_a_revocation_list_from_before_the_restore() {
+    let mut world = World::with_ca().await;
+    let renew = "symbolon --identity bot cert --to tls --host db --once";
+    world.expect_exit(0, renew);
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    let serial = world.records(&["cert", "list"])[0]["serial"].clone();
+    world.expect_exit(0, &format!("symbolon cert revoke {serial}; {renew}"));
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.expect_output(0, renew, "revocation list is older");
+}

@@ -409,16 +409,11 @@ async fn the_key_survives_a_restore_from_an_older_backup_and_the_replacement_of_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_signs_nothing_until_its_last_released_node_is_upgraded() {
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/released");
-    if !released.exists() {
-        return println!("skipped: {} is not there", released.display());
-    }
+    let Some(released) = crate::on_a_cluster::released_builds() else {
+        return;
+    };
     let mut world = World::from_archive(&released.join("data-e9160fae.tar.zst"));
-    let unpack = format!(
-        "mkdir old; tar -C old -xf {}/bin-e9160fae.tar.zst; find $PWD/old -name symbolon-node",
-        released.display()
-    );
-    let old_node = PathBuf::from(world.expect_exit(0, &unpack).trim());
+    let old_node = world.released_node(&released, "e9160fae");
     world.cluster.start_build(3, &old_node).unwrap();
     for node in [1, 2] {
         world.cluster.start(node).unwrap();

@@ -80,24 +80,24 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
     };
     expired.iter().try_for_each(|old| remove(old))?;
 
-    // Removing more is worth it only if that gives the node its room. The two newest backups always stay.
     let shortage = Room::at(directory, config)?.shortage_for_growth()?;
-    let dispensable = retained.split_last().map_or(&[][..], |(_, older)| older);
-    let size = |path: &PathBuf| path.metadata().map_or(0, |file| file.len());
     if shortage > 0 {
         eprintln!("warning: less than a quarter of the node's disk is free; keep the backups on another disk");
     }
-    if dispensable.iter().map(size).sum::<u64>() >= shortage {
-        let mut freed = 0;
-        for old in dispensable {
-            if freed >= shortage {
-                break;
-            }
-            freed += size(old);
-            remove(old)?;
-        }
-    }
+    let size = |path: &PathBuf| path.metadata().map_or(0, |file| file.len());
+    let sizes: Vec<u64> = retained.iter().map(size).collect();
+    retained
+        .iter()
+        .take(count_to_remove(&sizes, shortage))
+        .try_for_each(|old| remove(old))?;
     Ok(summary)
+}
+
+/// Returns how many earlier backups to remove so that `shortage` bytes become free. `sizes` is oldest first. The newest
+/// one always stays, and so do all if removing them would not be enough.
+fn count_to_remove(sizes: &[u64], shortage: u64) -> usize {
+    let frees_enough = |count: &usize| sizes.iter().take(*count).sum::<u64>() >= shortage;
+    (0..sizes.len()).find(frees_enough).unwrap_or(0)
 }
 
 /// Waits until no other backup is being added to `directory`, whose partial file would pass for an interrupted one.
@@ -297,4 +297,15 @@ fn write_directory(contents: &Contents, path: &Path, room: &Room) -> Result<(), 
     })?;
     contents.require_unchanged()?;
     Manifest::read(path)?.ok_or(BackupCommandError::Truncated)?.verify(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crowded_disk_costs_only_the_backups_whose_removal_helps() {
+        let counts = [0, 10, 11, 20, 21].map(|shortage| count_to_remove(&[10, 10, 10], shortage));
+        assert_eq!(counts, [0, 1, 2, 2, 0]);
+    }
 }
