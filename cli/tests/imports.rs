@@ -393,6 +393,55 @@ async fn each_import_follows_the_other_cluster_until_this_one_changes_the_same_t
         owners.contains("here") && !groups.contains("other"),
         "{owners} {groups}"
     );
+
+    // A change of this cluster alone is no conflict.
+    new.expect_exit(0, &format!("symbolon agent change worker --owner there; {import}"));
+    new.expect_exit(0, &format!("symbolon agent change worker --join local; {import}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_new_value_meets_outdated_permissions_and_no_secret_blocks_a_revocation() {
+    let (old, new) = tokio::join!(World::with(Spec::default()), World::with(Spec::default()));
+    let forbid = r#"forbid(principal in Group::"operators", action, resource in Folder::"prod/later");"#;
+    fs::write(old.path("policies/later.cedar"), forbid).unwrap();
+    old.ok(&["policy", "apply", "policies"]);
+    old.add_bots(&["suspended", "removed"]);
+    old.put("prod/key", b"value");
+    new.add_old_context(&old, &old.cluster.paths().identity("op-1"));
+    let import = "symbolon import --from old --yes";
+    new.expect_exit(2, &format!("{import} prod --to other --access"));
+    new.expect_exit(0, &format!("{import} --access"));
+    let can_read = |agent: &str| new.can_read(&old.path(agent), "prod/key");
+
+    // Revocations arrive without --access, and a value survives the destruction of an equal one.
+    old.put("prod/key", b"value");
+    old.expect_exit(
+        0,
+        "symbolon agent remove removed; symbolon destroy prod/key --versions 1 --yes",
+    );
+    new.expect_exit(0, import);
+    assert!(!can_read("removed") && can_read("suspended"));
+
+    old.expect_exit(
+        0,
+        "rm policies/later.cedar; symbolon policy apply policies; symbolon agent suspend suspended",
+    );
+    old.put("prod/later/key", b"value");
+    old.put("prod/key", b"second");
+    new.expect_output(8, import, "--access");
+    assert!(!can_read("suspended") && new.ok(&["get", "prod/key"]) == "value");
+    new.expect_output(8, &format!("{import} --access"), "prod/later/key is skipped");
+    new.expect_exit(0, &format!("{import} --access"));
+    assert_eq!(new.ok(&["get", "prod/later/key"]), "value");
+
+    // Each cluster has its own agent of this name.
+    old.add_bots(&["twin"]);
+    new.add_bots(&["twin"]);
+    let permit = r#"permit(principal == Agent::"spiffe://acme/twin", action, resource);"#;
+    fs::write(old.path("policies/twin.cedar"), permit).unwrap();
+    old.ok(&["policy", "apply", "policies"]);
+    new.expect_output(8, &format!("{import} --access"), "another agent in this cluster");
+    assert!(!new.ok(&["policy", "show", "--text"]).contains("twin"));
 }
 
 impl World {

@@ -10,9 +10,10 @@ use symbolon_recovery::revocation::Revocation;
 use symbolon_wire::v1::command_body::Payload;
 use symbolon_wire::{Code, Message as _};
 
+use crate::agents;
 use crate::differences::Differences;
-use crate::last_import::LastImport;
-use crate::{agents, policies};
+use crate::last_import::{Changed, LastImport};
+use crate::policies::{self, Update};
 
 /// The policies, OIDC issuers and agents to import: those that the source cluster has and the destination cluster
 /// lacks.
@@ -25,28 +26,43 @@ pub(super) struct AccessImport {
 
 impl AccessImport {
     /// Compares the source cluster `old` with the destination cluster `new`. Returns the policies, issuers and agents
-    /// that `new` lacks, and adds everything else to `differences`.
+    /// that `new` lacks, and adds everything else to `differences`. Unless `may_add`, only what was imported before is
+    /// compared.
     pub(super) async fn compare(
-        old: &Client,
-        new: &Client,
-        now_ms: u64,
+        (old, new): (&Client, &Client),
+        (may_add, now_ms): (bool, u64),
         mut last_import: LastImport,
         differences: &mut Differences,
     ) -> Result<Self, Error> {
-        warn_about_audiences(old).await?;
+        if may_add {
+            warn_about_audiences(old).await?;
+        }
         let may_change = new.operators().await?.identity_signatures <= 1;
-        let policies = policies::compare(old, new, &mut last_import, differences);
-        let policies = while_waiting("comparing the policies", policies).await?;
         let agents = agents::compare(old, new, (may_change, now_ms), &mut last_import, differences);
-        let agents = while_waiting("comparing the agents", agents).await?;
+        let mut agents = while_waiting("comparing the agents", agents).await?;
+        let update = policies::compare((old, new), (&agents.namesakes, may_add), &mut last_import, differences);
+        let update = while_waiting("comparing the policies", update).await?;
         let issuers = compare_issuers(old, new, &mut last_import, differences);
-        let issuers = while_waiting("comparing the issuers", issuers).await?;
+        let mut issuers = while_waiting("comparing the issuers", issuers).await?;
+        // Nobody new may meet outdated policies.
+        if !may_add || matches!(update, Update::HeldBack) {
+            agents.registrations.clear();
+            issuers.retain(|issuer| issuer.previous != 0);
+        }
         Ok(Self {
-            policies,
+            policies: match update {
+                Update::Apply(policies) => Some(policies),
+                Update::None | Update::HeldBack => None,
+            },
             issuers,
-            agents,
+            agents: agents.registrations,
             last_import,
         })
+    }
+
+    /// Records what the import is about to write, in case it is interrupted. Call this before any revocation.
+    pub(super) fn begin(&self) {
+        self.last_import.save();
     }
 
     /// Returns whether the import adds the destination cluster's first policies.
@@ -113,7 +129,7 @@ impl AccessImport {
                 format_count(agent_count, "agent", "agents")
             ));
         }
-        self.last_import.save();
+        self.last_import.finish();
         Ok(())
     }
 }
@@ -197,10 +213,14 @@ async fn compare_issuers(
         let counterpart = issuers
             .iter()
             .find(|(issuer, _)| issuer.name == name && !is_removed_there(issuer));
-        // The first revision is the import itself.
-        let should_follow = counterpart.is_some_and(|(issuer, revision)| {
-            issuer.id == original.id
-                && last_import.should_follow(&subject, (&issuer.encode_to_vec(), &theirs), *revision == 1)
+        let copy = counterpart.filter(|(issuer, _)| issuer.id == original.id);
+        let changed = copy.map(|(issuer, revision)| {
+            // The first revision is the registration.
+            match last_import.compare(&subject, &issuer.encode_to_vec(), &theirs) {
+                _ if *revision == 1 => Changed::There,
+                Changed::Unknown if original_revision == 1 => Changed::Here,
+                changed => changed,
+            }
         });
         match counterpart {
             None if removed_here.contains(&original.id) => {
@@ -218,11 +238,14 @@ async fn compare_issuers(
                 return Err(usage(message).next("omit --access, and merge the policies: symbolon issuer list"));
             }
             Some((issuer, _)) if *issuer == original => {}
-            Some((_, revision)) if should_follow => to_write.push(v1::SetIssuer {
-                previous: *revision,
-                ..original
-            }),
-            Some((issuer, _)) if issuer.id == original.id && original_revision > 1 => differences.conflict(format!(
+            Some((_, revision)) if changed == Some(Changed::There) => {
+                last_import.plan(&subject, &theirs);
+                to_write.push(v1::SetIssuer {
+                    previous: *revision,
+                    ..original
+                });
+            }
+            Some(_) if changed.is_some_and(|changed| changed != Changed::Here) => differences.permission_conflict(format!(
                 "issuers/{name} differs, and both clusters may have changed it; make it the same in both: symbolon issuer \
                  add"
             )),

@@ -14,12 +14,14 @@ use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1::command_body::Payload;
 
 use crate::differences::Differences;
-use crate::last_import::LastImport;
+use crate::last_import::{Changed, LastImport};
 
 /// What the comparison of all agents shares.
 struct Comparison<'a> {
     /// The ids and key hashes of this cluster's agents that the other cluster has revoked, or `None` if it cannot tell.
     revoked_there: Option<BTreeSet<Bytes>>,
+    /// The ids and key hashes of the other cluster's agents that this one has revoked.
+    revoked_here: BTreeSet<Bytes>,
     /// Whether one signature is enough to change an agent.
     may_change: bool,
     now_ms: u64,
@@ -51,6 +53,17 @@ impl Part {
         format!("agents/{}/{}", hex::encode(&agent.id), self.name())
     }
 
+    /// Makes `change` set this part as `original` has it.
+    fn copy(self, original: &v1::Principal, change: &mut v1::ChangePrincipal) {
+        let names = original.groups.clone();
+        match self {
+            Self::Groups => change.groups = Some(v1::Groups { names }),
+            Self::Expiry => change.expires_ms = original.expires_ms,
+            Self::Description => (change.owner, change.purpose) = (original.owner.clone(), original.purpose.clone()),
+            Self::Keys => change.keys.clone_from(&original.keys),
+        }
+    }
+
     /// Encodes this part, so that equal ones have the same bytes.
     fn value(self, agent: &v1::Principal) -> Vec<u8> {
         let value = match self {
@@ -63,6 +76,15 @@ impl Part {
     }
 }
 
+/// The agents of the other cluster that this one lacks.
+#[derive(Default)]
+pub(super) struct MissingAgents {
+    /// Those that can be imported.
+    pub(super) registrations: Vec<v1::RegisterPrincipal>,
+    /// Those whose names other agents have in this cluster.
+    pub(super) namesakes: Vec<v1::Principal>,
+}
+
 /// Returns the agents of `old` that `new` lacks, and adds everything else to `differences`.
 pub(super) async fn compare(
     old: &Client,
@@ -70,7 +92,7 @@ pub(super) async fn compare(
     (may_change, now_ms): (bool, u64),
     last_import: &mut LastImport,
     differences: &mut Differences,
-) -> Result<Vec<v1::RegisterPrincipal>, Error> {
+) -> Result<MissingAgents, Error> {
     let (originals, agents) = (agents_of(old).await?, agents_of(new).await?);
     let ids_and_keys = |agent: &v1::Principal| {
         agent
@@ -82,6 +104,9 @@ pub(super) async fn compare(
     };
     let mut comparison = Comparison {
         revoked_there: revoked(old, agents.values().flat_map(ids_and_keys).collect()).await?,
+        revoked_here: revoked(new, originals.values().flat_map(ids_and_keys).collect())
+            .await?
+            .unwrap_or_default(),
         may_change,
         now_ms,
         last_import,
@@ -103,8 +128,8 @@ pub(super) async fn compare(
         .into_values()
         .filter(|agent| !agents.contains_key(&agent.id))
         .collect();
-    let removed_here = revoked(new, missing.iter().map(|agent| agent.id.clone()).collect()).await?;
-    let mut registrations = Vec::new();
+    let revoked_here = comparison.revoked_here;
+    let mut result = MissingAgents::default();
     for gateway in missing
         .iter()
         .filter(|agent| agent.kind == PrincipalKind::Gateway as u32)
@@ -116,10 +141,11 @@ pub(super) async fn compare(
     }
     for agent in missing {
         let reason = match reason_to_skip(&agent, now_ms) {
-            _ if removed_here.as_ref().is_some_and(|ids| ids.contains(&agent.id)) => {
-                Some("was removed in this cluster")
+            _ if revoked_here.contains(&agent.id) => Some("was removed in this cluster"),
+            _ if taken_names.contains(&agent.name) => {
+                result.namesakes.push(agent.clone());
+                Some("has the name of another agent of this cluster")
             }
-            _ if taken_names.contains(&agent.name) => Some("has the name of another agent of this cluster"),
             reason => reason,
         };
         match reason {
@@ -128,11 +154,11 @@ pub(super) async fn compare(
                 for part in [Part::Groups, Part::Expiry, Part::Description, Part::Keys] {
                     last_import.plan(&part.subject(&agent), &part.value(&agent));
                 }
-                registrations.push(registration(agent, new));
+                result.registrations.push(registration(agent, new));
             }
         }
     }
-    Ok(registrations)
+    Ok(result)
 }
 
 /// Returns a cluster's principals by id, except for operators and nodes.
@@ -211,31 +237,83 @@ impl Comparison<'_> {
         self.differences.revocations.extend(revocation);
     }
 
+    /// Returns in which cluster a part of an agent has changed. The result is not [`Changed::Unknown`].
+    fn compare_part(&mut self, part: Part, agent: &v1::Principal, original: &v1::Principal) -> Changed {
+        let changed = self
+            .last_import
+            .compare(&part.subject(agent), &part.value(agent), &part.value(original));
+        // The registration itself is the first revision. A cluster that does not count revisions reports 0.
+        match changed {
+            Changed::Nowhere => changed,
+            _ if agent.revision == 1 => Changed::There,
+            Changed::Unknown if original.revision == 1 => Changed::Here,
+            Changed::Unknown | Changed::BackHere => Changed::Both,
+            _ => changed,
+        }
+    }
+
     /// Carries the changes of `original` over to `agent`, its imported copy.
     fn follow(&mut self, agent: &v1::Principal, original: &v1::Principal) {
         let name = &agent.name;
-        let (change, parts) = self.change_to_follow(agent, original);
-        let has_expired_there = original.expires_ms <= self.now_ms && agent.expires_ms > self.now_ms;
-        let mut suspensions = active_suspensions(original);
+        let mut change = v1::ChangePrincipal {
+            id: agent.id.clone(),
+            previous: agent.revision,
+            ..v1::ChangePrincipal::default()
+        };
         // Earlier builds show only the temporary one of two suspensions from everything.
-        if has_expired_there || original.suspended && self.revoked_there.is_none() {
-            suspensions = vec![v1::Suspension::default()];
+        let mut needs_full_suspension = original.suspended && self.revoked_there.is_none();
+        let mut parts = Vec::new();
+        for part in [Part::Groups, Part::Expiry, Part::Description] {
+            let text = format!("{name} differs in its {}", part.name());
+            match self.compare_part(part, agent, original) {
+                Changed::Nowhere => {}
+                Changed::Here => self.differences.note(text + ", which was changed in this cluster"),
+                // No command sets an expiry in the past.
+                _ if part == Part::Expiry && original.expires_ms <= self.now_ms => {
+                    needs_full_suspension |= agent.expires_ms > self.now_ms;
+                }
+                Changed::There => {
+                    parts.push(part);
+                    part.copy(original, &mut change);
+                }
+                _ => self.differences.permission_conflict(
+                    text + ", and both clusters may have changed it; make it the same in both: symbolon agent change",
+                ),
+            }
         }
+        match self.keys_to_follow(agent, original) {
+            None => {}
+            Some(keys) if keys.is_empty() => {
+                needs_full_suspension = true;
+                self.differences.conflict(format!(
+                    "each key of {name} was replaced in one of the clusters; give it a new one in both: symbolon agent rekey"
+                ));
+            }
+            Some(keys) => {
+                needs_full_suspension |= !self.may_change;
+                parts.push(Part::Keys);
+                change.keys = keys;
+            }
+        }
+
+        let names = parts.iter().map(|part| part.name()).collect::<Vec<_>>().join(" and ");
         if !parts.is_empty() && self.may_change {
+            for part in parts {
+                self.last_import.plan(&part.subject(agent), &part.value(original));
+            }
             // This comes before any suspension, because it names the agent's current revision.
-            let action = format!("change its {}", parts.join(" and "));
-            let revocation = Revocation::command(name, action, Payload::Change(change));
+            let revocation = Revocation::command(name, format!("change its {names}"), Payload::Change(change));
             self.differences.revocations.push(revocation);
         } else if !parts.is_empty() {
-            if !change.keys.is_empty() {
-                suspensions = vec![v1::Suspension::default()];
-            }
-            self.differences.conflict(format!(
-                "the other cluster has changed the {} of {name}, and an import has only one signature; repeat that with \
-                 symbolon agent rekey or symbolon agent change",
-                parts.join(" and ")
+            self.differences.permission_conflict(format!(
+                "the other cluster has changed the {names} of {name}, and an import has only one signature; repeat that \
+                 with symbolon agent rekey or symbolon agent change"
             ));
         }
+        let suspensions = match needs_full_suspension {
+            true => vec![v1::Suspension::default()],
+            false => active_suspensions(original),
+        };
         suspensions
             .iter()
             .for_each(|suspension| self.suspend(agent, suspension));
@@ -245,81 +323,33 @@ impl Comparison<'_> {
         }
     }
 
-    /// Returns the command that makes `agent` follow `original`, and the names of the parts that it changes.
-    fn change_to_follow(
-        &mut self,
-        agent: &v1::Principal,
-        original: &v1::Principal,
-    ) -> (v1::ChangePrincipal, Vec<&'static str>) {
-        let name = &agent.name;
-        let mut change = v1::ChangePrincipal {
-            id: agent.id.clone(),
-            previous: agent.revision,
-            ..v1::ChangePrincipal::default()
-        };
-        // The registration itself is the first revision. A cluster that does not count revisions reports 0.
-        let (is_unchanged_here, is_unchanged_there) = (agent.revision == 1, original.revision == 1);
-        let mut should_follow = |part: Part| {
-            let values = (&part.value(agent)[..], &part.value(original)[..]);
-            self.last_import
-                .should_follow(&part.subject(agent), values, is_unchanged_here)
-        };
-
-        let (mut parts, mut own_parts) = (Vec::new(), Vec::new());
-        // An agent that has expired there is suspended instead.
-        let is_compared = |part: &Part| *part != Part::Expiry || original.expires_ms > self.now_ms;
-        for part in [Part::Groups, Part::Expiry, Part::Description]
-            .into_iter()
-            .filter(is_compared)
-        {
-            if should_follow(part) {
-                parts.push(part.name());
-                match part {
-                    Part::Groups => {
-                        change.groups = Some(v1::Groups {
-                            names: original.groups.clone(),
-                        })
-                    }
-                    Part::Expiry => change.expires_ms = original.expires_ms,
-                    _ => (change.owner, change.purpose) = (original.owner.clone(), original.purpose.clone()),
-                }
-            } else if part.value(agent) != part.value(original) {
-                own_parts.push(part.name());
-            }
-        }
-        if !own_parts.is_empty() {
-            let text = format!("{name} differs in its {}", own_parts.join(" and "));
-            match is_unchanged_there {
-                true => self.differences.note(text + ", which was changed in this cluster"),
-                false => self.differences.conflict(
-                    text + ", and both clusters may have changed it; make it the same in both: symbolon agent change",
-                ),
-            }
-        }
-
-        let has_imported_keys = should_follow(Part::Keys);
-        let is_revoked = |key: &&Bytes| match &self.revoked_there {
+    /// Returns the keys that `agent` should get, unless it keeps its own. None of them was replaced in either cluster.
+    fn keys_to_follow(&mut self, agent: &v1::Principal, original: &v1::Principal) -> Option<Vec<Bytes>> {
+        let changed = self.compare_part(Part::Keys, agent, original);
+        let is_revoked_there = |key: &Bytes| match &self.revoked_there {
             Some(revoked) => revoked.contains(&key_hash(key)),
-            None => has_imported_keys && !original.keys.contains(key),
+            None => changed == Changed::There && !original.keys.contains(key),
         };
-        let own_keys = agent
+        let their_keys = original
             .keys
             .iter()
-            .filter(|key| !original.keys.contains(key) && !is_revoked(key));
-        let own_keys: Vec<Bytes> = own_keys.cloned().collect();
-        let lacks_keys = original.keys.iter().any(|key| !agent.keys.contains(key));
-        if agent.keys.iter().any(|key| is_revoked(&key)) || has_imported_keys && lacks_keys {
-            change.keys = original.keys.iter().chain(&own_keys).cloned().collect();
-        } else if !own_keys.is_empty() || lacks_keys {
-            let text = format!("{name} has other keys in this cluster, and keeps them");
-            match self.revoked_there.is_some() || is_unchanged_there {
-                true => self.differences.note(text),
-                false => self
-                    .differences
-                    .conflict(text + "; if they were replaced there: symbolon agent rekey"),
-            }
+            .filter(|key| !self.revoked_here.contains(&key_hash(key)));
+        let lacks_keys = their_keys.clone().any(|key| !agent.keys.contains(key));
+        if agent.keys.iter().any(is_revoked_there) || changed == Changed::There && lacks_keys {
+            let own_keys = agent
+                .keys
+                .iter()
+                .filter(|key| !original.keys.contains(key) && !is_revoked_there(key));
+            return Some(their_keys.chain(own_keys).cloned().collect());
         }
-        parts.extend((!change.keys.is_empty()).then_some(Part::Keys.name()));
-        (change, parts)
+        let text = format!("{} has other keys in this cluster, and keeps them", agent.name);
+        match changed {
+            Changed::Nowhere => {}
+            Changed::Both if lacks_keys || self.revoked_there.is_none() => self
+                .differences
+                .conflict(text + "; both clusters may have replaced them, so give it the same: symbolon agent rekey"),
+            _ => self.differences.note(text),
+        }
+        None
     }
 }

@@ -86,8 +86,17 @@ pub(super) async fn compare(
     for secret in secrets {
         let path = secret.target.as_str();
         let stored = match client {
-            Some(client) => stored_metadata(client, path).await?,
-            None => None,
+            Some(client) => stored_metadata(client, path).await,
+            None => Ok(None),
+        };
+        let stored = match stored {
+            Err(error) if error.code == Code::Denied => {
+                differences.conflict(format!(
+                    "{path} is skipped, because you may not see it in this cluster; once the policies allow that, import again"
+                ));
+                continue;
+            }
+            result => result?,
         };
         if let Some(values_folder) = values_folder_of_key(path) {
             match (is_erased(&secret.metadata), stored.as_ref().is_some_and(is_erased)) {
@@ -107,9 +116,9 @@ pub(super) async fn compare(
             }
         }
         let mut origin = Origin::of(stored.as_ref(), &secret.metadata);
-        if let Some(stored) = &stored {
-            carry_revocations(&secret, stored, &origin, differences);
-        }
+        let is_latest_revoked = stored
+            .as_ref()
+            .is_some_and(|stored| carry_revocations(&secret, stored, &origin, differences));
         let Some(latest) = &secret.latest else {
             skipped.push(path.to_owned());
             continue;
@@ -135,7 +144,7 @@ pub(super) async fn compare(
                 differences,
             );
             items.push(import_item(&secret, latest, stored.as_ref(), metadata));
-            origins.push((origin, latest.version, stored));
+            origins.push((origin, latest.version, stored, is_latest_revoked));
         }
     }
     if !skipped.is_empty() {
@@ -153,7 +162,16 @@ pub(super) async fn compare(
         Some(client) => while_waiting("comparing", bulk_write::compare(client, &items)).await?,
         None => vec![Change::New; items.len()],
     };
-    for ((item, change), (origin, source_version, stored)) in items.iter_mut().zip(&mut changes).zip(origins) {
+    for ((item, change), (origin, source_version, stored, is_latest_revoked)) in
+        items.iter_mut().zip(&mut changes).zip(origins)
+    {
+        // The stored version has the right value, but it is about to be deleted or destroyed.
+        if is_latest_revoked && matches!(change, Change::None | Change::Metadata) {
+            *change = Change::Changed {
+                version: item.expected_version.unwrap_or_default(),
+                content_type: item.content_type.clone().unwrap_or_default(),
+            };
+        }
         let writes_value = matches!(change, Change::New | Change::Changed { .. });
         let overwritten = stored.as_ref().filter(|_| writes_value);
         if let Some(conflict) = overwritten.and_then(|stored| describe_harm(&item.path, stored, &origin)) {
@@ -197,13 +215,14 @@ async fn note_own_secrets(
     Ok(())
 }
 
-/// Deletes or destroys the imported versions whose originals were deleted or destroyed.
+/// Deletes or destroys the imported versions whose originals were deleted or destroyed. Returns whether the latest
+/// version is among them.
 fn carry_revocations(
     secret: &SourceSecret,
     stored: &v1::MetadataReply,
     origin: &Origin,
     differences: &mut Differences,
-) {
+) -> bool {
     let path = secret.target.as_str();
     let source_versions = &secret.metadata.versions;
     let (mut to_destroy, mut to_delete, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
@@ -224,9 +243,21 @@ fn carry_revocations(
             _ => {}
         }
     }
+    let is_latest_revoked = to_destroy.contains(&stored.latest) || to_delete.contains(&stored.latest);
     differences.revocations.extend(Revocation::destroy(path, to_destroy));
     differences.revocations.extend(Revocation::delete(path, to_delete));
+    report_possible_copies(secret, stored, (origin, &unknown), differences);
+    is_latest_revoked
+}
 
+/// Reports the versions that may be copies of revoked ones. `unknown` are the readable versions that `origin` does not name.
+fn report_possible_copies(
+    secret: &SourceSecret,
+    stored: &v1::MetadataReply,
+    (origin, unknown): (&Origin, &[u64]),
+    differences: &mut Differences,
+) {
+    let (path, source_versions) = (secret.target.as_str(), &secret.metadata.versions);
     // The record has room only for recent versions, and a restore of the other cluster may have replaced an original.
     let is_record_full = origin.source_versions.len() >= origin::VERSIONS_RECORDED_MIN;
     let first_recorded = origin.source_versions.keys().next().copied().filter(|_| is_record_full);
@@ -243,7 +274,7 @@ fn carry_revocations(
         ));
     }
 
-    let Some(versions) = describe_versions(&unknown) else {
+    let Some(versions) = describe_versions(unknown).filter(|_| !origin::is_declared_own(stored)) else {
         return;
     };
     let is_revoked = source_versions.last().is_some_and(|latest| latest.deleted);
@@ -259,7 +290,10 @@ fn carry_revocations(
         // An earlier build, or an interrupted import, has not recorded what it imported.
         differences.conflict(format!(
             "versions of {path} were deleted or destroyed in the other cluster, but this one has {versions} of unknown \
-             origin; destroy any copy: symbolon destroy {path} --versions N"
+             origin; destroy any copy: symbolon destroy {path} --versions N; if there is none: symbolon metadata set \
+             {path} {}={}",
+            origin::METADATA_KEY,
+            origin::NOT_IMPORTED
         ));
     } else if has_revoked_version && !origin.source_versions.is_empty() {
         differences.note(format!(
@@ -357,7 +391,8 @@ fn record_origin(
         ));
     }
     let Some(metadata) = &mut item.metadata else { return };
-    renumber_leak_marks(metadata, source_version, version);
+    let is_recorded = origin.source_versions.insert(version, source_version) == Some(source_version);
+    renumber_leak_marks(metadata, &origin, &stored);
     let is_stored = |(key, text): (&String, &String)| {
         let mut entries = stored.custom.iter();
         entries.any(|entry| entry.key == *key && entry.text == *text)
@@ -373,8 +408,8 @@ fn record_origin(
             item.path
         ));
     }
-    let is_recorded = origin.source_versions.insert(version, source_version) == Some(source_version);
-    if *change == Change::None && !(is_recorded && origin.has_same_entries_hash_as(&stored)) {
+    let is_current = is_recorded && origin.has_same_entries_hash_as(&stored) && metadata.set.iter().all(is_stored);
+    if *change == Change::None && !is_current {
         *change = Change::Metadata;
     }
     metadata.set.insert(origin::METADATA_KEY.to_owned(), origin.to_text());

@@ -15,6 +15,8 @@ pub(super) struct Differences {
     notes: Vec<String>,
     /// The differences that may be changes of the other cluster, and that the import cannot carry over.
     conflicts: Vec<String>,
+    /// Whether a conflict may leave somebody a permission that the other cluster has taken away.
+    pub(super) has_outdated_permissions: bool,
 }
 
 impl Differences {
@@ -24,6 +26,12 @@ impl Differences {
 
     pub(super) fn conflict(&mut self, text: impl Into<String>) {
         self.conflicts.push(text.into());
+    }
+
+    /// Adds a conflict about permissions, which keeps the import from writing values.
+    pub(super) fn permission_conflict(&mut self, text: impl Into<String>) {
+        self.has_outdated_permissions = true;
+        self.conflict(text);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -53,7 +61,12 @@ impl Differences {
             return Ok(());
         }
         let conflicts = format_count(self.conflicts.len(), "difference", "differences");
-        let message = format!("everything else was imported, but there is more to resolve: {conflicts}");
+        let message = match self.has_outdated_permissions {
+            true => {
+                format!("no secret is written until permissions are up to date; there is more to resolve: {conflicts}")
+            }
+            false => format!("everything else was imported, but there is more to resolve: {conflicts}"),
+        };
         Err(Error::new(Code::Conflict, message).next("follow the warnings above, and import again"))
     }
 }

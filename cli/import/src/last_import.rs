@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
+use serde::{Deserialize, Serialize};
 use symbolon_cli_common::failure::{Error, file};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::settings::Settings;
@@ -13,16 +14,38 @@ use symbolon_client::Client;
 use symbolon_crypto::enc::sha256;
 use symbolon_settings::files::{Readers, replace_file};
 
-/// The hashes of values in hexadecimal, by subject. A subject is a policy file, an issuer or one attribute of an agent.
-type Hashes = BTreeMap<String, String>;
+/// In which cluster a value has changed since the last import.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Changed {
+    /// Both clusters have the same value.
+    Nowhere,
+    /// Only in the cluster to import from.
+    There,
+    /// Only in this cluster.
+    Here,
+    /// Only in this cluster, but back to the value of an earlier import, as a restore would do.
+    BackHere,
+    Both,
+    /// No import has recorded it.
+    Unknown,
+}
+
+/// The content of the file: hashes in hexadecimal, by subject. A subject is a policy file, an issuer or one part of an agent.
+#[derive(Default, Serialize, Deserialize)]
+struct Record {
+    /// The values that both clusters have had, oldest first.
+    shared: BTreeMap<String, Vec<String>>,
+    /// The values that an import is about to write.
+    planned: BTreeMap<String, String>,
+}
 
 /// The values that were the same in both clusters after the last import.
 #[derive(Default)]
 pub(super) struct LastImport {
     path: PathBuf,
-    shared: Hashes,
-    /// The values that will be the same once this import has written them.
-    planned: Hashes,
+    record: Record,
+    /// The values that an import which did not finish may have written.
+    unfinished: BTreeMap<String, String>,
 }
 
 fn hash(value: &[u8]) -> String {
@@ -34,55 +57,90 @@ impl LastImport {
     pub(super) fn read(old: &Client, new: &Client, settings: &Settings) -> Result<Self, Error> {
         let name = format!("{}-from-{}.json", new.roster().cluster, old.roster().cluster);
         let path = settings.user_file.with_file_name("imports").join(name);
-        let shared = match std::fs::read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Hashes::new()),
+        let record = match std::fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Record::default()),
             result => result.and_then(|text| Ok(serde_json::from_slice(&text)?)),
         };
         let advice = "delete it; the import then reports what it cannot decide without it";
+        let mut record = record.map_err(|error| file(&path, &error).next(advice))?;
         Ok(Self {
-            shared: shared.map_err(|error| file(&path, &error).next(advice))?,
-            planned: Hashes::new(),
+            unfinished: std::mem::take(&mut record.planned),
+            record,
             path,
         })
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.shared.is_empty()
+    /// Returns whether an import has recorded a subject that begins with `prefix`.
+    pub(super) fn has_any(&self, prefix: &str) -> bool {
+        let mut subjects = self.record.shared.keys().chain(self.unfinished.keys());
+        subjects.any(|subject| subject.starts_with(prefix))
     }
 
-    /// Returns whether this cluster's value, `ours`, should be replaced with the other one's, because they differ and ours
-    /// is from an import. `is_imported` says that the caller knows this even without the record.
-    pub(super) fn should_follow(&mut self, subject: &str, (ours, theirs): (&[u8], &[u8]), is_imported: bool) -> bool {
-        if ours == theirs {
-            self.shared.insert(subject.to_owned(), hash(ours));
-            return false;
+    /// Compares this cluster's value, `ours`, and the other one's with the record.
+    pub(super) fn compare(&mut self, subject: &str, ours: &[u8], theirs: &[u8]) -> Changed {
+        let (ours, theirs) = (hash(ours), hash(theirs));
+        if ours == theirs || self.unfinished.get(subject) == Some(&ours) {
+            self.note_shared(subject, ours.clone());
         }
-        let should_follow = is_imported || self.shared.get(subject) == Some(&hash(ours));
-        if should_follow {
-            self.plan(subject, theirs);
+        match self.record.shared.get(subject).and_then(|values| values.split_last()) {
+            None => Changed::Unknown,
+            Some(_) if ours == theirs => Changed::Nowhere,
+            Some((last, _)) if *last == ours => Changed::There,
+            Some((last, earlier)) if *last == theirs && earlier.contains(&ours) => Changed::BackHere,
+            Some((last, _)) if *last == theirs => Changed::Here,
+            Some(_) => Changed::Both,
         }
-        should_follow
     }
 
-    /// Returns whether the last import has seen another value than `theirs` in the other cluster.
-    pub(super) fn has_changed(&self, subject: &str, theirs: &[u8]) -> bool {
-        self.shared.get(subject).is_some_and(|shared| *shared != hash(theirs))
+    fn note_shared(&mut self, subject: &str, hash: String) {
+        let values = self.record.shared.entry(subject.to_owned()).or_default();
+        values.retain(|value| *value != hash);
+        values.push(hash);
     }
 
     /// Notes that this import will write `value`.
     pub(super) fn plan(&mut self, subject: &str, value: &[u8]) {
-        self.planned.insert(subject.to_owned(), hash(value));
+        self.record.planned.insert(subject.to_owned(), hash(value));
     }
 
-    /// Stores the record once everything that was planned is written. A failure loses nothing, so it is only a warning.
-    pub(super) fn save(mut self) {
-        self.shared.append(&mut self.planned);
-        let text = serde_json::to_vec_pretty(&self.shared).map_err(|error| file(&self.path, &error.into()));
+    /// Notes that this import will not write the subjects that begin with `prefix` after all.
+    pub(super) fn cancel(&mut self, prefix: &str) {
+        self.record.planned.retain(|subject, _| !subject.starts_with(prefix));
+    }
+
+    /// Stores the record with its plan. Call this before writing. A failure loses nothing, so it is only a warning.
+    pub(super) fn save(&self) {
+        let text = serde_json::to_vec_pretty(&self.record).map_err(|error| file(&self.path, &error.into()));
         if let Err(error) = text.and_then(|text| replace_file(&self.path, &text, Readers::Owner)) {
             say(&format!(
                 "warning: the next import may report conflicts, because this one cannot be recorded: {}",
                 error.message
             ));
         }
+    }
+
+    /// Stores that everything that was planned is written.
+    pub(super) fn finish(mut self) {
+        for (subject, hash) in std::mem::take(&mut self.record.planned) {
+            self.note_shared(&subject, hash);
+        }
+        self.save();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_an_unfinished_import_nor_a_restore_passes_for_an_operator_s_change() {
+        let mut last_import = LastImport::default();
+        assert_eq!(last_import.compare("groups", b"a", b"b"), Changed::Unknown);
+        assert_eq!(last_import.compare("groups", b"a", b"a"), Changed::Nowhere);
+        assert_eq!(last_import.compare("groups", b"b", b"a"), Changed::Here);
+        last_import.unfinished.insert("groups".to_owned(), hash(b"b"));
+        assert_eq!(last_import.compare("groups", b"b", b"a"), Changed::There);
+        assert_eq!(last_import.compare("groups", b"a", b"b"), Changed::BackHere);
+        assert_eq!(last_import.compare("groups", b"c", b"d"), Changed::Both);
     }
 }

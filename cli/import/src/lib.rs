@@ -107,6 +107,8 @@ struct Plan {
     /// The differences in policies, issuers and agents.
     access_differences: Differences,
     secret_differences: Differences,
+    /// Why the secrets could not be compared. That keeps no agent from being revoked, and new policies may remove the cause.
+    secrets_error: Option<Error>,
 }
 
 async fn plan_from_files(import: &Import, client: &Client) -> Result<Plan, Error> {
@@ -128,26 +130,46 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
     if old.roster().cluster == client.roster().cluster && to.is_none_or(|to| to == folder) {
         return Err(usage("--from names this cluster itself").next("check the two contexts in your configuration"));
     }
-    let secrets = cluster::read(&old, folder, to).await?;
-    let mut plan = Plan::default();
-    visibility::warn_of_hidden_secrets(&old, folder).await?;
-    if secrets.is_empty() && !import.access {
-        return Err(usage("there is nothing to import"));
+    if import.access && to.is_some_and(|to| to != folder) {
+        return Err(usage("--access cannot be combined with --to")
+            .because("policies and suspensions would still name the old paths")
+            .next("import the folder without --access, and apply policies for its new paths: symbolon policy apply"));
     }
-    if import.access {
-        let last_import = LastImport::read(&old, client, old_settings)?;
-        let access = AccessImport::compare(&old, client, now_ms()?, last_import, &mut plan.access_differences);
+    visibility::warn_of_hidden_secrets(&old, folder).await?;
+    let mut plan = Plan::default();
+    let last_import = LastImport::read(&old, client, old_settings)?;
+    let is_repeated = last_import.has_any("");
+    // Even without --access, no new value may reach an imported agent that has been revoked since.
+    if import.access || is_repeated {
+        let access = AccessImport::compare(
+            (&old, client),
+            (import.access, now_ms()?),
+            last_import,
+            &mut plan.access_differences,
+        );
         plan.access = Some(access.await?);
     }
-    let has_policies = !plan.access.as_ref().is_some_and(AccessImport::adds_first_policies);
-    let readable_client = has_policies.then_some(client);
-    (plan.items, plan.changes) = cluster::compare(
-        readable_client,
-        to.unwrap_or(folder),
-        secrets,
-        &mut plan.secret_differences,
-    )
-    .await?;
+    let is_first = plan.access.as_ref().is_some_and(AccessImport::adds_first_policies);
+    let compare_secrets = async {
+        let secrets = cluster::read(&old, folder, to).await?;
+        if secrets.is_empty() && !import.access {
+            return Err(usage("there is nothing to import"));
+        }
+        let readable_client = (!is_first).then_some(client);
+        cluster::compare(
+            readable_client,
+            to.unwrap_or(folder),
+            secrets,
+            &mut plan.secret_differences,
+        )
+        .await
+    };
+    match compare_secrets.await {
+        Ok(_) if plan.access_differences.has_outdated_permissions => {}
+        Ok(writes) => (plan.items, plan.changes) = writes,
+        Err(error) if plan.access.is_none() || is_first => return Err(error),
+        Err(error) => plan.secrets_error = Some(error),
+    }
     Ok(plan)
 }
 
@@ -161,7 +183,12 @@ async fn execute(plan: Plan, client: &Client, is_confirmed: bool, settings: &Set
     differences
         .iter()
         .try_for_each(|differences| differences.show(settings))?;
-    let require_no_conflicts = || differences.into_iter().try_for_each(Differences::require_no_conflicts);
+    let require_no_conflicts = || match &plan.secrets_error {
+        Some(error) => Err(error
+            .clone()
+            .because("no secret was written; if this import has changed the policies, run it again")),
+        None => differences.into_iter().try_for_each(Differences::require_no_conflicts),
+    };
 
     let write_count = plan.changes.iter().filter(|change| **change != Change::None).count();
     let access_count = plan.access.as_ref().map_or(0, AccessImport::count);
@@ -170,14 +197,15 @@ async fn execute(plan: Plan, client: &Client, is_confirmed: bool, settings: &Set
         .map(|differences| differences.revocations.len())
         .sum();
     if write_count + access_count + revocation_count == 0 {
+        if let Some(access) = plan.access {
+            access.write(client).await?;
+        }
+        require_no_conflicts()?;
         say(match differences.into_iter().all(Differences::is_empty) {
             true => "nothing to write: the cluster is already up to date",
             false => "nothing to write: the cluster is already up to date, apart from the differences above",
         });
-        if let Some(access) = plan.access {
-            access.write(client).await?;
-        }
-        return require_no_conflicts();
+        return Ok(());
     }
     let secrets = format_count(write_count, "secret", "secrets");
     let revocations = format_count(revocation_count, "revocation", "revocations");
@@ -195,6 +223,7 @@ async fn execute(plan: Plan, client: &Client, is_confirmed: bool, settings: &Set
 
     // Agents are revoked first, so that a stolen key never meets new policies or secrets. Policies come before secrets,
     // because they decide who may write.
+    plan.access.iter().for_each(AccessImport::begin);
     let mut access_result = revocation::apply_all(client, &plan.access_differences.revocations).await;
     if let (Some(access), Ok(())) = (plan.access, &access_result) {
         access_result = access.write(client).await;

@@ -107,22 +107,29 @@ fn compare_settings(
     }
 }
 
-/// Translates the marks of leaks, which name versions of the other cluster. `version` is the copy of `source_version`.
-pub(super) fn renumber_leak_marks(metadata: &mut MetadataChange, source_version: u64, version: u64) {
-    let mut take = |key: &str| {
-        let number: u64 = metadata.set.get(key)?.parse().ok()?;
-        metadata.set.remove(key);
-        Some(number)
+/// Translates the marks of leaks, which name versions of the other cluster, and never lowers those of `stored`. `origin`
+/// includes the version that is being imported.
+pub(super) fn renumber_leak_marks(metadata: &mut MetadataChange, origin: &Origin, stored: &v1::MetadataReply) {
+    let first_copy = |is_wanted: &dyn Fn(u64) -> bool| {
+        let mut copies = origin.source_versions.iter();
+        copies
+            .find(|(_, source_version)| is_wanted(**source_version))
+            .map(|(version, _)| *version)
     };
-    let (leaked, leaked_before) = (take(LEAKED_KEY), take(LEAKED_BEFORE_KEY));
-    if leaked == Some(source_version) {
-        metadata.set.insert(LEAKED_KEY.to_owned(), version.to_string());
-    }
-    if let Some(first_clean) = leaked_before {
-        let first_clean = version + u64::from(first_clean > source_version);
-        metadata
-            .set
-            .insert(LEAKED_BEFORE_KEY.to_owned(), first_clean.to_string());
+    let next_version = origin.source_versions.keys().next_back().map(|version| version + 1);
+    for key in [LEAKED_KEY, LEAKED_BEFORE_KEY] {
+        let Some(mark) = metadata.set.get(key).and_then(|text| text.parse::<u64>().ok()) else {
+            continue;
+        };
+        metadata.set.remove(key);
+        let translated = match key {
+            LEAKED_KEY => first_copy(&|source_version| source_version == mark),
+            _ => first_copy(&|source_version| source_version >= mark).or(next_version),
+        };
+        let own_mark = stored.custom.iter().find(|entry| entry.key == key);
+        if let Some(version) = translated.max(own_mark.and_then(|entry| entry.text.parse().ok())) {
+            metadata.set.insert(key.to_owned(), version.to_string());
+        }
     }
 }
 
@@ -186,6 +193,28 @@ mod tests {
             assert!(
                 !has_conflict || origin.entries_hash == first_hash,
                 "the next import must see the conflict too"
+            );
+        }
+    }
+
+    #[test]
+    fn a_mark_of_a_leak_names_the_same_values_here_and_is_never_lowered() {
+        let mut origin = Origin::of(None, &secret(""));
+        origin.source_versions.extend([(1, 2), (2, 3)]);
+        for (theirs, ours, expected) in [
+            ("leaked_before=2", "", "1"),
+            ("leaked_before=3", "leaked_before=1", "2"),
+            ("leaked_before=4", "", "3"),
+            ("leaked_before=2", "leaked_before=3", "3"),
+            ("leaked=2", "", "1"),
+            ("leaked=1", "", ""),
+        ] {
+            let mut change = copy_of(&secret(theirs));
+            renumber_leak_marks(&mut change, &origin, &secret(ours));
+            assert_eq!(
+                change.set.into_values().collect::<String>(),
+                expected,
+                "{theirs} into {ours}"
             );
         }
     }

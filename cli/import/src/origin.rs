@@ -10,6 +10,9 @@ use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
 /// restored cluster reuses version numbers, so each one comes with its time of creation, in hexadecimal milliseconds.
 pub(super) const METADATA_KEY: &str = "imported-from";
 
+/// The text with which an operator declares that no version of a secret was imported.
+pub(super) const NOT_IMPORTED: &str = "none";
+
 /// The number of versions that always fit into the metadata entry. One with as many may have lost older ones.
 pub(super) const VERSIONS_RECORDED_MIN: usize = 16;
 
@@ -29,6 +32,11 @@ pub(super) struct Origin {
 fn recorded_pairs<'a>(stored: &'a v1::MetadataReply, secret_id: &str) -> Option<&'a str> {
     let entry = stored.custom.iter().find(|entry| entry.key == METADATA_KEY)?;
     entry.text.strip_prefix(secret_id)
+}
+
+/// Returns whether an operator has declared that no version of `stored` was imported.
+pub(super) fn is_declared_own(stored: &v1::MetadataReply) -> bool {
+    recorded_pairs(stored, NOT_IMPORTED) == Some("")
 }
 
 fn entries_hash(pairs: &str) -> Option<&str> {

@@ -9,11 +9,14 @@ use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
 
 use crate::differences::Differences;
-use crate::last_import::LastImport;
+use crate::last_import::{Changed, LastImport};
 
 /// The number of recent versions of a cluster's policies that are compared. A file that has changed more often since
 /// its import counts as changed in both clusters.
 const VERSIONS_COMPARED_MAX: usize = 1_000;
+
+/// How the subjects of policy files begin in [`LastImport`].
+const SUBJECT_PREFIX: &str = "policies/";
 
 /// The texts of policy files, by name.
 type Files = BTreeMap<String, String>;
@@ -72,31 +75,97 @@ impl PolicyHistory {
 /// Returns the subject and the value under which [`LastImport`] records a file, which may be absent.
 fn recorded(name: &str, files: &Files) -> (String, Vec<u8>) {
     let value = files.get(name).map(|text| format!("text {text}"));
-    (format!("policies/{name}"), value.unwrap_or_default().into_bytes())
+    (
+        format!("{SUBJECT_PREFIX}{name}"),
+        value.unwrap_or_default().into_bytes(),
+    )
 }
 
-/// Returns the command that gives this cluster, `new`, the changes of policies of the other one, if there are any.
+/// What comparing the policies has found.
+pub(super) enum Update {
+    None,
+    /// The command that gives this cluster the changes of the other one.
+    Apply(v1::SetPolicies),
+    /// The changes must wait. Even a file without a conflict may grant access that only the others limit.
+    HeldBack,
+}
+
+/// Compares the policies of `old` with those of this cluster, `new`. `namesakes` are the agents of `old` whose names other
+/// agents have here. Unless `may_change`, any change is held back.
 pub(super) async fn compare(
-    old: &Client,
-    new: &Client,
+    (old, new): (&Client, &Client),
+    (namesakes, may_change): (&[v1::Principal], bool),
     last_import: &mut LastImport,
     differences: &mut Differences,
-) -> Result<Option<v1::SetPolicies>, Error> {
+) -> Result<Update, Error> {
     let (old_policies, new_policies) = (old.policies().await?, new.policies().await?);
     let previous = new_policies.version;
-    if old_policies.version == 0 {
-        return Ok(None);
-    }
-    if previous == 0 || old_policies.sources == new_policies.sources {
-        let (files, sources) = (files(&old_policies.sources), old_policies.sources);
-        for (subject, value) in files.keys().map(|name| recorded(name, &files)) {
+    let (theirs, ours) = (files(&old_policies.sources), files(&new_policies.sources));
+    let mut conflicts = Vec::new();
+    let merged = if old_policies.version == 0 {
+        return Ok(Update::None);
+    } else if previous == 0 || theirs == ours {
+        for (subject, value) in theirs.keys().map(|name| recorded(name, &theirs)) {
             last_import.plan(&subject, &value);
         }
-        return Ok((previous == 0).then_some(v1::SetPolicies { previous, sources }));
+        theirs
+    } else {
+        let histories = fetch_related_histories((old, &old_policies), (new, &new_policies), last_import).await?;
+        merge(&histories, last_import, (differences, &mut conflicts))
+    };
+
+    for (name, text) in merged.iter().filter(|(name, text)| ours.get(*name) != Some(text)) {
+        // The policies that `symbolon allow` writes also test the agent's id.
+        let is_named = |agent: &&v1::Principal| {
+            text.matches(&format!("\"{}\"", agent.name)).count() > text.matches(&hex::encode(&agent.id)).count()
+        };
+        conflicts.extend(namesakes.iter().filter(is_named).map(|agent| {
+            format!(
+                "the policy file {name} names {}, which is another agent in this cluster; remove that agent, or apply the \
+                 file yourself: symbolon policy apply",
+                agent.name
+            )
+        }));
     }
-    let old_history = PolicyHistory::fetch(old, &old_policies).await?;
-    let new_history = PolicyHistory::fetch(new, &new_policies).await?;
-    if last_import.is_empty() && !new_history.shares_a_file_with(&old_history) {
+    if !may_change && merged != ours {
+        conflicts.push("the other cluster has changed its policies; import them too: --access".to_owned());
+    }
+    if !conflicts.is_empty() {
+        conflicts
+            .into_iter()
+            .for_each(|text| differences.permission_conflict(text));
+        last_import.cancel(SUBJECT_PREFIX);
+        return Ok(Update::HeldBack);
+    }
+    if merged == ours && previous != 0 {
+        return Ok(Update::None);
+    }
+    let names: BTreeSet<&String> = merged.keys().chain(ours.keys()).filter(|_| previous != 0).collect();
+    for name in names {
+        let action = match (ours.get(name), merged.get(name)) {
+            (before, after) if before == after => continue,
+            (None, _) => "added",
+            (_, None) => "removed",
+            _ => "changed",
+        };
+        differences.note(format!("the policy file {name} will be {action}"));
+    }
+    let sources = merged.into_iter().map(|(name, text)| v1::PolicySource { name, text });
+    Ok(Update::Apply(v1::SetPolicies {
+        previous,
+        sources: sources.collect(),
+    }))
+}
+
+/// Fetches the histories of the other cluster and of this one. Fails if nothing shows that they have a common origin.
+async fn fetch_related_histories(
+    (old, old_policies): (&Client, &v1::PoliciesReply),
+    (new, new_policies): (&Client, &v1::PoliciesReply),
+    last_import: &LastImport,
+) -> Result<[PolicyHistory; 2], Error> {
+    let old_history = PolicyHistory::fetch(old, old_policies).await?;
+    let new_history = PolicyHistory::fetch(new, new_policies).await?;
+    if !last_import.has_any(SUBJECT_PREFIX) && !new_history.shares_a_file_with(&old_history) {
         return Err(
             usage("this cluster has policies of its own, which differ from the other cluster's")
                 .because(
@@ -107,32 +176,16 @@ pub(super) async fn compare(
                 ),
         );
     }
-    let merged = merge(&old_history, &new_history, last_import, differences);
-    let is_changed = merged != new_history.current;
-    let names: BTreeSet<&String> = merged.keys().chain(new_history.current.keys()).collect();
-    for name in names {
-        let action = match (new_history.current.get(name), merged.get(name)) {
-            (before, after) if before == after => continue,
-            (None, _) => "added",
-            (_, None) => "removed",
-            _ => "changed",
-        };
-        differences.note(format!("the policy file {name} will be {action}"));
-    }
-    let sources = merged.into_iter().map(|(name, text)| v1::PolicySource { name, text });
-    Ok(is_changed.then(|| v1::SetPolicies {
-        previous,
-        sources: sources.collect(),
-    }))
+    Ok([old_history, new_history])
 }
 
 /// Returns the files that `new` should have.
 fn merge(
-    old: &PolicyHistory,
-    new: &PolicyHistory,
+    [old, new]: &[PolicyHistory; 2],
     last_import: &mut LastImport,
-    differences: &mut Differences,
+    (differences, conflicts): (&mut Differences, &mut Vec<String>),
 ) -> Files {
+    let has_record = last_import.has_any(SUBJECT_PREFIX);
     let mut merged = new.current.clone();
     let names: BTreeSet<&String> = old.current.keys().chain(new.current.keys()).collect();
     for name in names {
@@ -142,20 +195,25 @@ fn merge(
         let mut remaining = their_texts.iter();
         let may_be_imported = our_texts.iter().all(|text| remaining.any(|other| other == text));
         let has_had_theirs = their_texts.last().is_some_and(|text| our_texts.contains(text));
+        let changed = last_import.compare(&subject, &ours, &theirs);
+        // If imports have recorded other files, an operator has added this one, whatever its text.
+        let is_own = has_record && changed == Changed::Unknown && !our_texts.is_empty();
+        let is_only_here = their_texts.is_empty() && (!old.is_unknown || is_own);
 
-        if last_import.should_follow(&subject, (&ours, &theirs), may_be_imported && !has_had_theirs) {
+        if changed == Changed::Nowhere {
+            continue;
+        } else if changed == Changed::There || may_be_imported && !has_had_theirs && !is_own {
+            last_import.plan(&subject, &theirs);
             merged.remove(name);
             merged.extend(old.current.get(name).map(|text| (name.clone(), text.clone())));
-        } else if ours == theirs {
-            continue;
-        } else if their_texts.is_empty() && !old.is_unknown {
+        } else if is_only_here {
             differences.note(format!("the policy file {name} exists only in this cluster"));
-        } else if has_had_theirs && !may_be_imported && !last_import.has_changed(&subject, &theirs) {
+        } else if has_had_theirs && !may_be_imported && changed != Changed::Both {
             differences.note(format!(
                 "the policy file {name} was changed or removed in this cluster, and stays so"
             ));
         } else {
-            differences.conflict(format!(
+            conflicts.push(format!(
                 "the policy file {name} differs, and both clusters may have changed it; make it the same in both \
                  (symbolon policy show --text)"
             ));
@@ -205,16 +263,27 @@ mod tests {
             (&["1", "2", "3"], &["2", "1"], "1", true),
             (&["1", "2", "3"], &["1", "2", "1"], "1", true),
         ] {
-            let mut differences = Differences::default();
+            let (histories, mut conflicts) = ([history(old), history(new)], Vec::new());
             let merged = merge(
-                &history(old),
-                &history(new),
+                &histories,
                 &mut LastImport::default(),
-                &mut differences,
+                (&mut Differences::default(), &mut conflicts),
             );
-            let text = merged.get("a.cedar").map_or("", String::as_str);
-            let found = (text, differences.require_no_conflicts().is_err());
+            let found = (merged.get("a.cedar").map_or("", String::as_str), !conflicts.is_empty());
             assert_eq!(found, (expected, has_conflict), "{old:?} into {new:?}");
         }
+    }
+
+    #[test]
+    fn a_file_that_no_import_has_recorded_is_never_removed() {
+        let (mut last_import, mut conflicts) = (LastImport::default(), Vec::new());
+        last_import.compare("policies/other.cedar", b"", b"");
+        let histories = [history(&["hold", ""]), history(&["hold"])];
+        let merged = merge(
+            &histories,
+            &mut last_import,
+            (&mut Differences::default(), &mut conflicts),
+        );
+        assert_eq!((merged.len(), conflicts.len()), (1, 1));
     }
 }
