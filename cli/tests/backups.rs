@@ -183,9 +183,11 @@ async fn wrong_destinations_and_damaged_backups_are_rejected() {
     world.expect_exit(1, &world.node_line(1, "backup --to - >/dev/full"));
     world.expect_output(0, "symbolon status", "last backups: none known");
 
-    let without_keys = world.node_line(1, "backup --into backups");
-    let line = format!("cp {data:?}/keys keys; : >{data:?}/keys; {without_keys}");
-    world.expect_output(1, &line, "no backup was made");
+    let backup = world.node_line(1, "backup --into backups");
+    world.expect_exit(0, &format!("cp {data:?}/keys keys"));
+    for (damage, message) in [("head -1", "no backup was made"), ("sed 'y/01/10/'", "has changed")] {
+        world.expect_output(1, &format!("{damage} keys >{data:?}/keys; {backup}"), message);
+    }
     world.expect_exit(0, &format!("cat keys >{data:?}/keys"));
 
     // Only this node's old backups are removed.

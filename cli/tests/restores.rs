@@ -195,6 +195,13 @@ async fn a_gap_covers_every_loss_of_repeated_restores() {
     world.restore_and_start(1).await;
     world.wait_for_warning(warning).await;
     assert_eq!(surviving(&world), first_surviving);
+    world.back_up(1);
+    world.expect_exit(0, warning);
+
+    // That loss is recorded now, although the backup does not know it.
+    world.restore_and_start(1).await;
+    world.wait_for_warning(warning).await;
+    assert!(surviving(&world).as_u64() > first_surviving.as_u64());
     world.expect_exit(0, warning);
 
     // This backup is longer, but has nothing of what the node has logged since its first restore.
@@ -344,7 +351,7 @@ async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
         assert!(output.contains(step), "{step} is not in\n{output}");
     }
     assert!(
-        !output.contains("symbolon undelete") && output.contains("owner another"),
+        !output.contains("symbolon undelete prod/deleted") && output.contains("owner another"),
         "{output}"
     );
     assert!(!can_read("kept", "prod/replaced"));
@@ -455,4 +462,58 @@ async fn a_certificate_s_holder_is_warned_of_a_revocation_list_from_before_the_r
     NODES.into_iter().for_each(|node| world.restore(node));
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
     world.expect_output(0, renew, "revocation list is older");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recover_spares_what_was_done_since_the_restore_and_no_receipt_blames_a_node() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.add_bots(&["reused"]);
+    for path in ["prod/limited", "prod/limited", "prod/corrected"] {
+        world.put(path, b"value");
+    }
+    world.ok(&["metadata", "set", "prod/limited", "--max-versions", "2"]);
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    // The restored nodes will reuse the counter of this boot, and the indices of these changes.
+    world.cluster.stop_all().await.unwrap();
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.ok(&["get", "prod/corrected", "--reveal", "--receipt", "receipt"]);
+    world.put("prod/limited", b"third");
+    world.put("prod/corrected", b"wrong");
+    world.expect_exit(
+        0,
+        "symbolon destroy prod/corrected --versions 2 --yes; symbolon agent remove reused",
+    );
+    eventually("all nodes have logged the last change", async || {
+        let changes = world.records(&["audit", "search", "--action", "removeAgent"]);
+        changes
+            .first()
+            .is_some_and(|change| change["entries"].as_array().unwrap().len() == 3)
+    })
+    .await;
+    world.ok(&["audit", "export", "--to", "before"]);
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.expect_exit(
+        0,
+        "symbolon agent remove reused; rm reused reused.pub; symbolon audit gap record 1 2 3",
+    );
+    world.add_bots(&["reused"]);
+    let proof = world.expect_exit(9, "symbolon audit prove receipt");
+    assert!(
+        proof.contains("inside gap 1") && !proof.contains("dropped or changed"),
+        "{proof}"
+    );
+
+    world.ok(&["audit", "export", "--to", "after"]);
+    let recover = "symbolon recover --from before --from after --yes";
+    world.expect_output(0, recover, "symbolon undelete prod/corrected --versions 1");
+    world.expect_exit(7, "symbolon get prod/limited --version 1 --reveal");
+    world.expect_exit(0, "symbolon undelete prod/corrected --versions 1");
+    world.wait_for_replication();
+    world.expect_exit(0, recover);
+    assert!(
+        world.can_read(&world.path("reused"), "prod/corrected")
+            && world.can_read(&world.path("reused"), "prod/limited")
+    );
 }

@@ -142,6 +142,28 @@ impl KeyFile {
         Ok(file)
     }
 
+    /// Returns whether the file has a wrapped key for the store, and what is needed to unwrap it.
+    pub(crate) fn can_open_store(&self) -> bool {
+        self.k_token.is_some() && (self.state_key.is_some() || !self.quorums.is_empty())
+    }
+
+    /// Returns whether a key differs from the one in `earlier`. A node adds and removes wrapped keys, but changes none.
+    pub(crate) fn contradicts(&self, earlier: &Self) -> bool {
+        let differs = |key: Option<WrappedKey>, other: Option<WrappedKey>| {
+            key.zip(other).is_some_and(|(key, other)| key != other)
+        };
+        let has_changed = |quorum: &UnsealGeneration| {
+            let mut same_keys = earlier
+                .quorums
+                .iter()
+                .filter(|other| other.keys.ceremony == quorum.keys.ceremony);
+            same_keys.any(|other| differs(quorum.state_key, other.state_key))
+        };
+        differs(self.k_token, earlier.k_token)
+            || differs(self.state_key, earlier.state_key)
+            || self.quorums.iter().any(has_changed)
+    }
+
     /// Writes the node's wrapped keys to the key file in the data directory `data`. The file is replaced atomically: a
     /// new file is written, synced and renamed, and then the directory is synced.
     pub(crate) fn write(&self, data: &Path) -> Result<(), TokenError> {

@@ -4,6 +4,7 @@
 use crate::backup::STORE_DIR;
 use crate::backup::times::Event;
 use crate::config::Config;
+use crate::key_file::KeyFile;
 use std::io::{self, Read};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
@@ -95,6 +96,7 @@ pub(crate) async fn serve(member: Arc<Member>, config: Config) {
         Ok(listeners) => listeners,
         Err(reason) => return tracing::warn!(%reason, "backups are unavailable while this node runs"),
     };
+    let keys_at_start = KeyFile::read(&data).ok();
     let own_uid = nix::unistd::geteuid().as_raw();
     let owner_uid = data.metadata().map_or(own_uid, |data| data.uid());
     loop {
@@ -116,14 +118,28 @@ pub(crate) async fn serve(member: Arc<Member>, config: Config) {
         {
             continue;
         }
-        if let Err(reason) = serve_copy(&member, &data, stream).await {
+        if let Err(reason) = serve_copy(&member, (&data, keys_at_start.as_ref()), stream).await {
             tracing::warn!(%reason, "serving a copy of the database failed");
         }
         read_backup_time();
     }
 }
 
-async fn serve_copy(member: &Arc<Member>, data: &Path, mut stream: UnixStream) -> io::Result<()> {
+async fn serve_copy(
+    member: &Arc<Member>,
+    (data, keys_at_start): (&Path, Option<&KeyFile>),
+    mut stream: UnixStream,
+) -> io::Result<()> {
+    // Only the HSM token could show that a key is damaged, and a backup does not use that.
+    let keys = KeyFile::read(data).ok();
+    if keys
+        .zip(keys_at_start)
+        .is_some_and(|(keys, earlier)| keys.contradicts(earlier))
+    {
+        let reply =
+            "its file `keys` has changed since it started; copy that file back from a backup, before any restart";
+        return stream.write_all(reply.as_bytes()).await;
+    }
     let store = Arc::clone(&member.store);
     let copy = data.join(COPY_DIR);
     // A copy first flushes the database's memory to disk, and a failed flush would stop the node until it is restarted.

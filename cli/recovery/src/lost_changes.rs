@@ -73,8 +73,12 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
         }
     }
     // What both have before the first lost change has survived. What they have after it is from a newer export.
-    let first_lost_index = changes.lost.first().map_or(u64::MAX, |change| change.log_index);
-    for survivor in shared.iter().filter(|change| change.log_index < first_lost_index) {
+    // A restored cluster reuses indices, and its log time lags at first, so a survivor must be earlier in both.
+    let is_survivor = |change: &&Change| {
+        let first_lost = changes.lost.first();
+        first_lost.is_none_or(|first| change.log_index < first.log_index && change.log_time_ms <= first.log_time_ms)
+    };
+    for survivor in shared.iter().filter(is_survivor) {
         live.remove(survivor);
     }
     changes.later = live.into_iter().collect();
@@ -226,6 +230,8 @@ struct ComparedChange {
 fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
     let is_common = |compared: &ComparedChange| compared.is_exported && compared.holder_count >= threshold;
     let last_common = compared.iter().rposition(is_common);
+    let common = compared.iter().filter(|compared| is_common(compared));
+    let common: BTreeSet<Change> = common.map(|compared| compared.change.clone()).collect();
     let mut changes = LostChanges::default();
     for (position, compared) in compared.into_iter().enumerate() {
         // A node that catches up from a snapshot logs none of its changes. But a false leader can also append its own
@@ -236,6 +242,9 @@ fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
                 .later
                 .extend((!changes.lost.is_empty()).then_some(compared.change));
         } else if compared.is_exported && !may_have_survived {
+            // What both have applied before this change cannot have superseded it.
+            let is_earlier = |other: &Change| other.subject == compared.change.subject && common.contains(other);
+            changes.later.retain(|other| !is_earlier(other));
             changes.lost.push(compared.change);
         } else if compared.is_exported && !is_addition(&compared.change) {
             changes.unconfirmed.push(compared.change);
@@ -284,7 +293,7 @@ mod tests {
         let indices = |changes: Vec<Change>| changes.iter().map(|change| change.log_index).collect::<Vec<_>>();
         assert_eq!(
             [changes.lost, changes.unconfirmed, changes.later].map(indices),
-            [vec![4, 6], vec![2], vec![5]]
+            [vec![4, 6], vec![2], vec![]]
         );
     }
 }

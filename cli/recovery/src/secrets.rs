@@ -61,13 +61,20 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 );
             }
         }
-        if lost.iter().all(is_write) || erased_folders.contains(folder) {
+        let has_only_writes = lost.iter().all(is_write);
+        // A first version displaces nothing.
+        let is_first_write = |change: &&Change| change.effect() == Effect::Written(1);
+        if lost.iter().all(is_first_write)
+            || has_only_writes && is_rotation_record(path)
+            || erased_folders.contains(folder)
+        {
             continue;
         }
 
         let stored = match while_waiting("comparing secrets", client.metadata(path)).await {
             Ok(stored) => Some(stored),
             Err(error) if error.code == Code::NotFound => None,
+            Err(error) if error.code == Code::Denied && has_only_writes => continue,
             Err(error) if error.code == Code::Denied => {
                 let advice =
                     "versions were deleted or destroyed, but you may not see them; allow that, and run this again";
@@ -167,36 +174,42 @@ fn is_stored_values(path: &str) -> bool {
 /// What the lost changes have done to one version, from the mildest to the most final.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fate {
+    /// It was written or undeleted since the loss.
+    Wanted,
     Kept,
     /// The version lies between others that one command has deleted, and the entry does not say more.
     PossiblyDeleted,
     Deleted,
-    /// The version lies between others that one command has destroyed, and the entry does not say more.
+    /// The version lies between others that one command has destroyed, or newer ones have exceeded the secret's limit.
     PossiblyDestroyed,
     Destroyed,
 }
 
-fn fate_of(version: &v1::VersionInfo, lost: &[&Change], later: &[&Change]) -> Fate {
+/// `limit` is the number of versions that the secret keeps, or 0.
+fn fate_of(version: &v1::VersionInfo, limit: u64, lost: &[&Change], later: &[&Change]) -> Fate {
     let number = version.version;
     if later.iter().any(|change| change.effect() == Effect::Written(number)) {
-        return Fate::Kept;
+        return Fate::Wanted;
     }
     let existed_then =
         |change: &&&Change| version.log_index < change.log_index && version.created_ms <= change.log_time_ms;
     let effects = lost.iter().filter(existed_then).map(|change| change.effect());
-    let undeletions = later.iter().map(|change| change.effect());
-    let undeletions = undeletions.filter(|effect| matches!(effect, Effect::Undeleted(_)));
-    effects
-        .chain(undeletions)
-        .fold(Fate::Kept, |fate, effect| match effect {
-            _ if fate == Fate::Destroyed => fate,
-            Effect::Destroyed(versions) if versions.includes(number) => Fate::Destroyed,
-            Effect::Destroyed(versions) if versions.range().contains(&number) => Fate::PossiblyDestroyed,
-            Effect::Deleted(versions) if versions.includes(number) => fate.max(Fate::Deleted),
-            Effect::Deleted(versions) if versions.range().contains(&number) => fate.max(Fate::PossiblyDeleted),
-            Effect::Undeleted(versions) if versions.includes(number) => Fate::Kept,
-            _ => fate,
-        })
+    let fate = effects.fold(Fate::Kept, |fate, effect| match effect {
+        _ if fate == Fate::Destroyed => fate,
+        Effect::Destroyed(versions) if versions.includes(number) => Fate::Destroyed,
+        Effect::Destroyed(versions) if versions.range().contains(&number) => Fate::PossiblyDestroyed,
+        Effect::Written(written) if limit != 0 && number + limit <= written => Fate::PossiblyDestroyed,
+        Effect::Deleted(versions) if versions.includes(number) => fate.max(Fate::Deleted),
+        Effect::Deleted(versions) if versions.range().contains(&number) => fate.max(Fate::PossiblyDeleted),
+        Effect::Undeleted(versions) if versions.includes(number) => Fate::Kept,
+        _ => fate,
+    });
+    let undeletes =
+        |change: &&Change| matches!(change.effect(), Effect::Undeleted(versions) if versions.includes(number));
+    match fate != Fate::Destroyed && later.iter().any(undeletes) {
+        true => Fate::Wanted,
+        false => fate,
+    }
 }
 
 fn plan_versions(
@@ -206,36 +219,34 @@ fn plan_versions(
     is_certain: bool,
     plan: &mut Plan,
 ) {
-    let (mut to_destroy, mut to_delete, mut to_check) = (Vec::new(), Vec::new(), Vec::new());
-    let mut perhaps_kept = Vec::new();
+    let (mut to_destroy, mut to_delete, mut to_check, mut perhaps_kept) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let stored = stored.unwrap_or_default();
     let limit = stored.settings.unwrap_or_default().max_versions;
     // If the newest value was revoked, the secret served none, so the value that it had replaced must not return.
-    let revoked_write = newest_write(lost).filter(|(_, is_readable)| !is_readable && newest_write(later).is_none());
+    let is_replaced_by_revoked = newest_write(later).is_none()
+        && newest_write(lost).is_some_and(|(written, is_readable)| !is_readable && stored.latest < written);
     for version in stored.versions.iter().filter(|version| !version.destroyed) {
-        let fate = match (fate_of(version, lost, later), revoked_write) {
-            (Fate::Kept | Fate::PossiblyDeleted | Fate::Deleted, Some((written, _)))
-                if limit != 0 && version.version + limit <= written =>
-            {
-                Fate::PossiblyDestroyed
+        let number = version.version;
+        match fate_of(version, limit, lost, later) {
+            Fate::Kept if number == stored.latest && is_replaced_by_revoked && !version.deleted => {
+                let advice = format!(
+                    "its newest value was deleted or destroyed, so version {number} is deleted too; if that one is still \
+                     good: symbolon undelete {path} --versions {number}"
+                );
+                plan.advise(path, advice);
             }
-            (Fate::Kept, Some((written, _))) if version.version == stored.latest && stored.latest < written => {
-                Fate::Deleted
-            }
-            (fate, _) => fate,
-        };
-        match fate {
-            Fate::Kept => continue,
+            Fate::Wanted | Fate::Kept => continue,
             Fate::Destroyed if is_certain => {
-                to_destroy.push(version.version);
+                to_destroy.push(number);
                 continue;
             }
             // Nothing is destroyed on a guess, or on the word of one node.
-            Fate::Destroyed | Fate::PossiblyDestroyed => to_check.push(version.version),
-            Fate::PossiblyDeleted => perhaps_kept.extend((!version.deleted).then_some(version.version)),
+            Fate::Destroyed | Fate::PossiblyDestroyed => to_check.push(number),
+            Fate::PossiblyDeleted => perhaps_kept.extend((!version.deleted).then_some(number)),
             Fate::Deleted => {}
         }
-        to_delete.extend((!version.deleted).then_some(version.version));
+        to_delete.extend((!version.deleted).then_some(number));
     }
     plan.revocations.extend(Revocation::destroy(path, to_destroy));
     plan.revocations.extend(Revocation::delete(path, to_delete));

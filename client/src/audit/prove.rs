@@ -4,6 +4,7 @@
 
 use super::gaps::{self, SignedGap};
 use super::proof::{Anchored, Proof, Proven, SignedReply, Statement, verify_under};
+use crate::audit_page::AuditRange;
 use crate::client::Client;
 use crate::error::{Culprit, Error, Evidence, Misdeed, Who};
 use crate::hello::Boot;
@@ -20,6 +21,9 @@ use symbolon_wire::rosters::Rosters;
 use symbolon_wire::v1::request::Kind;
 use symbolon_wire::{Code, Message, audit, v1};
 use tokio::time::Instant;
+
+/// The advice for a receipt whose entry is lost.
+const KEEP_RECEIPT: &str = "keep the receipt, because it still shows that the node logged this read";
 
 /// The audit entry for which a proof is requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,7 +139,24 @@ impl ProofFetcher<'_> {
         let (entry, _) = self.verify_receipt(receipt).ok()?;
         let reply = v1::ReadReply::decode(hex::decode(&receipt.reply).ok()?.as_slice()).ok()?;
         let mut gaps = fetch_anchors(self.client, self.node).await.gaps;
-        gaps.retain(|signed| signed.is_confirmed && reply.boot_counter < signed.gap.boot_counter);
+        gaps.retain(|signed| signed.is_confirmed);
+        // A restore of the whole cluster reuses boot counters, so a higher one does not show that the read came later.
+        let may_cover = |signed: &&SignedGap| entry >= signed.gap.surviving_size;
+        let is_later = |signed: &SignedGap| reply.boot_counter < signed.gap.boot_counter;
+        if let Some(signed) = gaps.iter().rfind(may_cover)
+            && !gaps.iter().filter(may_cover).any(is_later)
+            && !self.log_has_boot_of(receipt).await
+        {
+            let message = format!("node {} no longer has its entry {entry}", self.node);
+            let error = Error::new(Code::AuditBroken, message).because(format!(
+                "if the whole cluster was restored after this read, it is inside gap {}, which {} signed; otherwise the node \
+                 has dropped it",
+                signed.gap.number,
+                signed.signers.join(" and ")
+            ));
+            return Some(error.next(KEEP_RECEIPT));
+        }
+        gaps.retain(is_later);
         let next_gap = gaps.first()?.gap.number;
         let Some(SignedGap { gap, signers, .. }) = gaps.into_iter().find(|signed| entry >= signed.gap.surviving_size)
         else {
@@ -154,8 +175,15 @@ impl ProofFetcher<'_> {
                 gap.number,
                 signers.join(" and ")
             ))
-            .next("keep the receipt, because it still shows that the node logged this read");
+            .next(KEEP_RECEIPT);
         Some(error)
+    }
+
+    /// Returns whether the node lists the boot that signed `receipt` among its own. It is false if this client may not ask.
+    async fn log_has_boot_of(&self, receipt: &SignedReply) -> bool {
+        let page = self.client.audit(self.node, AuditRange::Tail { limit: 1 }).await;
+        let is_signer = |statement: &v1::BootKeys| hex::encode(statement.encode_to_vec()) == receipt.boot;
+        page.is_ok_and(|page| page.statements.iter().any(is_signer))
     }
 
     /// Returns the error for an audit entry that cannot be proved because the node has archived it, and keeps only its

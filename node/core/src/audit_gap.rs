@@ -41,7 +41,7 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
 
     // The boot that signed a lost checkpoint was running before the restore, so all later boots came after it.
     let size = member.audit.durable_size();
-    let surviving_entries = restored_ms.and(member.restore.surviving_entries);
+    let surviving_entries = restored_ms.and(member.restore.surviving_entries(&recorded));
     let estimate_from_ms = restored_ms.filter(|_| surviving_entries.is_none());
     // An earlier loss that was never recorded belongs to this gap too.
     let mut surviving_size = first_index_where(member, surviving_entries.unwrap_or(size), |leaf| {

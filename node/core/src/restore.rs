@@ -24,10 +24,26 @@ struct Remains {
     noted_ms: u64,
     #[prost(uint64, tag = "2")]
     audit_size: u64,
+    /// The time of the restore before this one, if the backup has that, and the audit size that it has left.
+    #[prost(uint64, optional, tag = "3")]
+    earlier_restored_ms: Option<u64>,
+    #[prost(uint64, tag = "4")]
+    earlier_audit_size: u64,
 }
 
-/// Returns the audit size that an earlier restore has left, if the backup was taken before its gap was recorded.
-fn unrecorded_remains(store: &Store, node: u16) -> Result<Option<u64>, StoreFault> {
+impl Remains {
+    /// Returns the number of audit entries before the first loss that none of the `recorded` gaps covers.
+    fn surviving_entries(self, recorded: &[v1::AuditGap]) -> u64 {
+        let is_unrecorded = |restored_ms: u64| recorded.iter().all(|gap| gap.until_ms != restored_ms);
+        match self.earlier_restored_ms.is_some_and(is_unrecorded) {
+            true => self.earlier_audit_size.min(self.audit_size),
+            false => self.audit_size,
+        }
+    }
+}
+
+/// Returns the time of the last restore that the store knows, and the number of audit entries that have survived it.
+fn earlier_restore(store: &Store, node: u16) -> Result<Option<(u64, u64)>, StoreFault> {
     let local = store.local();
     let status = local
         .get(RESTORE_KEY)?
@@ -35,9 +51,10 @@ fn unrecorded_remains(store: &Store, node: u16) -> Result<Option<u64>, StoreFaul
     let remains = local.get(REMAINS_KEY)?.and_then(|bytes| Remains::decode(bytes).ok());
     // If the gaps are unreadable, the earlier size is the safe choice.
     let gaps = symbolon_state::restores::gaps(&ViewAdapter::new(&store.reader()), node).unwrap_or_default();
-    let mut recorded = gaps.into_iter().filter_map(|recorded| recorded.gap);
-    let is_unrecorded = status.is_some_and(|status| recorded.all(|gap| gap.until_ms != status.restored_ms));
-    Ok(remains.filter(|_| is_unrecorded).map(|remains| remains.audit_size))
+    let recorded: Vec<v1::AuditGap> = gaps.into_iter().filter_map(|recorded| recorded.gap).collect();
+    Ok(status
+        .zip(remains)
+        .map(|(status, remains)| (status.restored_ms, remains.surviving_entries(&recorded))))
 }
 
 /// Records that the store of `node` was restored from a backup at `restored_ms`, with an audit log of `audit_size`
@@ -46,7 +63,7 @@ fn unrecorded_remains(store: &Store, node: u16) -> Result<Option<u64>, StoreFaul
 /// # Errors
 /// [`StoreFault`].
 pub async fn record_restore(store: &Store, node: u16, restored_ms: u64, audit_size: u64) -> Result<(), StoreFault> {
-    let audit_size = unrecorded_remains(store, node)?.unwrap_or(audit_size);
+    let (earlier_restored_ms, earlier_audit_size) = earlier_restore(store, node)?.unzip();
     let status = v1::RestoreStatus {
         restored_ms,
         ..v1::RestoreStatus::default()
@@ -54,6 +71,8 @@ pub async fn record_restore(store: &Store, node: u16, restored_ms: u64, audit_si
     let remains = Remains {
         noted_ms: restored_ms,
         audit_size,
+        earlier_restored_ms,
+        earlier_audit_size: earlier_audit_size.unwrap_or_default(),
     };
     let records = vec![
         LocalOp::Put(RESTORE_KEY.to_vec(), status.encode_to_vec().into()),
@@ -72,8 +91,7 @@ pub(crate) struct RestoreState {
     status: Mutex<Option<v1::RestoreStatus>>,
     /// The time that the restore command has noted, or 0. Earlier builds have recorded nothing else.
     noted_ms: u64,
-    /// The number of audit entries that the backup had.
-    pub(crate) surviving_entries: Option<u64>,
+    remains: Option<Remains>,
     /// When this process began to take part, in Unix milliseconds.
     pub(crate) started_ms: u64,
     /// The other nodes that were rejoining at the same time. It is locked during updates, to keep them in order.
@@ -98,10 +116,15 @@ impl RestoreState {
         Ok(Self {
             status: Mutex::new(remains.and(status)),
             noted_ms: restored_ms,
-            surviving_entries: remains.map(|remains| remains.audit_size),
+            remains,
             started_ms,
             rejoining_peers: tokio::sync::Mutex::default(),
         })
+    }
+
+    /// Returns the number of audit entries before the first loss that none of the `recorded` gaps covers, if it is known.
+    pub(crate) fn surviving_entries(&self, recorded: &[v1::AuditGap]) -> Option<u64> {
+        self.remains.map(|remains| remains.surviving_entries(recorded))
     }
 
     pub(crate) fn status(&self) -> Option<v1::RestoreStatus> {

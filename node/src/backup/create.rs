@@ -186,7 +186,7 @@ fn require_usable_keys(config: &Config) -> Result<(), BackupCommandError> {
     let path = KeyFile::path(&config.data);
     let reason = match KeyFile::read(&config.data) {
         Err(error) => error.to_string(),
-        Ok(_) if path.metadata().is_ok_and(|file| file.len() == 0) => "it is empty".to_owned(),
+        Ok(keys) if !keys.can_open_store() => "it lacks a key".to_owned(),
         Ok(_) => return Ok(()),
     };
     let message = format!("no backup was made, because it could not be opened: {reason}");
