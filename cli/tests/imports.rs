@@ -337,6 +337,8 @@ async fn an_import_reports_a_conflict_instead_of_destroying_a_value_or_keeping_a
         "symbolon delete prod/both --versions 2; symbolon import --from old --yes",
     );
     assert_eq!(new.ok(&["get", "prod/both"]), "second");
+    let checked = "symbolon metadata set prod/leaked import-checked=1; symbolon import --from old --yes";
+    assert!(!new.expect_exit(8, checked).contains("unknown origin"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -387,7 +389,9 @@ async fn each_import_follows_the_other_cluster_until_this_one_changes_the_same_t
 
     new.expect_exit(0, "symbolon agent change worker --owner here");
     old.expect_exit(0, "symbolon agent change worker --owner there --leave other");
+    old.expect_exit(0, "echo //waits >>policies/all.cedar; symbolon policy apply policies");
     new.expect_output(8, import, "worker differs in its description, and both");
+    assert!(!state(&new).1.contains("waits"));
     let ([owners, groups], ..) = state(&new);
     assert!(
         owners.contains("here") && !groups.contains("other"),
@@ -419,7 +423,7 @@ async fn no_new_value_meets_outdated_permissions_and_no_secret_blocks_a_revocati
         0,
         "symbolon agent remove removed; symbolon destroy prod/key --versions 1 --yes",
     );
-    new.expect_exit(0, import);
+    new.expect_exit(0, &format!("rm -r .config/symbolon/imports; {import}"));
     assert!(!can_read("removed") && can_read("suspended"));
 
     old.expect_exit(
@@ -428,7 +432,12 @@ async fn no_new_value_meets_outdated_permissions_and_no_secret_blocks_a_revocati
     );
     old.put("prod/later/key", b"value");
     old.put("prod/key", b"second");
+    old.ok(&["agent", "change", "suspended", "--join", "admins"]);
     new.expect_output(8, import, "--access");
+    assert!(
+        !new.ok(&["agent", "list"]).contains("admins"),
+        "the policies for that group may have changed"
+    );
     assert!(!can_read("suspended") && new.ok(&["get", "prod/key"]) == "value");
     new.expect_output(8, &format!("{import} --access"), "prod/later/key is skipped");
     new.expect_exit(0, &format!("{import} --access"));
@@ -442,6 +451,8 @@ async fn no_new_value_meets_outdated_permissions_and_no_secret_blocks_a_revocati
     old.ok(&["policy", "apply", "policies"]);
     new.expect_output(8, &format!("{import} --access"), "another agent in this cluster");
     assert!(!new.ok(&["policy", "show", "--text"]).contains("twin"));
+    old.put("prod/key", b"third");
+    new.expect_output(0, &format!("{import} --secrets-only"), "1 secret written");
 }
 
 impl World {

@@ -9,24 +9,21 @@ use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, v1};
 use symbolon_crypto::enc::sha256;
 use symbolon_recovery::revocation::{Revocation, active_suspensions};
-use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1::command_body::Payload;
 
-use crate::differences::Differences;
-use crate::last_import::{Changed, LastImport};
+use crate::comparison::{Comparison, revoked};
+use crate::last_import::Changed;
 
 /// What the comparison of all agents shares.
-struct Comparison<'a> {
+struct AgentComparison<'a, 'b> {
     /// The ids and key hashes of this cluster's agents that the other cluster has revoked, or `None` if it cannot tell.
     revoked_there: Option<BTreeSet<Bytes>>,
     /// The ids and key hashes of the other cluster's agents that this one has revoked.
     revoked_here: BTreeSet<Bytes>,
     /// Whether one signature is enough to change an agent.
     may_change: bool,
-    now_ms: u64,
-    last_import: &'a mut LastImport,
-    differences: &'a mut Differences,
+    shared: &'a mut Comparison<'b>,
 }
 
 /// A part of an agent's registration that changes independently of the others.
@@ -48,19 +45,18 @@ impl Part {
         }
     }
 
-    /// Returns the subject under which [`LastImport`] records this part.
+    /// Returns the subject under which an import records this part.
     fn subject(self, agent: &v1::Principal) -> String {
         format!("agents/{}/{}", hex::encode(&agent.id), self.name())
     }
 
-    /// Makes `change` set this part as `original` has it.
-    fn copy(self, original: &v1::Principal, change: &mut v1::ChangePrincipal) {
-        let names = original.groups.clone();
+    /// Gives `target` this part of `original`.
+    fn copy(self, original: &v1::Principal, target: &mut v1::Principal) {
         match self {
-            Self::Groups => change.groups = Some(v1::Groups { names }),
-            Self::Expiry => change.expires_ms = original.expires_ms,
-            Self::Description => (change.owner, change.purpose) = (original.owner.clone(), original.purpose.clone()),
-            Self::Keys => change.keys.clone_from(&original.keys),
+            Self::Groups => target.groups.clone_from(&original.groups),
+            Self::Expiry => target.expires_ms = original.expires_ms,
+            Self::Description => (target.owner, target.purpose) = (original.owner.clone(), original.purpose.clone()),
+            Self::Keys => target.keys.clone_from(&original.keys),
         }
     }
 
@@ -85,14 +81,9 @@ pub(super) struct MissingAgents {
     pub(super) namesakes: Vec<v1::Principal>,
 }
 
-/// Returns the agents of `old` that `new` lacks, and adds everything else to `differences`.
-pub(super) async fn compare(
-    old: &Client,
-    new: &Client,
-    (may_change, now_ms): (bool, u64),
-    last_import: &mut LastImport,
-    differences: &mut Differences,
-) -> Result<MissingAgents, Error> {
+/// Returns the agents that this cluster lacks, and adds everything else to the differences.
+pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents, Error> {
+    let (old, new) = (shared.old, shared.new);
     let (originals, agents) = (agents_of(old).await?, agents_of(new).await?);
     let ids_and_keys = |agent: &v1::Principal| {
         agent
@@ -102,15 +93,13 @@ pub(super) async fn compare(
             .chain([agent.id.clone()])
             .collect::<Vec<_>>()
     };
-    let mut comparison = Comparison {
+    let mut comparison = AgentComparison {
         revoked_there: revoked(old, agents.values().flat_map(ids_and_keys).collect()).await?,
         revoked_here: revoked(new, originals.values().flat_map(ids_and_keys).collect())
             .await?
             .unwrap_or_default(),
-        may_change,
-        now_ms,
-        last_import,
-        differences,
+        may_change: new.operators().await?.identity_signatures <= 1,
+        shared,
     };
     let mut taken_names = BTreeSet::new();
     for agent in agents.values() {
@@ -134,47 +123,39 @@ pub(super) async fn compare(
         .iter()
         .filter(|agent| agent.kind == PrincipalKind::Gateway as u32)
     {
-        differences.note(format!(
+        shared.differences.note(format!(
             "{} serves only one cluster, so move it together with the programs that use its leases (docs/operations/move.md)",
             gateway.name
         ));
     }
     for agent in missing {
-        let reason = match reason_to_skip(&agent, now_ms) {
+        let is_namesake = taken_names.contains(&agent.name);
+        result.namesakes.extend(is_namesake.then(|| agent.clone()));
+        let reason = match reason_to_skip(&agent, shared.now_ms) {
             _ if revoked_here.contains(&agent.id) => Some("was removed in this cluster"),
-            _ if taken_names.contains(&agent.name) => {
-                result.namesakes.push(agent.clone());
-                Some("has the name of another agent of this cluster")
-            }
+            _ if is_namesake => Some("has the name of another agent of this cluster"),
             reason => reason,
         };
-        match reason {
-            Some(reason) => differences.note(format!("{} is skipped because it {reason}", agent.name)),
-            None => {
-                for part in [Part::Groups, Part::Expiry, Part::Description, Part::Keys] {
-                    last_import.plan(&part.subject(&agent), &part.value(&agent));
-                }
-                result.registrations.push(registration(agent, new));
+        if let Some(reason) = reason {
+            shared
+                .differences
+                .note(format!("{} is skipped because it {reason}", agent.name));
+        } else if shared.may_add(&agent.name) {
+            for part in [Part::Groups, Part::Expiry, Part::Description, Part::Keys] {
+                shared.last_import.plan(&part.subject(&agent), &part.value(&agent));
             }
+            result.registrations.push(registration(agent, new));
         }
     }
     Ok(result)
 }
 
 /// Returns a cluster's principals by id, except for operators and nodes.
-async fn agents_of(client: &Client) -> Result<BTreeMap<Bytes, v1::Principal>, Error> {
+pub(super) async fn agents_of(client: &Client) -> Result<BTreeMap<Bytes, v1::Principal>, Error> {
     let other_kinds = [PrincipalKind::Operator as u32, PrincipalKind::Node as u32];
     let principals = client.principals().await?.principals.into_iter();
     let agents = principals.filter(|principal| !other_kinds.contains(&principal.kind));
     Ok(agents.map(|agent| (agent.id.clone(), agent)).collect())
-}
-
-/// Returns those of `ids` that a cluster has revoked, or `None` if its nodes run a build that cannot tell.
-pub(super) async fn revoked(client: &Client, ids: Vec<Bytes>) -> Result<Option<BTreeSet<Bytes>>, Error> {
-    match client.revoked(&ids).await {
-        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 fn key_hash(key: &Bytes) -> Bytes {
@@ -195,6 +176,28 @@ fn registration(agent: v1::Principal, new: &Client) -> v1::RegisterPrincipal {
     }
 }
 
+/// Returns the command that gives an agent these `parts` of `target`.
+fn change_command(target: v1::Principal, parts: &[Part]) -> v1::ChangePrincipal {
+    let mut change = v1::ChangePrincipal {
+        id: target.id,
+        previous: target.revision,
+        groups: parts
+            .contains(&Part::Groups)
+            .then_some(v1::Groups { names: target.groups }),
+        ..v1::ChangePrincipal::default()
+    };
+    if parts.contains(&Part::Expiry) {
+        change.expires_ms = target.expires_ms;
+    }
+    if parts.contains(&Part::Description) {
+        (change.owner, change.purpose) = (target.owner, target.purpose);
+    }
+    if parts.contains(&Part::Keys) {
+        change.keys = target.keys;
+    }
+    change
+}
+
 /// Returns the reason not to import an agent, if there is one. Registering an expired, suspended or merely invited
 /// agent would give it more access than it has now.
 fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
@@ -209,22 +212,27 @@ fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
     }
 }
 
-impl Comparison<'_> {
+impl AgentComparison<'_, '_> {
     /// Handles an agent that the other cluster does not list. Returns whether it will be removed.
     fn remove_if_revoked(&mut self, agent: &v1::Principal) -> bool {
         let name = &agent.name;
         match self.revoked_there.as_ref().map(|revoked| revoked.contains(&agent.id)) {
             Some(true) if self.may_change => {
-                self.differences.revocations.push(Revocation::remove(agent));
+                self.shared.differences.revocations.push(Revocation::remove(agent));
                 return true;
             }
             Some(true) => {
                 self.suspend(agent, &v1::Suspension::default());
                 let text = format!("{name} was removed in the other cluster: symbolon agent remove {name} --save FILE");
-                self.differences.conflict(text);
+                self.shared.differences.conflict(text);
             }
-            Some(false) => self.differences.note(format!("{name} exists only in this cluster")),
-            None => self.differences.conflict(format!(
+            Some(false) => self.shared.differences.note(format!("{name} exists only in this cluster")),
+            None if self.shared.last_import.has_any(&Part::Keys.subject(agent)) => {
+                self.suspend(agent, &v1::Suspension::default());
+                let text = format!("{name} was imported, and the other cluster no longer has it: symbolon agent remove {name}");
+                self.shared.differences.conflict(text);
+            }
+            None => self.shared.differences.conflict(format!(
                 "{name} exists only in this cluster, and the other one's build cannot tell whether it was removed there; \
                  upgrade its nodes, or remove the agent if it was imported"
             )),
@@ -233,33 +241,43 @@ impl Comparison<'_> {
     }
 
     fn suspend(&mut self, agent: &v1::Principal, suspension: &v1::Suspension) {
-        let revocation = Revocation::suspend(agent, suspension, self.now_ms);
-        self.differences.revocations.extend(revocation);
+        let revocation = Revocation::suspend(agent, suspension, self.shared.now_ms);
+        self.shared.differences.revocations.extend(revocation);
     }
 
-    /// Returns in which cluster a part of an agent has changed. The result is not [`Changed::Unknown`].
     fn compare_part(&mut self, part: Part, agent: &v1::Principal, original: &v1::Principal) -> Changed {
         let changed = self
+            .shared
             .last_import
             .compare(&part.subject(agent), &part.value(agent), &part.value(original));
-        // The registration itself is the first revision. A cluster that does not count revisions reports 0.
-        match changed {
-            Changed::Nowhere => changed,
-            _ if agent.revision == 1 => Changed::There,
-            Changed::Unknown if original.revision == 1 => Changed::Here,
-            Changed::Unknown | Changed::BackHere => Changed::Both,
-            _ => changed,
+        changed.refined_by(agent.revision, original.revision)
+    }
+
+    /// Gives `target`, which begins as a copy of an agent, a part of `original`. While changes are held back, it takes
+    /// only what restricts the agent. Returns whether `target` has changed.
+    fn take_part(&mut self, part: Part, original: &v1::Principal, target: &mut v1::Principal) -> bool {
+        let before = part.value(target);
+        let is_restriction = match part {
+            Part::Groups => original.groups.iter().all(|group| target.groups.contains(group)),
+            Part::Expiry => original.expires_ms < target.expires_ms,
+            Part::Description | Part::Keys => false,
+        };
+        if is_restriction
+            || self
+                .shared
+                .may_grant(&format!("the change of the {} of {}", part.name(), target.name))
+        {
+            part.copy(original, target);
+        } else if part == Part::Groups {
+            target.groups.retain(|group| original.groups.contains(group));
         }
+        part.value(target) != before
     }
 
     /// Carries the changes of `original` over to `agent`, its imported copy.
     fn follow(&mut self, agent: &v1::Principal, original: &v1::Principal) {
         let name = &agent.name;
-        let mut change = v1::ChangePrincipal {
-            id: agent.id.clone(),
-            previous: agent.revision,
-            ..v1::ChangePrincipal::default()
-        };
+        let mut target = agent.clone();
         // Earlier builds show only the temporary one of two suspensions from everything.
         let mut needs_full_suspension = original.suspended && self.revoked_there.is_none();
         let mut parts = Vec::new();
@@ -267,16 +285,16 @@ impl Comparison<'_> {
             let text = format!("{name} differs in its {}", part.name());
             match self.compare_part(part, agent, original) {
                 Changed::Nowhere => {}
-                Changed::Here => self.differences.note(text + ", which was changed in this cluster"),
+                Changed::Here => self
+                    .shared
+                    .differences
+                    .note(text + ", which was changed in this cluster"),
                 // No command sets an expiry in the past.
-                _ if part == Part::Expiry && original.expires_ms <= self.now_ms => {
-                    needs_full_suspension |= agent.expires_ms > self.now_ms;
+                _ if part == Part::Expiry && original.expires_ms <= self.shared.now_ms => {
+                    needs_full_suspension |= agent.expires_ms > self.shared.now_ms;
                 }
-                Changed::There => {
-                    parts.push(part);
-                    part.copy(original, &mut change);
-                }
-                _ => self.differences.permission_conflict(
+                Changed::There => parts.extend(self.take_part(part, original, &mut target).then_some(part)),
+                _ => self.shared.differences.permission_conflict(
                     text + ", and both clusters may have changed it; make it the same in both: symbolon agent change",
                 ),
             }
@@ -285,27 +303,30 @@ impl Comparison<'_> {
             None => {}
             Some(keys) if keys.is_empty() => {
                 needs_full_suspension = true;
-                self.differences.conflict(format!(
+                self.shared.differences.conflict(format!(
                     "each key of {name} was replaced in one of the clusters; give it a new one in both: symbolon agent rekey"
                 ));
             }
             Some(keys) => {
                 needs_full_suspension |= !self.may_change;
                 parts.push(Part::Keys);
-                change.keys = keys;
+                target.keys = keys;
             }
         }
 
         let names = parts.iter().map(|part| part.name()).collect::<Vec<_>>().join(" and ");
         if !parts.is_empty() && self.may_change {
-            for part in parts {
-                self.last_import.plan(&part.subject(agent), &part.value(original));
+            for part in &parts {
+                // Keys that only this cluster has must not count as imported.
+                let value = part.value(if *part == Part::Keys { original } else { &target });
+                self.shared.last_import.plan(&part.subject(agent), &value);
             }
+            let change = change_command(target, &parts);
             // This comes before any suspension, because it names the agent's current revision.
             let revocation = Revocation::command(name, format!("change its {names}"), Payload::Change(change));
-            self.differences.revocations.push(revocation);
+            self.shared.differences.revocations.push(revocation);
         } else if !parts.is_empty() {
-            self.differences.permission_conflict(format!(
+            self.shared.differences.permission_conflict(format!(
                 "the other cluster has changed the {names} of {name}, and an import has only one signature; repeat that \
                  with symbolon agent rekey or symbolon agent change"
             ));
@@ -319,7 +340,7 @@ impl Comparison<'_> {
             .for_each(|suspension| self.suspend(agent, suspension));
         if suspensions.is_empty() && !active_suspensions(agent).is_empty() {
             let text = format!("{name} is suspended only in this cluster, and stays so: symbolon agent resume {name}");
-            self.differences.note(text);
+            self.shared.differences.note(text);
         }
     }
 
@@ -346,9 +367,10 @@ impl Comparison<'_> {
         match changed {
             Changed::Nowhere => {}
             Changed::Both if lacks_keys || self.revoked_there.is_none() => self
+                .shared
                 .differences
                 .conflict(text + "; both clusters may have replaced them, so give it the same: symbolon agent rekey"),
-            _ => self.differences.note(text),
+            _ => self.shared.differences.note(text),
         }
         None
     }

@@ -228,7 +228,8 @@ fn carry_revocations(
     let (mut to_destroy, mut to_delete, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
     for version in stored.versions.iter().filter(|version| !version.destroyed) {
         let Some(source_number) = origin.source_versions.get(&version.version) else {
-            unknown.extend((!version.deleted).then_some(version.version));
+            let is_checked = version.version <= origin::checked_version(stored);
+            unknown.extend((!version.deleted && !is_checked).then_some(version.version));
             continue;
         };
         match source_versions.iter().find(|source| source.version == *source_number) {
@@ -274,7 +275,7 @@ fn report_possible_copies(
         ));
     }
 
-    let Some(versions) = describe_versions(unknown).filter(|_| !origin::is_declared_own(stored)) else {
+    let Some(versions) = describe_versions(unknown) else {
         return;
     };
     let is_revoked = source_versions.last().is_some_and(|latest| latest.deleted);
@@ -292,8 +293,8 @@ fn report_possible_copies(
             "versions of {path} were deleted or destroyed in the other cluster, but this one has {versions} of unknown \
              origin; destroy any copy: symbolon destroy {path} --versions N; if there is none: symbolon metadata set \
              {path} {}={}",
-            origin::METADATA_KEY,
-            origin::NOT_IMPORTED
+            origin::CHECKED_KEY,
+            stored.latest
         ));
     } else if has_revoked_version && !origin.source_versions.is_empty() {
         differences.note(format!(

@@ -7,7 +7,7 @@ use symbolon_recovery::revocation::Revocation;
 use symbolon_wire::Code;
 
 /// The differences between two clusters that writing new data does not remove.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Differences {
     /// The revocations of the other cluster that apply to what was imported before.
     pub(super) revocations: Vec<Revocation>,

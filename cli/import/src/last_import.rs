@@ -30,8 +30,22 @@ pub(super) enum Changed {
     Unknown,
 }
 
+impl Changed {
+    /// Adds what the revisions of an agent or issuer show. The registration is the first revision, and a cluster that
+    /// does not count them reports 0. What remains uncertain becomes [`Self::Both`].
+    pub(super) fn refined_by(self, revision_here: u64, revision_there: u64) -> Self {
+        match self {
+            Self::Nowhere => self,
+            _ if revision_here == 1 => Self::There,
+            Self::Unknown if revision_there == 1 => Self::Here,
+            Self::Unknown | Self::BackHere => Self::Both,
+            _ => self,
+        }
+    }
+}
+
 /// The content of the file: hashes in hexadecimal, by subject. A subject is a policy file, an issuer or one part of an agent.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Record {
     /// The values that both clusters have had, oldest first.
     shared: BTreeMap<String, Vec<String>>,
@@ -40,7 +54,7 @@ struct Record {
 }
 
 /// The values that were the same in both clusters after the last import.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct LastImport {
     path: PathBuf,
     record: Record,
@@ -61,7 +75,7 @@ impl LastImport {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Record::default()),
             result => result.and_then(|text| Ok(serde_json::from_slice(&text)?)),
         };
-        let advice = "delete it; the import then reports what it cannot decide without it";
+        let advice = "delete it; without it, more differences count as conflicts";
         let mut record = record.map_err(|error| file(&path, &error).next(advice))?;
         Ok(Self {
             unfinished: std::mem::take(&mut record.planned),
@@ -70,10 +84,15 @@ impl LastImport {
         })
     }
 
+    /// Returns the subjects that an import has recorded and that begin with `prefix`.
+    pub(super) fn subjects<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a String> {
+        let subjects = self.record.shared.keys().chain(self.unfinished.keys());
+        subjects.filter(move |subject| subject.starts_with(prefix))
+    }
+
     /// Returns whether an import has recorded a subject that begins with `prefix`.
     pub(super) fn has_any(&self, prefix: &str) -> bool {
-        let mut subjects = self.record.shared.keys().chain(self.unfinished.keys());
-        subjects.any(|subject| subject.starts_with(prefix))
+        self.subjects(prefix).next().is_some()
     }
 
     /// Compares this cluster's value, `ours`, and the other one's with the record.

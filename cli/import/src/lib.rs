@@ -6,8 +6,10 @@ mod access;
 mod agents;
 pub mod batch;
 mod cluster;
+mod comparison;
 mod differences;
 mod env_text;
+mod issuers;
 mod json;
 mod last_import;
 mod loaders;
@@ -34,6 +36,7 @@ use symbolon_client::Client;
 use symbolon_recovery::revocation;
 
 use access::AccessImport;
+use comparison::Comparison;
 use differences::Differences;
 use last_import::LastImport;
 
@@ -73,6 +76,9 @@ pub struct Import {
     /// Also import its policies and agents; the agents keep their identities
     #[arg(long, requires = "from")]
     access: bool,
+    /// Do not compare policies and agents, even if an earlier import has brought them
+    #[arg(long, requires = "from", conflicts_with = "access")]
+    secrets_only: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -133,23 +139,31 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
     if import.access && to.is_some_and(|to| to != folder) {
         return Err(usage("--access cannot be combined with --to")
             .because("policies and suspensions would still name the old paths")
-            .next("import the folder without --access, and apply policies for its new paths: symbolon policy apply"));
+            .next(
+                "import the folder with --secrets-only, and apply policies for its new paths: symbolon policy apply",
+            ));
     }
     visibility::warn_of_hidden_secrets(&old, folder).await?;
     let mut plan = Plan::default();
-    let last_import = LastImport::read(&old, client, old_settings)?;
-    let is_repeated = last_import.has_any("");
-    // Even without --access, no new value may reach an imported agent that has been revoked since.
-    if import.access || is_repeated {
-        let access = AccessImport::compare(
-            (&old, client),
-            (import.access, now_ms()?),
-            last_import,
-            &mut plan.access_differences,
-        );
-        plan.access = Some(access.await?);
+    let mut is_first = false;
+    if !import.secrets_only && (import.access || old.roster().cluster != client.roster().cluster) {
+        let last_import = LastImport::read(&old, client, old_settings)?;
+        // Even without --access, no new value may reach an imported agent that has been revoked since.
+        if import.access || last_import.has_any("") || access::was_imported(&old, client).await? {
+            is_first = client.policies().await?.version == 0;
+            let (access, differences) = AccessImport::compare(Comparison {
+                old: &old,
+                new: client,
+                may_add: import.access,
+                is_held_back: false,
+                now_ms: now_ms()?,
+                last_import,
+                differences: Differences::default(),
+            })
+            .await?;
+            (plan.access, plan.access_differences) = (Some(access), differences);
+        }
     }
-    let is_first = plan.access.as_ref().is_some_and(AccessImport::adds_first_policies);
     let compare_secrets = async {
         let secrets = cluster::read(&old, folder, to).await?;
         if secrets.is_empty() && !import.access {

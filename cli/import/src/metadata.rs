@@ -20,7 +20,7 @@ fn comparable_entries(metadata: &v1::MetadataReply) -> Entries<'_> {
         .iter()
         .map(|entry| (entry.key.as_str(), entry.text.as_str()));
     entries
-        .filter(|(key, _)| ![origin::METADATA_KEY, LEAKED_KEY, LEAKED_BEFORE_KEY].contains(key))
+        .filter(|(key, _)| !origin::is_local_key(key) && ![LEAKED_KEY, LEAKED_BEFORE_KEY].contains(key))
         .collect()
 }
 
@@ -42,7 +42,7 @@ pub(super) fn merge(
     let Some(stored) = stored else { return change };
     compare_settings(path, source, stored, differences);
     for entry in &stored.custom {
-        if entry.key != origin::METADATA_KEY && !change.set.contains_key(&entry.key) {
+        if !origin::is_local_key(&entry.key) && !change.set.contains_key(&entry.key) {
             differences.note(format!(
                 "{path} has the metadata key {} only in this cluster",
                 entry.key
@@ -136,7 +136,7 @@ pub(super) fn renumber_leak_marks(metadata: &mut MetadataChange, origin: &Origin
 /// Returns the change that copies the custom metadata and the settings in `metadata` to a new secret.
 fn copy_of(metadata: &v1::MetadataReply) -> MetadataChange {
     let settings = metadata.settings.unwrap_or_default();
-    let entries = metadata.custom.iter().filter(|entry| entry.key != origin::METADATA_KEY);
+    let entries = metadata.custom.iter().filter(|entry| !origin::is_local_key(&entry.key));
     MetadataChange {
         set: entries.map(|entry| (entry.key.clone(), entry.text.clone())).collect(),
         replace: true,

@@ -10,8 +10,9 @@ use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
 /// restored cluster reuses version numbers, so each one comes with its time of creation, in hexadecimal milliseconds.
 pub(super) const METADATA_KEY: &str = "imported-from";
 
-/// The text with which an operator declares that no version of a secret was imported.
-pub(super) const NOT_IMPORTED: &str = "none";
+/// The key of the metadata entry with which an operator declares that, up to the version in its text, only the recorded
+/// versions were imported.
+pub(super) const CHECKED_KEY: &str = "import-checked";
 
 /// The number of versions that always fit into the metadata entry. One with as many may have lost older ones.
 pub(super) const VERSIONS_RECORDED_MIN: usize = 16;
@@ -34,9 +35,15 @@ fn recorded_pairs<'a>(stored: &'a v1::MetadataReply, secret_id: &str) -> Option<
     entry.text.strip_prefix(secret_id)
 }
 
-/// Returns whether an operator has declared that no version of `stored` was imported.
-pub(super) fn is_declared_own(stored: &v1::MetadataReply) -> bool {
-    recorded_pairs(stored, NOT_IMPORTED) == Some("")
+/// Returns the version up to which an operator has checked that `stored` has no unrecorded copy, or 0.
+pub(super) fn checked_version(stored: &v1::MetadataReply) -> u64 {
+    let entry = stored.custom.iter().find(|entry| entry.key == CHECKED_KEY);
+    entry.and_then(|entry| entry.text.parse().ok()).unwrap_or_default()
+}
+
+/// Returns whether a metadata entry is about imports into its own cluster, so that it is never copied.
+pub(super) fn is_local_key(key: &str) -> bool {
+    [METADATA_KEY, CHECKED_KEY].contains(&key)
 }
 
 fn entries_hash(pairs: &str) -> Option<&str> {

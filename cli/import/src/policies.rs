@@ -8,6 +8,7 @@ use symbolon_client::{Client, v1};
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
 
+use crate::comparison::Comparison;
 use crate::differences::Differences;
 use crate::last_import::{Changed, LastImport};
 
@@ -81,64 +82,45 @@ fn recorded(name: &str, files: &Files) -> (String, Vec<u8>) {
     )
 }
 
-/// What comparing the policies has found.
-pub(super) enum Update {
-    None,
-    /// The command that gives this cluster the changes of the other one.
-    Apply(v1::SetPolicies),
-    /// The changes must wait. Even a file without a conflict may grant access that only the others limit.
-    HeldBack,
-}
-
-/// Compares the policies of `old` with those of this cluster, `new`. `namesakes` are the agents of `old` whose names other
-/// agents have here. Unless `may_change`, any change is held back.
+/// Returns the command that gives this cluster the other one's changes of policies, if there are any and they may be
+/// applied. `namesakes` are the other cluster's agents whose names other agents have here.
 pub(super) async fn compare(
-    (old, new): (&Client, &Client),
-    (namesakes, may_change): (&[v1::Principal], bool),
-    last_import: &mut LastImport,
-    differences: &mut Differences,
-) -> Result<Update, Error> {
-    let (old_policies, new_policies) = (old.policies().await?, new.policies().await?);
+    comparison: &mut Comparison<'_>,
+    namesakes: &[v1::Principal],
+) -> Result<Option<v1::SetPolicies>, Error> {
+    let (old_policies, new_policies) = (comparison.old.policies().await?, comparison.new.policies().await?);
+    if old_policies.version == 0 {
+        return Ok(None);
+    }
     let previous = new_policies.version;
     let (theirs, ours) = (files(&old_policies.sources), files(&new_policies.sources));
-    let mut conflicts = Vec::new();
-    let merged = if old_policies.version == 0 {
-        return Ok(Update::None);
-    } else if previous == 0 || theirs == ours {
+    record_absent_files(&mut comparison.last_import, [&theirs, &ours]);
+    let merged = if previous == 0 || theirs == ours {
         for (subject, value) in theirs.keys().map(|name| recorded(name, &theirs)) {
-            last_import.plan(&subject, &value);
+            comparison.last_import.plan(&subject, &value);
         }
         theirs
     } else {
-        let histories = fetch_related_histories((old, &old_policies), (new, &new_policies), last_import).await?;
-        merge(&histories, last_import, (differences, &mut conflicts))
+        let histories = fetch_related_histories(comparison, [&old_policies, &new_policies]).await?;
+        merge(&histories, &mut comparison.last_import, &mut comparison.differences)
     };
-
-    for (name, text) in merged.iter().filter(|(name, text)| ours.get(*name) != Some(text)) {
-        // The policies that `symbolon allow` writes also test the agent's id.
-        let is_named = |agent: &&v1::Principal| {
-            text.matches(&format!("\"{}\"", agent.name)).count() > text.matches(&hex::encode(&agent.id)).count()
-        };
-        conflicts.extend(namesakes.iter().filter(is_named).map(|agent| {
-            format!(
-                "the policy file {name} names {}, which is another agent in this cluster; remove that agent, or apply the \
-                 file yourself: symbolon policy apply",
-                agent.name
-            )
-        }));
-    }
-    if !may_change && merged != ours {
-        conflicts.push("the other cluster has changed its policies; import them too: --access".to_owned());
-    }
-    if !conflicts.is_empty() {
-        conflicts
-            .into_iter()
-            .for_each(|text| differences.permission_conflict(text));
-        last_import.cancel(SUBJECT_PREFIX);
-        return Ok(Update::HeldBack);
-    }
     if merged == ours && previous != 0 {
-        return Ok(Update::None);
+        return Ok(None);
+    }
+
+    report_namesakes((&merged, &ours), namesakes, &mut comparison.differences);
+    let needs_signatures = previous != 0 && comparison.new.operators().await?.policy_signatures > 1;
+    if !comparison.may_add || needs_signatures {
+        let advice = match needs_signatures {
+            true => "an import has only one signature, so repeat that: symbolon policy apply",
+            false => "import them with --access, or leave all access alone with --secrets-only",
+        };
+        let text = format!("the other cluster has changed its policies; {advice}");
+        comparison.differences.permission_conflict(text);
+    }
+    if !comparison.may_grant("the change of policies") {
+        comparison.last_import.cancel(SUBJECT_PREFIX);
+        return Ok(None);
     }
     let names: BTreeSet<&String> = merged.keys().chain(ours.keys()).filter(|_| previous != 0).collect();
     for name in names {
@@ -148,43 +130,71 @@ pub(super) async fn compare(
             (_, None) => "removed",
             _ => "changed",
         };
-        differences.note(format!("the policy file {name} will be {action}"));
+        comparison
+            .differences
+            .note(format!("the policy file {name} will be {action}"));
     }
     let sources = merged.into_iter().map(|(name, text)| v1::PolicySource { name, text });
-    Ok(Update::Apply(v1::SetPolicies {
+    Ok(Some(v1::SetPolicies {
         previous,
         sources: sources.collect(),
     }))
 }
 
-/// Fetches the histories of the other cluster and of this one. Fails if nothing shows that they have a common origin.
+/// Records that both clusters have removed a file, so that adding it again counts as a change.
+fn record_absent_files(last_import: &mut LastImport, clusters: [&Files; 2]) {
+    let is_absent = |subject: &&String| {
+        let name = subject.strip_prefix(SUBJECT_PREFIX).unwrap_or(subject);
+        clusters.iter().all(|files| !files.contains_key(name))
+    };
+    let absent: Vec<String> = last_import
+        .subjects(SUBJECT_PREFIX)
+        .filter(is_absent)
+        .cloned()
+        .collect();
+    for subject in absent {
+        last_import.compare(&subject, b"", b"");
+    }
+}
+
+/// Reports the files that would give an agent of this cluster the permissions of its namesake.
+fn report_namesakes((merged, ours): (&Files, &Files), namesakes: &[v1::Principal], differences: &mut Differences) {
+    for (name, text) in merged.iter().filter(|(name, text)| ours.get(*name) != Some(text)) {
+        // The policies that `symbolon allow` writes also test the agent's id.
+        let is_named = |agent: &&v1::Principal| {
+            text.matches(&format!("\"{}\"", agent.name)).count() > text.matches(&hex::encode(&agent.id)).count()
+        };
+        for agent in namesakes.iter().filter(is_named) {
+            differences.permission_conflict(format!(
+                "the policy file {name} names {}, which is another agent in this cluster; remove that agent, or apply the \
+                 file yourself: symbolon policy apply",
+                agent.name
+            ));
+        }
+    }
+}
+
+/// Fetches the histories of the other cluster and of this one. Fails if policies are to be imported, and nothing shows
+/// that they have a common origin.
 async fn fetch_related_histories(
-    (old, old_policies): (&Client, &v1::PoliciesReply),
-    (new, new_policies): (&Client, &v1::PoliciesReply),
-    last_import: &LastImport,
+    comparison: &Comparison<'_>,
+    [old_policies, new_policies]: [&v1::PoliciesReply; 2],
 ) -> Result<[PolicyHistory; 2], Error> {
-    let old_history = PolicyHistory::fetch(old, old_policies).await?;
-    let new_history = PolicyHistory::fetch(new, new_policies).await?;
-    if !last_import.has_any(SUBJECT_PREFIX) && !new_history.shares_a_file_with(&old_history) {
+    let old_history = PolicyHistory::fetch(comparison.old, old_policies).await?;
+    let new_history = PolicyHistory::fetch(comparison.new, new_policies).await?;
+    let is_related = comparison.last_import.has_any(SUBJECT_PREFIX) || new_history.shares_a_file_with(&old_history);
+    if comparison.may_add && !is_related {
         return Err(
             usage("this cluster has policies of its own, which differ from the other cluster's")
-                .because(
-                    "if they were imported, the other cluster's nodes run a build that cannot show earlier policies",
-                )
-                .next(
-                    "upgrade those nodes; or omit --access, and merge them: symbolon --context OLD policy show --text",
-                ),
+                .because("if they were imported, the other cluster's nodes run a build that cannot show earlier policies")
+                .next("upgrade those nodes; or use --secrets-only, and merge them: symbolon --context OLD policy show --text"),
         );
     }
     Ok([old_history, new_history])
 }
 
 /// Returns the files that `new` should have.
-fn merge(
-    [old, new]: &[PolicyHistory; 2],
-    last_import: &mut LastImport,
-    (differences, conflicts): (&mut Differences, &mut Vec<String>),
-) -> Files {
+fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differences: &mut Differences) -> Files {
     let has_record = last_import.has_any(SUBJECT_PREFIX);
     let mut merged = new.current.clone();
     let names: BTreeSet<&String> = old.current.keys().chain(new.current.keys()).collect();
@@ -213,7 +223,7 @@ fn merge(
                 "the policy file {name} was changed or removed in this cluster, and stays so"
             ));
         } else {
-            conflicts.push(format!(
+            differences.permission_conflict(format!(
                 "the policy file {name} differs, and both clusters may have changed it; make it the same in both \
                  (symbolon policy show --text)"
             ));
@@ -263,27 +273,28 @@ mod tests {
             (&["1", "2", "3"], &["2", "1"], "1", true),
             (&["1", "2", "3"], &["1", "2", "1"], "1", true),
         ] {
-            let (histories, mut conflicts) = ([history(old), history(new)], Vec::new());
-            let merged = merge(
-                &histories,
-                &mut LastImport::default(),
-                (&mut Differences::default(), &mut conflicts),
+            let (histories, mut differences) = ([history(old), history(new)], Differences::default());
+            let merged = merge(&histories, &mut LastImport::default(), &mut differences);
+            let found = (
+                merged.get("a.cedar").map_or("", String::as_str),
+                differences.has_outdated_permissions,
             );
-            let found = (merged.get("a.cedar").map_or("", String::as_str), !conflicts.is_empty());
             assert_eq!(found, (expected, has_conflict), "{old:?} into {new:?}");
         }
     }
 
     #[test]
     fn a_file_that_no_import_has_recorded_is_never_removed() {
-        let (mut last_import, mut conflicts) = (LastImport::default(), Vec::new());
+        let (mut last_import, mut differences) = (LastImport::default(), Differences::default());
         last_import.compare("policies/other.cedar", b"", b"");
         let histories = [history(&["hold", ""]), history(&["hold"])];
-        let merged = merge(
-            &histories,
-            &mut last_import,
-            (&mut Differences::default(), &mut conflicts),
-        );
-        assert_eq!((merged.len(), conflicts.len()), (1, 1));
+        let merged = merge(&histories, &mut last_import, &mut differences);
+        assert!(merged.len() == 1 && differences.has_outdated_permissions);
+
+        // The same holds if it was imported once, and then removed in both clusters.
+        last_import.compare("policies/a.cedar", b"text hold", b"text hold");
+        record_absent_files(&mut last_import, [&Files::new(); 2]);
+        let histories = [history(&["hold", ""]), history(&["hold", "", "hold"])];
+        assert_eq!(merge(&histories, &mut last_import, &mut differences).len(), 1);
     }
 }

@@ -34,6 +34,9 @@ fn by_path(changes: &[Change]) -> BTreeMap<&str, Vec<&Change>> {
 /// Adds the steps for secrets and erased people.
 pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan) -> Result<(), Error> {
     let later_by_path = by_path(&changes.later);
+    let all_changes = changes.lost.iter().chain(&changes.later);
+    let metadata_changes = all_changes.filter(|change| change.action == "writeMetadata");
+    let reconfigured: BTreeSet<&str> = metadata_changes.map(|change| change.subject.as_str()).collect();
     let mut new_people = 0;
     let mut erased_folders = BTreeSet::new();
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
@@ -91,7 +94,13 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 plan.revocations.push(Revocation::erase(path));
                 erased_folders.insert(values_folder);
             }
-            _ => plan_versions(path, (&lost, later), stored, changes.is_certain, plan),
+            _ => {
+                let certainty = Certainty {
+                    of_changes: changes.is_certain,
+                    of_limit: !reconfigured.contains(path),
+                };
+                plan_versions(path, (&lost, later), stored, certainty, plan);
+            }
         }
     }
     let is_lost_write = |change: &&Change| matches!(change.effect(), Effect::Written(1));
@@ -177,10 +186,12 @@ enum Fate {
     /// It was written or undeleted since the loss.
     Wanted,
     Kept,
+    /// Newer versions have exceeded the number that the secret keeps, if that number was the same as now.
+    Displaced,
     /// The version lies between others that one command has deleted, and the entry does not say more.
     PossiblyDeleted,
     Deleted,
-    /// The version lies between others that one command has destroyed, or newer ones have exceeded the secret's limit.
+    /// The version lies between others that one command has destroyed, and the entry does not say more.
     PossiblyDestroyed,
     Destroyed,
 }
@@ -198,7 +209,7 @@ fn fate_of(version: &v1::VersionInfo, limit: u64, lost: &[&Change], later: &[&Ch
         _ if fate == Fate::Destroyed => fate,
         Effect::Destroyed(versions) if versions.includes(number) => Fate::Destroyed,
         Effect::Destroyed(versions) if versions.range().contains(&number) => Fate::PossiblyDestroyed,
-        Effect::Written(written) if limit != 0 && number + limit <= written => Fate::PossiblyDestroyed,
+        Effect::Written(written) if limit != 0 && number + limit <= written => fate.max(Fate::Displaced),
         Effect::Deleted(versions) if versions.includes(number) => fate.max(Fate::Deleted),
         Effect::Deleted(versions) if versions.range().contains(&number) => fate.max(Fate::PossiblyDeleted),
         Effect::Undeleted(versions) if versions.includes(number) => Fate::Kept,
@@ -212,11 +223,20 @@ fn fate_of(version: &v1::VersionInfo, limit: u64, lost: &[&Change], later: &[&Ch
     }
 }
 
+/// How much is known about the lost changes of one secret.
+#[derive(Clone, Copy)]
+struct Certainty {
+    /// Whether t logs have them.
+    of_changes: bool,
+    /// Whether the number of versions that the secret keeps has stayed the same.
+    of_limit: bool,
+}
+
 fn plan_versions(
     path: &str,
     (lost, later): (&[&Change], &[&Change]),
     stored: Option<v1::MetadataReply>,
-    is_certain: bool,
+    certainty: Certainty,
     plan: &mut Plan,
 ) {
     let (mut to_destroy, mut to_delete, mut to_check, mut perhaps_kept) =
@@ -237,12 +257,16 @@ fn plan_versions(
                 plan.advise(path, advice);
             }
             Fate::Wanted | Fate::Kept => continue,
-            Fate::Destroyed if is_certain => {
+            Fate::Displaced if !certainty.of_limit && !is_replaced_by_revoked => {
+                to_check.push(number);
+                continue;
+            }
+            Fate::Destroyed if certainty.of_changes => {
                 to_destroy.push(number);
                 continue;
             }
             // Nothing is destroyed on a guess, or on the word of one node.
-            Fate::Destroyed | Fate::PossiblyDestroyed => to_check.push(number),
+            Fate::Destroyed | Fate::PossiblyDestroyed | Fate::Displaced => to_check.push(number),
             Fate::PossiblyDeleted => perhaps_kept.extend((!version.deleted).then_some(number)),
             Fate::Deleted => {}
         }
@@ -259,7 +283,8 @@ fn plan_versions(
     }
     if let Some(versions) = describe_versions(&to_check) {
         let advice = format!(
-            "{versions} may have been destroyed, so deleting may not be enough: symbolon destroy {path} --versions N"
+            "{versions} may have been destroyed. If not, undelete what this command has deleted; if so: symbolon destroy \
+             {path} --versions N"
         );
         plan.advise(path, advice);
     }

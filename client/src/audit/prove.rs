@@ -145,6 +145,7 @@ impl ProofFetcher<'_> {
         let is_later = |signed: &SignedGap| reply.boot_counter < signed.gap.boot_counter;
         if let Some(signed) = gaps.iter().rfind(may_cover)
             && !gaps.iter().filter(may_cover).any(is_later)
+            && self.was_cluster_restored().await
             && !self.log_has_boot_of(receipt).await
         {
             let message = format!("node {} no longer has its entry {entry}", self.node);
@@ -177,6 +178,13 @@ impl ProofFetcher<'_> {
             ))
             .next(KEEP_RECEIPT);
         Some(error)
+    }
+
+    /// Returns whether t nodes report a restore of the whole cluster.
+    async fn was_cluster_restored(&self) -> bool {
+        let statuses = self.client.status().await.into_iter();
+        let restores = statuses.filter_map(|(_, status)| status.ok()?.restore);
+        restores.filter(|restore| restore.with_cluster).count() >= usize::from(self.client.roster().threshold)
     }
 
     /// Returns whether the node lists the boot that signed `receipt` among its own. It is false if this client may not ask.

@@ -1,0 +1,56 @@
+//! The state of one comparison of two clusters' policies, issuers and agents.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use symbolon_cli_common::failure::Error;
+use symbolon_client::Client;
+use symbolon_wire::Code;
+
+use crate::differences::Differences;
+use crate::last_import::LastImport;
+
+/// What the comparisons of policies, issuers and agents share.
+#[derive(Clone)]
+pub(super) struct Comparison<'a> {
+    /// The cluster to import from.
+    pub(super) old: &'a Client,
+    pub(super) new: &'a Client,
+    /// Whether the user has asked for policies, and for the issuers and agents that `new` lacks.
+    pub(super) may_add: bool,
+    /// Whether permissions are in conflict. Every change that could grant something then waits, because what limits it in
+    /// `old` may be missing in `new`.
+    pub(super) is_held_back: bool,
+    pub(super) now_ms: u64,
+    pub(super) last_import: LastImport,
+    pub(super) differences: Differences,
+}
+
+impl Comparison<'_> {
+    /// Returns whether `subject`, which `new` lacks, may be added. If not, this says why.
+    pub(super) fn may_add(&mut self, subject: &str) -> bool {
+        if !self.may_add {
+            self.differences.note(format!(
+                "{subject} exists only in the other cluster; to import it: --access"
+            ));
+        }
+        self.may_add && self.may_grant(&format!("the import of {subject}"))
+    }
+
+    /// Returns whether `change`, which could grant access, may be applied. If not, this says why.
+    pub(super) fn may_grant(&mut self, change: &str) -> bool {
+        if self.is_held_back {
+            self.differences
+                .note(format!("{change} waits until the conflicts are resolved"));
+        }
+        !self.is_held_back
+    }
+}
+
+/// Returns those of `ids` that a cluster has revoked, or `None` if its nodes run a build that cannot tell.
+pub(super) async fn revoked(client: &Client, ids: Vec<Bytes>) -> Result<Option<BTreeSet<Bytes>>, Error> {
+    match client.revoked(&ids).await {
+        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => Ok(None),
+        result => result.map(Some),
+    }
+}

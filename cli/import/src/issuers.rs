@@ -1,0 +1,140 @@
+//! Compares the OIDC issuers of another cluster with those of this one. An imported issuer keeps its id, because the ids
+//! of the jobs that log in through it derive from that.
+
+use symbolon_cli_common::failure::Error;
+use symbolon_client::{Client, v1};
+use symbolon_recovery::revocation::Revocation;
+use symbolon_wire::v1::command_body::Payload;
+use symbolon_wire::{Code, Message as _};
+
+use crate::comparison::{Comparison, revoked};
+use crate::last_import::Changed;
+
+/// Returns a cluster's issuers, each with its revision.
+pub(super) async fn issuers_of(client: &Client) -> Result<Vec<(v1::SetIssuer, u64)>, Error> {
+    let issuers = match client.issuers().await {
+        // Builds without logins do not know this request.
+        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => Vec::new(),
+        result => result?.issuers,
+    };
+    let with_revision = |issuer: v1::Issuer| {
+        Some((
+            v1::SetIssuer {
+                previous: 0,
+                ..issuer.set?
+            },
+            issuer.revision,
+        ))
+    };
+    Ok(issuers.into_iter().filter_map(with_revision).collect())
+}
+
+/// Returns the subject under which an import records an issuer.
+fn subject(issuer: &v1::SetIssuer) -> String {
+    format!("issuers/{}", hex::encode(&issuer.id))
+}
+
+/// Returns the issuers to add to this cluster or to change in it, and adds everything else to the differences.
+pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::SetIssuer>, Error> {
+    let (originals, mut issuers) = (issuers_of(comparison.old).await?, issuers_of(comparison.new).await?);
+    let ids = |issuers: &[(v1::SetIssuer, u64)]| issuers.iter().map(|(issuer, _)| issuer.id.clone()).collect();
+    let removed_there = revoked(comparison.old, ids(&issuers)).await?;
+    let removed_here = revoked(comparison.new, ids(&originals)).await?.unwrap_or_default();
+    issuers.retain(|(issuer, _)| {
+        let is_removed = removed_there.as_ref().map(|ids| ids.contains(&issuer.id));
+        originals.iter().any(|(original, _)| original.id == issuer.id) || stays(issuer, is_removed, comparison)
+    });
+
+    let mut to_write = Vec::new();
+    for (original, original_revision) in originals {
+        let name = format!("issuers/{}", original.name);
+        let previous = match issuers.iter().find(|(issuer, _)| issuer.name == original.name) {
+            None if removed_here.contains(&original.id) => {
+                comparison
+                    .differences
+                    .note(format!("{name} is skipped because it was removed in this cluster"));
+                None
+            }
+            None => comparison.may_add(&name).then_some(0),
+            Some((issuer, revision)) if issuer.id == original.id => {
+                should_follow((issuer, *revision), (&original, original_revision), comparison).then_some(*revision)
+            }
+            // The old policies would give access to the jobs of another identity provider.
+            Some((issuer, _)) if issuer.url != original.url && comparison.may_add => {
+                comparison.differences.permission_conflict(format!(
+                    "both clusters have an issuer {}, with different URLs; remove this one's, or merge the policies \
+                     yourself and use --secrets-only",
+                    original.name
+                ));
+                None
+            }
+            Some(_) => {
+                comparison
+                    .differences
+                    .note(format!("{name} has this cluster's own settings, and keeps them"));
+                None
+            }
+        };
+        if let Some(previous) = previous {
+            comparison
+                .last_import
+                .plan(&subject(&original), &original.encode_to_vec());
+            to_write.push(v1::SetIssuer { previous, ..original });
+        }
+    }
+    Ok(to_write)
+}
+
+/// Handles an issuer that the other cluster does not list. Returns whether it stays.
+fn stays(issuer: &v1::SetIssuer, is_removed_there: Option<bool>, comparison: &mut Comparison<'_>) -> bool {
+    let name = format!("issuers/{}", issuer.name);
+    let differences = &mut comparison.differences;
+    match is_removed_there {
+        Some(true) => {
+            let payload = Payload::RemoveIssuer(v1::RemoveIssuer { id: issuer.id.clone() });
+            differences
+                .revocations
+                .push(Revocation::command(&name, "remove", payload));
+        }
+        Some(false) => differences.note(format!("{name} exists only in this cluster")),
+        None if comparison.last_import.has_any(&subject(issuer)) => differences.permission_conflict(format!(
+            "{name} was imported, and the other cluster no longer has it: symbolon issuer remove {}",
+            issuer.name
+        )),
+        None => differences.conflict(format!(
+            "{name} exists only in this cluster, and the other one's build cannot tell whether it was removed there; \
+             upgrade its nodes, or remove the issuer if it was imported"
+        )),
+    }
+    is_removed_there != Some(true)
+}
+
+/// Returns whether `issuer` should get the settings of `original`, from which it was imported.
+fn should_follow(
+    (issuer, revision): (&v1::SetIssuer, u64),
+    (original, original_revision): (&v1::SetIssuer, u64),
+    comparison: &mut Comparison<'_>,
+) -> bool {
+    let name = format!("issuers/{}", issuer.name);
+    let changed = comparison
+        .last_import
+        .compare(&subject(issuer), &issuer.encode_to_vec(), &original.encode_to_vec());
+    match changed.refined_by(revision, original_revision) {
+        Changed::Nowhere => {}
+        Changed::There => {
+            // The jobs of an issuer keep their permissions if only its keys change, and the old keys may have leaked.
+            let with_new_keys = v1::SetIssuer {
+                keys: original.keys.clone(),
+                ..issuer.clone()
+            };
+            return with_new_keys == *original || comparison.may_grant(&format!("the change of {name}"));
+        }
+        Changed::Here => comparison
+            .differences
+            .note(format!("{name} has this cluster's own settings, and keeps them")),
+        _ => comparison.differences.permission_conflict(format!(
+            "{name} differs, and both clusters may have changed it; make it the same in both: symbolon issuer add"
+        )),
+    }
+    false
+}
