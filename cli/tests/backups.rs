@@ -192,10 +192,13 @@ async fn wrong_destinations_and_damaged_backups_are_rejected() {
 
     // Only this node's old backups are removed.
     world.back_up(2);
-    world.expect_exit(0, "touch backups/notes.txt backups/node-1-20200101T000000Z.tar");
+    world.expect_exit(
+        0,
+        "cd backups; touch notes.txt node-1-00000000-20210101T000000Z.tar node-1-$(ls | cut -d- -f3)-20200101T000000Z.tar",
+    );
     world.back_up(1);
-    let names = world.expect_exit(0, "ls backups");
-    assert!(names.lines().count() == 3 && !names.contains("-2020"), "{names}");
+    let names = world.expect_exit(0, "ls backups; rm backups/node-1-00000000-*");
+    assert!(names.lines().count() == 4 && !names.contains("-2020"), "{names}");
 
     let path = world.path(world.expect_exit(0, "ls backups/node-1-*").trim());
     let mut bytes = fs::read(&path).unwrap();

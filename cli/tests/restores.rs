@@ -4,6 +4,7 @@
 use std::net::UdpSocket;
 
 use serde_json::Value;
+use symbolon_client::PutOptions;
 use symbolon_devcluster::Spec;
 use symbolon_devcluster::limits::READY_TIMEOUT;
 
@@ -79,6 +80,43 @@ impl World {
             self.metric(node, "symbolon_audit_anchored").await >= size
         })
         .await;
+    }
+
+    async fn with_frequent_snapshots() -> Self {
+        let world = Self::with(Spec {
+            snapshot_entries: Some(1_000),
+            ..Spec::default()
+        })
+        .await;
+        world.ok(&["policy", "apply", "policies"]);
+        world
+    }
+
+    /// Writes 32 bytes to `path`, and then other secrets until `node` has purged that write from its log. The writer's
+    /// sealing session is used up by then, so no node can decrypt its fragment again.
+    async fn write_until_purged(&self, node: u16, path: &str) {
+        let operator = self.cluster.operator().await.unwrap();
+        let first = operator.put(path, &[7; 32], PutOptions::default()).await.unwrap();
+        let paths: Vec<String> = (0..500).map(|number| format!("load/{number}")).collect();
+        let writes: Vec<_> = paths
+            .iter()
+            .map(|path| (path, b"value", PutOptions::default()))
+            .collect();
+        while self.metric(node, "symbolon_purged_index").await.unwrap() <= first.index as f64 {
+            assert!(operator.put_many(&writes).await.iter().any(Result::is_ok));
+        }
+    }
+
+    /// Exports the audit logs once all of them have the only change with this action.
+    async fn export_after(&self, action: &str, directory: &str) {
+        eventually("all nodes have logged the change", async || {
+            let changes = self.records(&["audit", "search", "--action", action]);
+            changes
+                .first()
+                .is_some_and(|change| change["entries"].as_array().unwrap().len() == 3)
+        })
+        .await;
+        self.ok(&["audit", "export", "--to", directory]);
     }
 
     async fn restore_and_start(&mut self, node: u16) {
@@ -307,7 +345,7 @@ async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
     world.expect_exit(
         0,
         "echo -n new | symbolon put prod/replaced -; symbolon destroy prod/replaced --versions 2 --yes; \
-         symbolon agent change kept --owner another; \
+         symbolon agent change kept --owner another; echo -n paused | symbolon put rotation/secrets/db -; \
          echo -n new | symbolon put prod/leaked -; symbolon destroy prod/leaked --versions 1 --yes; \
          symbolon metadata set prod/key --max-versions 1; \
          symbolon agent suspend suspended; symbolon agent remove removed; symbolon delete prod/deleted --all; \
@@ -347,6 +385,7 @@ async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
         "registerAgent",
         "prod/leaked: its newest version is lost",
         "--max-versions",
+        "if it was paused",
     ] {
         assert!(output.contains(step), "{step} is not in\n{output}");
     }
@@ -484,14 +523,7 @@ async fn recover_spares_what_was_done_since_the_restore_and_no_receipt_blames_a_
         0,
         "symbolon destroy prod/corrected --versions 2 --yes; symbolon agent remove reused",
     );
-    eventually("all nodes have logged the last change", async || {
-        let changes = world.records(&["audit", "search", "--action", "removeAgent"]);
-        changes
-            .first()
-            .is_some_and(|change| change["entries"].as_array().unwrap().len() == 3)
-    })
-    .await;
-    world.ok(&["audit", "export", "--to", "before"]);
+    world.export_after("removeAgent", "before").await;
     NODES.into_iter().for_each(|node| world.restore(node));
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
     world.expect_exit(
@@ -515,5 +547,189 @@ async fn recover_spares_what_was_done_since_the_restore_and_no_receipt_blames_a_
     assert!(
         world.can_read(&world.path("reused"), "prod/corrected")
             && world.can_read(&world.path("reused"), "prod/limited")
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_restore_hides_no_loss_and_recover_keeps_the_keys_of_a_rule_set() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.add_bots(&["removed"]);
+    world.add_patient();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.expect_exit(
+        0,
+        "symbolon data rekey clinic; symbolon destroy data/clinic/keys --versions 1 --yes; symbolon agent remove removed",
+    );
+    world.export_after("removeAgent", "export").await;
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    (0..30).for_each(|_| world.put("prod/key", b"value"));
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+
+    let new = World::with(Spec::default()).await;
+    new.add_old_context(&world, &world.cluster.paths().identity("op-1"));
+    new.expect_output(8, "symbolon import --from old --access --yes", "was restored");
+
+    // One damaged log does not make the others useless.
+    let recover = "symbolon recover --from export --yes";
+    world.expect_output(
+        0,
+        &format!("truncate -s 100 export/node-2/leaves; {recover}"),
+        "symbolon data rekey clinic",
+    );
+    assert!(!world.can_read(&world.path("removed"), "prod/key"));
+    world.expect_exit(0, "symbolon data rekey clinic");
+    world.wait_for_replication();
+    world.expect_output(0, recover, "destroy version 1");
+    world.expect_exit(0, "symbolon data hide clinic patients.csv | cmp - copy.csv");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_beside_a_stale_disk_and_a_lost_one_counts_as_a_loss() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.add_bots(&["removed"]);
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    world.back_up(1);
+    world.cluster.stop(2).await.unwrap();
+    world.ok(&["agent", "remove", "removed"]);
+    for node in [1, 3] {
+        let export = format!(
+            "rm -rf {node}; symbolon audit export --node {node} --to {node}; grep -q removeAgent {node}/leaves"
+        );
+        eventually("the export has the removal", async || {
+            world.line(&export).output().unwrap().status.success()
+        })
+        .await;
+    }
+    world.cluster.kill(3).unwrap();
+    world.restore(1);
+    for node in [1, 2] {
+        world.cluster.start(node).unwrap();
+    }
+    for node in [1, 2] {
+        world.wait_for_warning(&format!("node {node} is booting")).await;
+    }
+    world.expect_exit(0, "symbolon operator override 3");
+    world.wait_for_warning("symbolon recover --from").await;
+    eventually("recover succeeds", async || {
+        world
+            .run(&["recover", "--from", "1", "--from", "3", "--yes"])
+            .status
+            .success()
+    })
+    .await;
+    assert!(!world.can_read(&world.path("removed"), "prod/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_whose_key_has_too_few_fragments_gets_a_new_one_and_can_still_be_erased() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.add_patient();
+    world.back_up(1);
+    world.back_up(2);
+    let hide = "symbolon data hide clinic late.csv 2>/dev/null";
+    // A rule set with the same keys shows the path of this person's key.
+    let key_path = world.expect_exit(
+        0,
+        "printf 'id,name\\n7,Late Patient\\n' >late.csv; \
+         for name in keys rules; do symbolon get data/clinic/$name | symbolon put data/twin/$name - >/dev/null; done; \
+         symbolon data hide twin late.csv >/dev/null 2>&1; symbolon list data/twin/people --recursive --field path",
+    );
+    let key_path = key_path.lines().next().unwrap().replace("twin", "clinic");
+    world.write_until_purged(3, &key_path).await;
+    world.back_up(3);
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    eventually("the key is lost", async || {
+        let read = world.run(&["get", &key_path, "--reveal"]);
+        text(&read.stderr).matches("SY0508").count() == 2
+    })
+    .await;
+    world.expect_output(0, &format!("{hide} | symbolon data reveal clinic -"), "Late Patient");
+    world.expect_exit(0, "symbolon data erase clinic 7 --yes");
+    assert_eq!(world.expect_exit(0, hide), "id,name\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_catches_up_from_a_snapshot_although_the_third_one_is_lost() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    world.cluster.kill(3).unwrap();
+    world.ok(&["operator", "lost", "3"]);
+    world.back_up(2);
+    world.write_until_purged(1, "prod/later").await;
+    world.restore(2);
+    world.cluster.start(2).unwrap();
+    eventually("both nodes serve", async || {
+        world.run(&["get", "prod/key", "--reveal"]).status.success()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_erasure() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.back_up(1);
+    world.add_bots(&["thief"]);
+    world.add_patient();
+    world.wait_until_anchored(1).await;
+    world.restore_and_start(1).await;
+    world.back_up(3);
+    world.cluster.stop(2).await.unwrap();
+    world.expect_exit(0, "symbolon agent suspend thief; symbolon data erase clinic 55 --yes");
+    eventually("node 1 has logged the erasure", async || {
+        world
+            .ok(&["audit", "tail", "--node", "1", "-o", "jsonl"])
+            .contains(r#""action":"destroy""#)
+    })
+    .await;
+
+    // Nodes 2 and 3 continue without those changes.
+    world.cluster.kill(1).unwrap();
+    world.restore(3);
+    for node in [2, 3] {
+        world.cluster.start(node).unwrap();
+    }
+    for node in [2, 3] {
+        world.wait_for_warning(&format!("node {node} is booting")).await;
+    }
+    world.ok(&["operator", "override", "1"]);
+    (0..30).for_each(|_| world.put("prod/key", b"value"));
+    world.cluster.start(1).unwrap();
+    let export = "symbolon audit export --node 1 --to frozen-1";
+    world.wait_for_warning(export).await;
+    world.expect_exit(0, export);
+    world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "this person was erased");
+    assert!(!world.can_read(&world.path("thief"), "prod/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_that_an_earlier_build_has_opened_is_not_dated_again() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(1);
+    world.restore(1);
+    let mark = world.cluster.paths().data(1).join("restored-unopened");
+    let content = std::fs::read(&mark).unwrap();
+    world.cluster.start(1).unwrap();
+    world.wait_for_warning("symbolon audit gap record 1").await;
+    let gap = world.records(&["audit", "gap", "list"]).remove(0);
+    world.put("prod/key", b"value");
+
+    // An earlier build would have left the mark.
+    world.cluster.stop(1).await.unwrap();
+    std::fs::write(mark, content).unwrap();
+    world.cluster.start(1).unwrap();
+    world.wait_for_warning("symbolon audit gap record 1").await;
+    let again = world.records(&["audit", "gap", "list"]).remove(0);
+    assert_eq!(
+        (&again["until"], &again["surviving"]),
+        (&gap["until"], &gap["surviving"])
     );
 }

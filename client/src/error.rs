@@ -123,6 +123,8 @@ pub struct Report {
     pub culprits: Vec<Culprit>,
     /// The encoded command, if the code is [`Code::OutcomeUnknown`]. The same bytes may be sent again.
     pub unknown_outcome_command: Option<Bytes>,
+    /// Whether a read has failed because so many nodes lack their fragments that the version cannot be repaired.
+    pub are_fragments_lost: bool,
 }
 
 /// The error of a failed client call. It displays as a complete message, with lines for the causes (`because`), the
@@ -142,6 +144,7 @@ impl Error {
             audit: None,
             culprits: Vec::new(),
             unknown_outcome_command: None,
+            are_fragments_lost: false,
         }))
     }
 

@@ -98,7 +98,7 @@ async fn restore_and_verify(config: &Config, source: Source, room: &Room) -> Res
         opened = fragments.opened,
         without = match fragments.missing {
             0 => String::new(),
-            missing => format!("; {missing} versions have none here, the other nodes hold theirs"),
+            missing => format!("; {missing} versions have none here"),
         },
         size = audit.size(),
         completeness = match audit.kept_from() {

@@ -94,6 +94,12 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
         status.fragments_missing,
     );
     line(
+        "fragments_counting",
+        "gauge",
+        "1 while this node counts its fragments, so that the last count may be outdated",
+        status.counting.into(),
+    );
+    line(
         "fragments_unproven",
         "gauge",
         "Versions whose fragment was recovered from other nodes and cannot be proven, at the last count",

@@ -508,15 +508,9 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
         reserve_bytes: config.reserve_mib << 20,
         ..store_options(state_key)?
     };
+    let is_just_restored = backup::times::is_unopened(&config.data);
     let store = Arc::new(Store::open(&config.data.join(backup::STORE_DIR), options)?);
-    let genesis_chain = Arc::new(Rosters::since(loaded_rosters.genesis().clone()));
-    let rosters = newest_rosters(&store, &genesis_chain, loaded_rosters)?;
-    let roster = rosters.newest();
-    if roster.node(config.node).is_none() {
-        return Err(StartError::Replaced.into());
-    }
-
-    if Event::UnopenedRestore.time_ms(&config.data) != 0 {
+    if is_just_restored {
         record_restore(
             &store,
             config.node,
@@ -524,8 +518,15 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
             store.audit()?.size(),
         )
         .await?;
-        Event::UnopenedRestore.forget(&config.data)?;
+        backup::times::remove_unopened_mark(&config.data)?;
     }
+    let genesis_chain = Arc::new(Rosters::since(loaded_rosters.genesis().clone()));
+    let rosters = newest_rosters(&store, &genesis_chain, loaded_rosters)?;
+    let roster = rosters.newest();
+    if roster.node(config.node).is_none() {
+        return Err(StartError::Replaced.into());
+    }
+
     let (boot, leaf) = next_boot(&store, roster, &token, config.node).await?;
 
     let socket = match socket {

@@ -1,4 +1,5 @@
-//! Removes temporary directories if a signal ends the command, because they may hold the PIN or fill the node's disk.
+//! Removes temporary and incomplete files if a signal ends the command. They may hold the PIN, fill the node's disk, or
+//! pass for a backup.
 
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;
@@ -6,32 +7,32 @@ use signal_hook::iterator::Signals;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The directories to remove. It is `None` until the signals are handled.
-static DIRECTORIES: Mutex<Option<Vec<PathBuf>>> = Mutex::new(None);
+/// The files and directories to remove. It is `None` until the signals are handled.
+static PATHS: Mutex<Option<Vec<PathBuf>>> = Mutex::new(None);
 
-/// While this value exists, SIGINT, SIGTERM and SIGHUP remove a directory before they end the process.
+/// While this value exists, SIGINT, SIGTERM and SIGHUP remove a file or directory before they end the process.
 #[must_use]
 pub(crate) struct RemovedOnSignal(PathBuf);
 
 impl RemovedOnSignal {
-    /// Protects `directory`, which need not exist yet.
-    pub(crate) fn new(directory: &Path) -> io::Result<Self> {
-        let mut directories = DIRECTORIES.lock();
-        if directories.is_none() {
+    /// Protects `path`, which need not exist yet.
+    pub(crate) fn new(path: &Path) -> io::Result<Self> {
+        let mut paths = PATHS.lock();
+        if paths.is_none() {
             let signals = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP].map(|signal| signal as i32);
             let mut signals = Signals::new(signals.into_iter().filter(|signal| !is_ignored(*signal)))?;
             std::thread::spawn(move || signals.forever().for_each(remove_all_and_exit));
         }
-        directories.get_or_insert_default().push(directory.to_owned());
-        Ok(Self(directory.to_owned()))
+        paths.get_or_insert_default().push(path.to_owned());
+        Ok(Self(path.to_owned()))
     }
 }
 
 impl Drop for RemovedOnSignal {
     /// After a signal, this waits for the end of the process, which must not exit before the removal is complete.
     fn drop(&mut self) {
-        if let Some(directories) = DIRECTORIES.lock().as_mut() {
-            directories.retain(|directory| *directory != self.0);
+        if let Some(paths) = PATHS.lock().as_mut() {
+            paths.retain(|path| *path != self.0);
         }
     }
 }
@@ -44,12 +45,20 @@ fn is_ignored(signal: i32) -> bool {
     mask.is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
 }
 
+/// Removes a file, or a directory with its contents.
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    match path.symlink_metadata()?.is_dir() {
+        true => std::fs::remove_dir_all(path),
+        false => std::fs::remove_file(path),
+    }
+}
+
 fn remove_all_and_exit(signal: i32) {
-    let directories = DIRECTORIES.lock();
-    for directory in directories.iter().flatten() {
+    let paths = PATHS.lock();
+    for path in paths.iter().flatten() {
         // The new name keeps the command from moving a partly removed store into place.
-        let discarded = directory.with_added_extension("discarded");
-        match std::fs::rename(directory, &discarded).and_then(|()| std::fs::remove_dir_all(&discarded)) {
+        let discarded = path.with_added_extension("discarded");
+        match std::fs::rename(path, &discarded).and_then(|()| remove(&discarded)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 eprintln!("warning: could not remove {}: {error}", discarded.display());
             }

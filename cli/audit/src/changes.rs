@@ -72,8 +72,10 @@ impl Versions {
 pub struct AgentChange {
     /// Whether all suspensions were lifted.
     pub is_resumed: bool,
-    /// Whether the keys were replaced, or the entry was cut off before it could say so.
+    /// Whether the keys were replaced.
     pub has_new_keys: bool,
+    /// Whether the entry was cut off, so that it may have replaced the keys or changed more than it says.
+    pub is_cut_off: bool,
     /// The new groups.
     pub groups: Option<Vec<String>>,
     /// The new expiry, in Unix milliseconds.
@@ -185,7 +187,12 @@ pub fn parse_suspension(text: &str) -> Option<Suspension> {
 fn parse_agent_change(text: &str) -> AgentChange {
     // The owner and the purpose are free text, and come after the other parts except for the last.
     let is_structured = |part: &&str| !part.starts_with("owner ") && !part.starts_with("purpose ");
-    let parts = || text.split("; ").take_while(is_structured);
+    let is_cut_off = text.ends_with('…');
+    let parts = || {
+        text.split("; ")
+            .take_while(is_structured)
+            .filter(|part| !part.ends_with('…'))
+    };
     let groups = parts().find_map(|part| part.strip_prefix("groups "));
     let names = |list: &str| {
         list.split(", ")
@@ -195,7 +202,8 @@ fn parse_agent_change(text: &str) -> AgentChange {
     };
     AgentChange {
         is_resumed: parts().next() == Some("resumed"),
-        has_new_keys: text.rsplit("; ").next() == Some("new keys") || text.ends_with('…'),
+        has_new_keys: text.rsplit("; ").next() == Some("new keys"),
+        is_cut_off,
         groups: groups.map(names),
         expires_ms: parts().find_map(|part| parse_time(part.strip_prefix("until ")?)),
     }
@@ -275,6 +283,7 @@ mod tests {
         let expected = AgentChange {
             is_resumed: true,
             has_new_keys: true,
+            is_cut_off: false,
             groups: Some(vec!["a".into(), "b".into()]),
             expires_ms: Some(9_000),
         };
@@ -284,6 +293,7 @@ mod tests {
             parse_agent_change("purpose x; resumed; groups admins"),
             AgentChange::default()
         );
-        assert!(parse_agent_change("purpose very long…").has_new_keys);
+        let cut_off = parse_agent_change("groups first, seco…");
+        assert!(cut_off.is_cut_off && !cut_off.has_new_keys && cut_off.groups.is_none());
     }
 }

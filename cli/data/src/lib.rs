@@ -20,6 +20,7 @@ mod session;
 
 pub use api::ApiFilter;
 pub use finder::Finder;
+pub use people::read_key;
 pub use prompts::PromptFilter;
 pub use rule_set::{RuleSet, rekey, rule_set_of_secret};
 pub use session::{Session, SessionOptions};

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use symbolon_cli_common::failure::{Error, local};
-use symbolon_client::{Client, PutOptions};
+use symbolon_client::{Client, Opened, PutOptions};
 use symbolon_crypto::provider::{Aead as _, Nonce, Portable};
 use symbolon_crypto::secret::Secret;
 use symbolon_tokenizer::{Person, PersonToken, StandIn, StandInKind};
@@ -48,13 +48,6 @@ pub(crate) struct People {
     purpose: String,
     /// Replacing the cache also discards the decisions that are still on their way.
     cache: Mutex<Arc<Cache>>,
-}
-
-fn first_version() -> PutOptions {
-    PutOptions {
-        cas: Some(0),
-        ..PutOptions::default()
-    }
 }
 
 impl People {
@@ -108,10 +101,12 @@ impl People {
 
     async fn read_or_create(&self, token: PersonToken) -> Result<Person, Error> {
         match self.read(token).await {
-            Err(error) if error.code == Code::NotFound => {}
+            Err(error) if error.code == Code::NotFound => self.create(token).await?,
+            Err(error) if error.are_fragments_lost => {
+                put_random_key(&self.client, &self.rule_set.person_path(token), 2).await?
+            }
             result => return result,
         }
-        self.create(token).await?;
         // Only a read is logged by t nodes, and another run may have created the key first.
         match self.read(token).await {
             #[cfg(feature = "sabotage")]
@@ -128,10 +123,10 @@ impl People {
         create_key(&self.client, &self.rule_set.person_path(token)).await
     }
 
-    /// Reads a person's key. Only version 1 counts, so nobody can give an erased person a new one.
+    /// Reads a person's key.
     pub(crate) async fn read(&self, token: PersonToken) -> Result<Person, Error> {
         let path = self.rule_set.person_path(token);
-        let secret = self.client.get(&path, Some(1), &self.purpose).await?;
+        let secret = read_key(&self.client, &path, &self.purpose).await?;
         let key = Secret::copy_from(secret.value.expose());
         let key = key.map_err(|_| Error::new(Code::Denied, format!("{path} does not hold a person's key")))?;
         Ok(Person::new(token, key))
@@ -157,7 +152,7 @@ impl People {
             let tokens: Vec<String> = values.keys().cloned().collect();
             let path = format!("{folder}/{}", person.storage_name(&tokens.join(" ")));
             if !existing.iter().any(|existing| existing.as_str() == path) {
-                put_once(&self.client, &path, &encrypt(&person, &values)?).await?;
+                put_once(&self.client, (&path, 1), &encrypt(&person, &values)?).await?;
             }
             if let Some(cached) = cache.lock().get_mut(&person.token()) {
                 cached.stored_tokens.extend(tokens);
@@ -175,7 +170,7 @@ impl People {
             .await?
         {
             let secret = match self.client.get(path.as_str(), Some(1), &self.purpose).await {
-                Err(error) if error.code == Code::NotFound => continue,
+                Err(error) if error.code == Code::NotFound || error.are_fragments_lost => continue,
                 secret => secret?,
             };
             let stored = decrypt(person, secret.value.expose()).into_iter().flatten();
@@ -187,14 +182,35 @@ impl People {
     }
 }
 
-/// Stores a random key for a person at `path`, unless there is or was one.
-pub(crate) async fn create_key(client: &Client, path: &str) -> Result<(), Error> {
-    let key = Secret::<32>::random(&mut rand::rng());
-    put_once(client, path, key.expose()).await
+/// Reads the person's key at `path`. It is version 1, so nobody can give an erased person a new one. Version 2 counts only
+/// if a restore has lost the fragments of version 1.
+pub async fn read_key(client: &Client, path: &str, purpose: &str) -> Result<Opened, Error> {
+    match client.get(path, Some(1), purpose).await {
+        Err(error) if error.are_fragments_lost => match client.get(path, Some(2), purpose).await {
+            Err(missing) if missing.code == Code::NotFound => Err(error),
+            replacement => replacement,
+        },
+        result => result,
+    }
 }
 
-async fn put_once(client: &Client, path: &str, value: &[u8]) -> Result<(), Error> {
-    match client.put(path, value, first_version()).await {
+/// Stores a random key for a person at `path`, unless there is or was one.
+pub(crate) async fn create_key(client: &Client, path: &str) -> Result<(), Error> {
+    put_random_key(client, path, 1).await
+}
+
+async fn put_random_key(client: &Client, path: &str, version: u64) -> Result<(), Error> {
+    let key = Secret::<32>::random(&mut rand::rng());
+    put_once(client, (path, version), key.expose()).await
+}
+
+/// Writes `version` of the secret at `path`, unless another run has.
+async fn put_once(client: &Client, (path, version): (&str, u64), value: &[u8]) -> Result<(), Error> {
+    let options = PutOptions {
+        cas: Some(version - 1),
+        ..PutOptions::default()
+    };
+    match client.put(path, value, options).await {
         Err(error) if error.code != Code::Conflict => Err(error),
         _ => Ok(()),
     }

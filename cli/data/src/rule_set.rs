@@ -216,7 +216,7 @@ pub async fn rekey(rule_set: &RuleSet, client: &Client) -> Result<(), Error> {
     ));
     say(&format!(
         "  next     tokenize existing copies again, so that they join with new ones\n           \
-         symbolon destroy {} --version {}   (afterwards, nobody can undo the numbers in old copies)",
+         symbolon destroy {} --versions {}   (afterwards, nobody can undo the numbers in old copies)",
         rule_set.path("keys"),
         keys.version
     ));

@@ -7,7 +7,7 @@ use crate::nodes::{Answer, median};
 /// The last restore of the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterRestore {
-    /// When t nodes had been restored, in Unix milliseconds.
+    /// When t nodes, or all that report it, had been restored, in Unix milliseconds.
     pub time_ms: u64,
     /// When the last of the nodes was restored, in Unix milliseconds, according to that node alone.
     pub last_node_ms: u64,
@@ -19,12 +19,13 @@ pub struct ClusterRestore {
 }
 
 impl ClusterRestore {
-    /// Returns the restore of the whole cluster that t nodes report, if there is one.
+    /// Returns the restore of the whole cluster, if a node reports one. Only one node knows of it if the other disks
+    /// were declared lost or have survived, and a false report can only make operators check for lost revocations.
     pub fn of(answers: &[Answer]) -> Option<Self> {
         let restores = statuses(answers).filter_map(|(_, status)| status.restore);
         let mut restores: Vec<RestoreStatus> = restores.filter(|restore| restore.with_cluster).collect();
         restores.sort_unstable_by_key(|restore| restore.restored_ms);
-        let time_ms = restores.get(answers.len() / 2)?.restored_ms;
+        let time_ms = restores.get(answers.len() / 2).or(restores.last())?.restored_ms;
         let indices = restores.iter().map(|restore| restore.surviving_index);
         Some(Self {
             time_ms,

@@ -32,7 +32,9 @@ fn histories(changes: &[Change]) -> BTreeMap<&str, History<'_>> {
         match change.effect() {
             Effect::AgentRegistered => history.registration = Some(change),
             Effect::AgentChanged(AgentChange {
-                has_new_keys: false, ..
+                has_new_keys: false,
+                is_cut_off: false,
+                ..
             }) if history.registration.is_some() => {}
             _ if history.registration.is_some() => history.is_successor_revoked = true,
             Effect::AgentSuspended(suspension) => history.suspensions.push(suspension),
@@ -43,6 +45,7 @@ fn histories(changes: &[Change]) -> BTreeMap<&str, History<'_>> {
                 let combined = &mut history.change;
                 combined.is_resumed |= update.is_resumed;
                 combined.has_new_keys |= update.has_new_keys;
+                combined.is_cut_off |= update.is_cut_off;
                 combined.groups = update.groups.or(combined.groups.take());
                 combined.expires_ms = update.expires_ms.or(combined.expires_ms);
             }
@@ -74,7 +77,8 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
     let unchanged = History::default();
     for (name, lost) in histories(&changes.lost) {
         let later = later_histories.get(name).unwrap_or(&unchanged);
-        let was_revoked = lost.is_removed || lost.change.has_new_keys || !lost.suspensions.is_empty();
+        let was_revoked =
+            lost.is_removed || lost.change.has_new_keys || lost.change.is_cut_off || !lost.suspensions.is_empty();
         if later.registration.is_some() {
             if was_revoked || lost.is_successor_revoked {
                 let advice = "an agent of this name was revoked, and the name was registered again since; check that it \
@@ -172,6 +176,13 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
         let advice = format!(
             "its old keys are back, so it stays suspended until: symbolon agent rekey {name} FILE.pub, and then: symbolon \
              agent resume {name}"
+        );
+        plan.advise(name, advice);
+    } else if lost.change.is_cut_off && !later.change.is_resumed {
+        needs_full_suspension = true;
+        let advice = format!(
+            "the entry of a lost change is too long to show whether it replaced its keys, so it is suspended; repeat that \
+             change from your own records, and then: symbolon agent resume {name}"
         );
         plan.advise(name, advice);
     }

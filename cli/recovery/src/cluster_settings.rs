@@ -54,14 +54,15 @@ pub(crate) async fn plan(
                 if is_last && !later.iter().any(is_like) && !secrets::is_rotation_record(&change.subject) {
                     plan.report(
                         change,
-                        "if it lowered --max-versions, the versions that it destroyed are back until you repeat it: \
-                         symbolon metadata set",
+                        "repeat it, because policies may depend on metadata, and versions that a lower --max-versions \
+                         destroyed are back: symbolon metadata set",
                     );
                 }
             }
             _ if ["withdraw", "refuse"].contains(&change.action.as_str()) => plan.report(
                 change,
-                "an approval for this agent may be active again, so withdraw it: symbolon approve --withdraw",
+                "an approval for this agent may be active again; its approver must withdraw it (symbolon approve \
+                 --withdraw), or suspend the agent until it ends",
             ),
             _ if BOOKKEEPING_ACTIONS.contains(&change.action.as_str()) => {}
             _ => plan.report(change, "repeat it if it is still needed"),

@@ -93,6 +93,12 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
     };
     let plan = make_plan(&client, &changes, &operators).await?;
     print_plan(&plan, settings)?;
+    if let Some(first) = changes.lost.first().filter(|_| recover.frozen.is_some()) {
+        let time = format_timestamp(first.log_time_ms);
+        say(&format!(
+            "the first lost change is from {time}, so the frozen node needs a backup from before then"
+        ));
+    }
     if changes.lost.is_empty() && changes.unconfirmed.is_empty() && recover.frozen.is_none() {
         say("warning: these logs have no change that the cluster lacks; check that this is the last export");
     }

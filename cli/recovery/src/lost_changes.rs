@@ -90,6 +90,7 @@ fn read_exports(client: &Client, directories: &[PathBuf], is_wanted: impl Fn(&Ch
     let threshold = usize::from(client.roster().threshold);
     let mut tally = Tally::default();
     let mut ends: Vec<(u64, u16)> = Vec::new();
+    let mut first_damage: Option<Error> = None;
     for directory in directories {
         let exports = if directory.is_file() {
             Vec::new()
@@ -108,7 +109,15 @@ fn read_exports(client: &Client, directories: &[PathBuf], is_wanted: impl Fn(&Ch
                 tally.add(&entry, &is_wanted);
                 Ok(())
             });
-            let (node, counts) = scanned.map_err(|error| error.because(format!("in {}", export.display())))?;
+            let (node, counts) = match scanned.map_err(|error| error.because(format!("in {}", export.display()))) {
+                // A log is verified before any of its entries is counted, and the other logs may be enough.
+                Err(error) if error.code == Code::AuditBroken => {
+                    say(&format!("warning: {} is left out: {}", export.display(), error.message));
+                    first_damage.get_or_insert(error);
+                    continue;
+                }
+                result => result?,
+            };
             warn_of_missing_entries(&export.display().to_string(), &counts);
             ends.push((end_ms, node));
         }
@@ -119,6 +128,9 @@ fn read_exports(client: &Client, directories: &[PathBuf], is_wanted: impl Fn(&Ch
     let mut nodes = BTreeSet::new();
     ends.retain(|(_, node)| nodes.insert(*node));
     let Some((end_ms, _)) = ends.get(threshold - 1) else {
+        if let Some(error) = first_damage {
+            return Err(error.next("add an earlier export with another --from; nothing was changed"));
+        }
         let found = format_count(nodes.len(), "node", "nodes");
         return Err(usage(format!(
             "these are the logs of {found}, but {threshold} are needed; nothing was changed"

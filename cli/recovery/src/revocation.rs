@@ -78,6 +78,11 @@ impl Revocation {
         Self::new(key_path, "erase the person".to_owned(), Operation::Erase)
     }
 
+    /// Returns whether this erases a person.
+    pub fn is_erasure(&self) -> bool {
+        matches!(self.operation, Operation::Erase)
+    }
+
     fn new(subject: &str, action: String, operation: Operation) -> Self {
         Self {
             subject: subject.to_owned(),

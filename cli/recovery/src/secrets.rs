@@ -16,6 +16,12 @@ use crate::lost_changes::LostChanges;
 use crate::plan::Plan;
 use crate::revocation::{Revocation, describe_versions};
 
+/// How the paths of the records of rotations begin.
+const ROTATION_RECORDS: &str = "rotation/secrets/";
+
+/// The advice for an erasure that only one log has.
+const ERASE_AGAIN: &str = "this person was erased; if your records confirm that: symbolon data erase RULE-SET ID";
+
 pub(crate) fn is_about_secret(change: &Change) -> bool {
     matches!(
         change.effect(),
@@ -51,13 +57,26 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             let command = format!("symbolon undelete {path} --versions {}", versions.join(","));
             plan.advise(path, format!("versions had been undeleted: {command}"));
         }
-        if newest_write(&lost).is_some_and(|(_, is_readable)| is_readable) {
+        let is_value_lost = newest_write(&lost).is_some_and(|(_, is_readable)| is_readable);
+        // Every version of these keys also holds the key for people's tokens, which nothing can replace.
+        if let Some(rule_set) = rule_set_of_keys(path).filter(|_| is_value_lost && !later.iter().any(is_write)) {
+            if !lost.iter().any(|change| change.effect() == Effect::Written(1)) {
+                let advice = format!("its new key is lost: symbolon data rekey {rule_set}, and then run this again");
+                plan.advise(path, advice);
+                continue;
+            }
+        } else if is_value_lost && path.starts_with(ROTATION_RECORDS) {
+            let authors: BTreeSet<&str> = lost.iter().map(|change| change.author.as_str()).collect();
+            let advice = format!(
+                "changes of this rotation by {} are lost; if it was paused, added or changed, repeat that before it runs: \
+                 symbolon rotation list",
+                Vec::from_iter(authors).join(" and ")
+            );
+            plan.advise(path, advice);
+        } else if is_value_lost {
             if values_folder.is_some() {
                 new_people += 1;
-            } else if !is_stored_values(path)
-                && !later.iter().any(is_write)
-                && !is_rewritten_record(client, path).await?
-            {
+            } else if !is_stored_values(path) && !later.iter().any(is_write) && !is_rotation_record(path) {
                 plan.advise(
                     path,
                     "its newest version is lost, so it has an older value or none; store it again",
@@ -88,10 +107,23 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         };
         let destroys_key =
             |change: &&Change| matches!(change.effect(), Effect::Destroyed(versions) if versions.includes(1));
-        match values_folder.filter(|_| changes.is_certain && lost.iter().any(destroys_key)) {
+        match values_folder.filter(|_| lost.iter().any(destroys_key)) {
             // Even a person whom this cluster has never seen, or has seen only since, must stay erased.
             Some(values_folder) if stored.as_ref().is_none_or(|key| !is_erased(key)) => {
-                plan.revocations.push(Revocation::erase(path));
+                if changes.is_certain {
+                    plan.revocations.push(Revocation::erase(path));
+                } else {
+                    plan.advise(path, ERASE_AGAIN);
+                    // A deleted key hides the person, and unlike an erasure, that can be undone.
+                    let versions = stored
+                        .iter()
+                        .flat_map(|key| &key.versions)
+                        .filter(|version| !version.deleted);
+                    plan.revocations.extend(Revocation::delete(
+                        path,
+                        versions.map(|version| version.version).collect(),
+                    ));
+                }
                 erased_folders.insert(values_folder);
             }
             _ => {
@@ -105,7 +137,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
     }
     let is_lost_write = |change: &&Change| matches!(change.effect(), Effect::Written(1));
     for change in changes.lost.iter().filter(is_lost_write) {
-        if let ["data", rule_set, "keys"] = change.subject.split('/').collect::<Vec<_>>().as_slice() {
+        if let Some(rule_set) = rule_set_of_keys(&change.subject) {
             let advice = format!(
                 "this rule set is lost. If you add it again, people get other tokens, so erase its erased people again by \
                  their ids: symbolon data erase {rule_set} ID"
@@ -124,18 +156,13 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
 
 /// Returns whether a secret is the record of a rotation, which the gateway updates at each run.
 pub(crate) fn is_rotation_record(path: &str) -> bool {
-    path == "rotation/overdue" || path.starts_with("rotation/secrets/")
+    path == "rotation/overdue" || path.starts_with(ROTATION_RECORDS)
 }
 
-/// Returns whether a secret is the record of a rotation that still exists, so that the next run writes it again.
-async fn is_rewritten_record(client: &Client, path: &str) -> Result<bool, Error> {
-    if !is_rotation_record(path) {
-        return Ok(false);
-    }
-    match client.metadata(path).await {
-        Err(error) if matches!(error.code, Code::NotFound | Code::Denied) => Ok(false),
-        result => result.map(|_| true),
-    }
+/// Returns the name of the rule set whose keys are at `path`.
+fn rule_set_of_keys(path: &str) -> Option<&str> {
+    let name = path.strip_prefix("data/")?.strip_suffix("/keys")?;
+    (!name.contains('/')).then_some(name)
 }
 
 /// Returns the versions whose last change, lost or later, is a lost undeletion.

@@ -240,7 +240,15 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
             )),
         );
     }
-    let result = while_waiting("fetching and verifying", audit::export(&client, node, to)).await?;
+    let status = while_waiting("querying the node", client.node_status(node)).await;
+    let result = if status.is_ok_and(|status| status.state == "frozen") {
+        say(&format!(
+            "warning: node {node} is frozen, so its log is not compared with the other nodes' anchors"
+        ));
+        while_waiting("fetching and verifying", audit::export_unanchored(&client, node, to)).await?
+    } else {
+        while_waiting("fetching and verifying", audit::export(&client, node, to)).await?
+    };
     print_hint();
     print_verification(&result, settings)
 }

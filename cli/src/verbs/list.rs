@@ -12,6 +12,7 @@ use symbolon_cli_common::session::{connect, connect_without_deadline, secret_pat
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{ms, parse_past, timestamp_json};
 use symbolon_client::{Client, Code};
+use symbolon_data::erase::values_folder_of_key;
 use symbolon_wire::limits::LIST_MAX;
 use symbolon_wire::path::Path;
 
@@ -151,6 +152,16 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
             false => client.lost_fragments().await,
         }
     };
+    let statuses = while_waiting("querying every node", client.status()).await;
+    let counting = statuses
+        .iter()
+        .filter(|(_, status)| status.as_ref().is_ok_and(|status| status.counting));
+    let counting: Vec<u16> = counting.map(|(node, _)| *node).collect();
+    for node in &counting {
+        say(&format!(
+            "warning: node {node} is still counting its fragments, so it may lack more"
+        ));
+    }
     let answers = while_waiting("querying every node", request).await;
     let mut versions: BTreeMap<(String, u64), Vec<u16>> = BTreeMap::new();
     let (mut last_error, mut any_answered) = (None, false);
@@ -186,6 +197,7 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
     let roster = client.roster();
     let tolerated_losses = roster.nodes.len() - usize::from(roster.threshold);
     let unreadable_count = versions.values().filter(|nodes| nodes.len() > tolerated_losses).count();
+    let has_person_key = versions.keys().any(|(path, _)| values_folder_of_key(path).is_some());
     let records: Vec<Record> = versions
         .into_iter()
         .map(|((path, version), nodes)| {
@@ -194,6 +206,7 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
         })
         .collect();
     let empty_message = match unproven {
+        _ if !counting.is_empty() => "none is known so far",
         true => "each node can prove its fragments",
         false => "each node has its fragment of every version",
     };
@@ -205,6 +218,12 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
             say(&format!(
                 "warning: too few nodes have their fragments of {values}, which can no longer be read"
             ));
+            if has_person_key {
+                say(
+                    "warning: do not destroy a version in data/NAME/people, because that erases the person; the next \
+                     symbolon data hide gives them a new key",
+                );
+            }
         }
     } else if !records.is_empty() {
         say(

@@ -10,7 +10,7 @@
 //! | `leaves` | the leaves, each as u32be(length) ‖ protobuf; length 0 for a leaf whose archive the node did not have |
 //! | `hashes` | the leaves' RFC 9162 hashes, 32 bytes each: they lead to the same root, so a changed leaf can be named |
 
-use super::{Audited, Defect, Verifier, fetch_and_verify};
+use super::{AnchorReports, Audited, Defect, Verifier, fetch_anchor_reports, fetch_and_verify};
 use crate::client::Client;
 use crate::error::Error;
 use crate::hello::Boot;
@@ -68,6 +68,19 @@ fn damaged_export_error(path: &Path, error: &io::Error) -> Error {
 /// # Errors
 /// As [`super::verify`]; [`Code::Local`], which names the file. Files written until then are kept for inspection.
 pub async fn export(client: &Client, node: u16, dir: &Path) -> Result<Audited, Error> {
+    write_export(client, node, fetch_anchor_reports(client, node).await, dir).await
+}
+
+/// Does what [`export`] does, without comparing the log with its anchors. This is for a frozen node, whose anchors and
+/// gaps the other nodes may not share. Only that node vouches for the result.
+///
+/// # Errors
+/// As [`export`].
+pub async fn export_unanchored(client: &Client, node: u16, dir: &Path) -> Result<Audited, Error> {
+    write_export(client, node, AnchorReports::default(), dir).await
+}
+
+async fn write_export(client: &Client, node: u16, reports: AnchorReports, dir: &Path) -> Result<Audited, Error> {
     fs::create_dir(dir).map_err(|error| io_error(dir, &error))?;
     let create = |name: &str| {
         let path = dir.join(name);
@@ -77,7 +90,7 @@ pub async fn export(client: &Client, node: u16, dir: &Path) -> Result<Audited, E
     };
     let mut leaves = create(LEAVES_FILE)?;
     let mut hashes = create(HASHES_FILE)?;
-    let fetched_log = fetch_and_verify(client, node, |leaf, hash| {
+    let fetched_log = fetch_and_verify(client, node, reports, |leaf, hash| {
         write_framed(&mut leaves, leaf.map_or(&[], |leaf| leaf))
             .map_err(|error| io_error(&dir.join(LEAVES_FILE), &error))?;
         hashes

@@ -7,7 +7,7 @@ mod gaps;
 mod proof;
 mod prove;
 
-pub use export::{export, verify_dir};
+pub use export::{export, export_unanchored, verify_dir};
 pub use gaps::{SignedGap, gaps};
 pub use proof::{
     Anchored, BadProof, PROOF_FORMAT, Proof, ProofFile, Proven, RECEIPT_FORMAT, ReceiptFile, SignedReply, Statement,
@@ -292,7 +292,7 @@ impl Verifier {
 /// # Errors
 /// [`Code::AuditBroken`], with the first bad entry if it is known; the node's own errors.
 pub async fn verify(client: &Client, node: u16) -> Result<Audited, Error> {
-    fetch_and_verify(client, node, |_, _| Ok(()))
+    fetch_and_verify(client, node, fetch_anchor_reports(client, node).await, |_, _| Ok(()))
         .await
         .map(|fetched_log| fetched_log.audited)
 }
@@ -351,16 +351,15 @@ enum Entry<'a> {
 }
 
 /// Fetches and verifies `node`'s audit log. `on_leaf` is called with every encoded entry and its hash, or with the hash
-/// alone if the entry is archived.
+/// alone if the entry is archived. `reports` must be fetched first, because the checkpoint must cover their anchors.
 async fn fetch_and_verify(
     client: &Client,
     node: u16,
+    reports: AnchorReports,
     mut on_leaf: impl FnMut(Option<&Bytes>, &Hash) -> Result<(), Error>,
 ) -> Result<VerifiedLog, Error> {
     let to_error = |defect: Defect| defect.to_error(node);
     let mut verifier = Verifier::new(client.roster().cluster, node);
-    // Fetch the anchor before the checkpoint, which must then cover it.
-    let reports = fetch_anchor_reports(client, node).await;
     let signed_roots = reports.roots;
     let fetch = |index| {
         client.audit(

@@ -297,7 +297,12 @@ impl ReadOperation<'_> {
             threshold: self.client.threshold(),
             refusal_threshold: self.client.refusal_threshold(),
         };
+        let lacking = failures
+            .iter()
+            .filter(|(_, failure)| failure.error().code == Code::NoValidFragment);
+        let are_fragments_lost = lacking.count() >= summary.refusal_threshold;
         let mut error = error_from_failures(&summary, failures, culprits);
+        error.are_fragments_lost = are_fragments_lost;
         if error.code == Code::NoQuorum && !lagging_nodes.is_empty() {
             // These nodes are up, and wait for a leader.
             error.code = Code::NotFresh;

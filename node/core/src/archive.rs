@@ -158,7 +158,7 @@ impl Archive {
         let end = first + leaves.len() as u64;
         for (path, range) in files
             .into_iter()
-            .filter(|(_, range)| (first..end).contains(&range.start))
+            .filter(|(path, range)| path.extension().is_none() && (first..end).contains(&range.start))
         {
             let set_aside = || {
                 let content = fs::read(&path)?;
@@ -178,37 +178,32 @@ impl Archive {
     /// Reads archived audit entries from the archive file that contains index `first`. Stops at the end of that file,
     /// or at the first entry that does not match its hash in `hashes`.
     pub(crate) fn entries(&self, first: u64, hashes: &[Hash]) -> Vec<Bytes> {
-        let contents = self
-            .file_containing(first)
-            .and_then(|(path, begin)| Ok((read_archive_file(&path)?, begin)));
-        let (leaves, begin) = match contents {
-            Ok(contents) => contents,
-            Err(reason) => {
-                tracing::debug!(%reason, first, "cannot read an archived entry");
-                return Vec::new();
-            }
+        let read = |(path, range): (PathBuf, Range<u64>)| {
+            let leaves = read_archive_file(&path)
+                .inspect_err(|reason| tracing::debug!(%reason, first, "cannot read an archived entry"));
+            let offset = usize::try_from(first - range.start).unwrap_or(usize::MAX);
+            let candidates = leaves.unwrap_or_default().into_iter().skip(offset).zip(hashes);
+            let matching = candidates.take_while(|(leaf, hash)| leaf_hash(leaf) == **hash);
+            matching.map(|(leaf, _)| leaf).collect::<Vec<_>>()
         };
-        let offset = usize::try_from(first - begin).unwrap_or(usize::MAX);
-        let candidates = leaves.into_iter().skip(offset).zip(hashes);
-        candidates
-            .take_while(|(leaf, hash)| leaf_hash(leaf) == **hash)
-            .map(|(leaf, _)| leaf)
-            .collect()
+        // After a restore from a newer backup, a file that was set aside may match the log again.
+        let files = self
+            .files()
+            .inspect_err(|reason| tracing::debug!(%reason, "cannot list the archive"));
+        let candidates = files
+            .unwrap_or_default()
+            .into_iter()
+            .filter(|(_, range)| range.contains(&first));
+        candidates.map(read).max_by_key(Vec::len).unwrap_or_default()
     }
 
-    /// Returns the archive file that holds the audit log entry `index`, and the index of that file's first entry.
-    fn file_containing(&self, index: u64) -> io::Result<(PathBuf, u64)> {
-        let file = self.files()?.into_iter().find(|(_, range)| range.contains(&index));
-        let (path, range) = file.ok_or(io::ErrorKind::NotFound)?;
-        Ok((path, range.start))
-    }
-
-    /// Returns the archive's files, each with the indices of its entries.
+    /// Returns the archive's files, including those that were set aside, each with the indices of its entries.
     fn files(&self) -> io::Result<Vec<(PathBuf, Range<u64>)>> {
         let mut files = Vec::new();
         for file in self.directory.read_dir()? {
             let path = file?.path();
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+            let name = name.split_once(".before-restore-").map_or(name, |(name, _)| name);
             let range = name.strip_prefix("entries-").and_then(|range| range.split_once('-'));
             let range = range.and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
             files.extend(range.map(|range| (path, range)));
@@ -330,6 +325,11 @@ mod tests {
         paths.retain(|path| path.extension().is_some());
         assert_eq!(paths.len(), 1, "{paths:?}");
         assert_eq!(read_archive_file(&paths[0]).unwrap(), lost_entries);
+        assert_eq!(
+            archive.entries(256, &entries().1[256..]),
+            lost_entries,
+            "a newer backup needs them again"
+        );
     }
 
     #[test]

@@ -23,6 +23,8 @@ impl RequestContext<'_> {
             }
             return Ok(response::Result::Audit(match request.entries_only {
                 true => self.audit_entries(&request)?,
+                // It cannot record a gap either, and it offers this checkpoint to no other node.
+                false if self.has_only_a_gap() => self.entries_with_checkpoint(&request).await?,
                 false => self.signed_audit_entries(&request).await?,
             }));
         }
@@ -40,6 +42,17 @@ impl RequestContext<'_> {
     /// Returns entries with a checkpoint that covers them, and the boots that verify both.
     async fn signed_audit_entries(&self, request: &v1::AuditRequest) -> Result<v1::AuditReply, v1::Error> {
         self.require_intact_audit_log()?;
+        self.entries_with_checkpoint(request).await
+    }
+
+    /// Returns whether this node's log has lost entries, without being forked.
+    fn has_only_a_gap(&self) -> bool {
+        let is_contradicted = self.require_intact_audit_log().is_err();
+        let contradiction = self.member.audit_witness.contradiction();
+        is_contradicted && contradiction.is_some_and(|contradiction| contradiction.rollback.is_some())
+    }
+
+    async fn entries_with_checkpoint(&self, request: &v1::AuditRequest) -> Result<v1::AuditReply, v1::Error> {
         let checkpoint = self.member.audit.checkpoint(&self.member.boot).await;
         let checkpoint = checkpoint.map_err(audit_log_error)?;
         let reader = self.member.store.reader();

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use symbolon_consensus::TermAndLogEnd;
 use symbolon_custody::admission::{self, Admission, BootId, LogReport};
@@ -112,6 +113,8 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
         .map_or(0, |(_, index)| index)
         .max(member.published.load().applied);
     member.note_surviving_index(highest_applied.min(log_end)).await;
+    let has_lost_node = !(member.published.load().lost.is_empty() && lost_nodes.borrow().is_empty());
+    member.is_without_a_node.store(has_lost_node, Ordering::Relaxed);
     member.consensus.admit(report).await?;
     tracing::info!(term = position.term, last = ?position.last, "admitted: all other nodes have answered");
     member.set_serving_state(ServingState::Booting(WAITING_FOR_BOOT_KEYS.to_owned()));
@@ -177,6 +180,9 @@ pub(crate) async fn continue_without_nodes(
         ?lost,
         "operators allowed this node to participate without the lost nodes"
     );
+    for node in &lost {
+        member.note_rejoining_peer(*node).await;
+    }
     member.lost.send_replace(lost);
     Ok(response::Result::Reported(v1::Reported {}))
 }

@@ -161,7 +161,8 @@ pub fn claim(meta: &SnapshotMeta) -> Claim {
     }
 }
 
-/// A guard that accepts a snapshot only if t other nodes have signed it.
+/// A guard that accepts a snapshot only if t other nodes have signed it. While a node is lost, there may be fewer others,
+/// so a signature that this node made before it was restored counts too. Any t signers still include an honest one.
 pub struct Guard {
     /// The current roster.
     pub roster: Arc<Roster>,
@@ -178,6 +179,8 @@ pub struct Guard {
     /// Whether another node needs a snapshot, but too few nodes have signed the available one. The leader then proposes
     /// a new snapshot.
     pub snapshot_wanted: Arc<AtomicBool>,
+    /// Whether this node has joined consensus without a node that operators have declared lost.
+    pub is_without_a_node: Arc<AtomicBool>,
 }
 
 impl SnapshotGuard for Guard {
@@ -188,10 +191,16 @@ impl SnapshotGuard for Guard {
         };
         let evidence = v1::SnapshotEvidence::decode(evidence).map_err(|_| rejection("the evidence does not parse"))?;
         let key_of = |node: u16, counter: u64| self.boots.signing_key(node, counter);
+        // No node has the index 0.
+        let ignored_signer = if self.is_without_a_node.load(Ordering::Relaxed) {
+            0
+        } else {
+            self.node
+        };
         let checked = snapshots::check(
             &claim(meta),
             &evidence,
-            self.node,
+            ignored_signer,
             &self.roster,
             key_of,
             self.provider.as_ref(),
@@ -201,16 +210,15 @@ impl SnapshotGuard for Guard {
 
     fn evidence(&self, meta: &SnapshotMeta, to: u64) -> Option<Bytes> {
         let evidence = self.collected.lock().evidence(&claim(meta));
-        // The receiver's own signature, which it may have forgotten, does not count for it.
+        // The receiver counts its own signature only while a node is lost, so it may need another mark.
         let other_signatures = evidence
             .signatures
             .iter()
             .filter(|signature| u64::from(signature.node) != to);
         if other_signatures.count() < usize::from(self.roster.threshold) {
             self.snapshot_wanted.store(true, Ordering::Relaxed);
-            return None;
         }
-        Some(evidence.encode_to_vec().into())
+        (evidence.signatures.len() >= usize::from(self.roster.threshold)).then(|| evidence.encode_to_vec().into())
     }
 
     fn may_replace_state(&self, applied: u64) -> bool {

@@ -215,6 +215,8 @@ pub struct Member {
     pub(crate) unseal: Arc<dyn UnsealKeys>,
     /// What this node has found out about that restore.
     pub(crate) restore: RestoreState,
+    /// Whether this boot has joined consensus without a node that operators have declared lost.
+    pub(crate) is_without_a_node: Arc<AtomicBool>,
     /// When the newest complete backup of this node began, in Unix milliseconds, or 0 if none is known.
     pub backed_up_ms: AtomicU64,
     /// The address at which others reach this node, according to its configuration.

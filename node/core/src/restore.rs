@@ -57,6 +57,18 @@ fn earlier_restore(store: &Store, node: u16) -> Result<Option<(u64, u64)>, Store
         .map(|(status, remains)| (status.restored_ms, remains.surviving_entries(&recorded))))
 }
 
+/// Returns where the loss of an earlier restore of the whole cluster begins, if the backup was taken before operators had
+/// confirmed its steps. The revocations that it has lost may then still be missing.
+fn unconfirmed_surviving_index(store: &Store) -> Result<Option<u64>, StoreFault> {
+    let status = store
+        .local()
+        .get(RESTORE_KEY)?
+        .and_then(|bytes| v1::RestoreStatus::decode(bytes).ok());
+    let confirmed_ms = symbolon_state::restores::confirmed_ms(&ViewAdapter::new(&store.reader())).unwrap_or_default();
+    let unconfirmed = status.filter(|status| status.with_cluster && confirmed_ms < status.restored_ms);
+    Ok(unconfirmed.map(|status| status.surviving_index))
+}
+
 /// Records that the store of `node` was restored from a backup at `restored_ms`, with an audit log of `audit_size`
 /// entries. Call this when it is first opened afterwards.
 ///
@@ -66,6 +78,7 @@ pub async fn record_restore(store: &Store, node: u16, restored_ms: u64, audit_si
     let (earlier_restored_ms, earlier_audit_size) = earlier_restore(store, node)?.unzip();
     let status = v1::RestoreStatus {
         restored_ms,
+        surviving_index: unconfirmed_surviving_index(store)?.unwrap_or_default(),
         ..v1::RestoreStatus::default()
     };
     let remains = Remains {
@@ -143,7 +156,7 @@ impl Member {
         self.restore.status().is_some_and(|status| !status.rejoined)
     }
 
-    /// Notes that `node` says that it is rejoining. Once t nodes are, no majority has the log as it was.
+    /// Notes that `node` is rejoining too, or is lost. Once that holds for t nodes, no majority has the log as it was.
     pub(crate) async fn note_rejoining_peer(&self, node: u16) {
         self.update_restore(|status, peers| {
             peers.insert(node);

@@ -37,7 +37,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use symbolon_consensus::{
     AdmitError, Consensus, Durability, InitializeError, Settings, StateMachine, StoreFault, Transport,
@@ -280,6 +280,7 @@ impl Member {
 
         // Start consensus.
         snapshot_signatures::load_signatures(&store, (&roster, dyn_provider.as_ref()), &boots_seen, &snapshots)?;
+        let is_without_a_node = Arc::new(AtomicBool::new(false));
         let guard = Guard {
             roster: Arc::clone(&roster),
             node,
@@ -288,6 +289,7 @@ impl Member {
             collected: Arc::clone(&snapshots),
             heads: Arc::clone(&heads),
             snapshot_wanted: Arc::clone(&snapshot_wanted),
+            is_without_a_node: Arc::clone(&is_without_a_node),
         };
         settings.awaits_admission = true;
         settings.vital_kinds = &Kind::VITAL;
@@ -342,6 +344,7 @@ impl Member {
             duplicates: DuplicateProcesses::default(),
             unseal,
             restore,
+            is_without_a_node,
             backed_up_ms: AtomicU64::new(0),
             address,
             silent,

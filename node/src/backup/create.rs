@@ -6,6 +6,7 @@ use super::times::Event;
 use super::{BackupCommandError, KEY_FILE, Room, STORE_DIR, file_error, is_stream, sync};
 use crate::config::Config;
 use crate::key_file::KeyFile;
+use crate::temporary::{self, RemovedOnSignal};
 use crate::{clocks, live_copy, ownership, token};
 use std::fs::{File, TryLockError};
 use std::io::{self, IsTerminal};
@@ -42,13 +43,16 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<String, BackupCommand
     write_backup(config, &destination, to, || Ok(()))
 }
 
-/// Adds a backup whose name has the node and the time to `directory`. Only if that succeeds, it removes this node's
+/// Adds a backup whose name has the node, the start of the genesis hash and the time to `directory`. Only if that succeeds, it removes this node's
 /// oldest backups there, so that `keep` remain, or fewer if they crowd the node's own disk. Returns a summary for the user.
 pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize) -> Result<String, BackupCommandError> {
     require_outside_data(config, directory)?;
     token::create_data_directory(directory).map_err(file_error(directory))?;
     let _lock = lock_directory(directory)?;
-    let prefix = format!("node-{}-", config.node);
+    // Nodes of several clusters may share the directory.
+    let rosters = crate::rosters::load_for_member(config)
+        .map_err(|error| file_error(&config.data)(io::Error::other(error.to_string())))?;
+    let prefix = format!("node-{}-{:.8}-", config.node, hex::encode(rosters.genesis().hash));
     let dated_path = || {
         let time = format_time(clocks::wall_ms()).replace(['-', ':'], "");
         directory.join(format!("{prefix}{time}.tar"))
@@ -249,13 +253,19 @@ impl Destination<'_> {
                 let mut options = File::options();
                 let file = options.write(true).create_new(true).mode(0o600).open(path);
                 let file = file.map_err(file_error(path))?;
+                let _removal = RemovedOnSignal::new(path).map_err(file_error(path))?;
                 write_tar_file(contents, &file, path).inspect_err(|_| drop(std::fs::remove_file(path)))
             }
             Self::Directory(path) => {
                 token::create_data_directory(path).map_err(file_error(path))?;
+                let removals = top_level_paths(path).map(|written| RemovedOnSignal::new(&written));
+                let _removals = removals
+                    .into_iter()
+                    .collect::<io::Result<Vec<_>>>()
+                    .map_err(file_error(path))?;
                 write_directory(contents, path, &Room::at(path, config)?).inspect_err(|_| {
                     for written in top_level_paths(path) {
-                        let _ = std::fs::remove_dir_all(&written).or_else(|_| std::fs::remove_file(&written));
+                        let _ = temporary::remove(&written);
                     }
                 })
             }

@@ -2,7 +2,7 @@
 
 use super::archive::{self, Contents, Manifest};
 use super::create::format_time;
-use super::times::Event;
+use super::times::{self, Event};
 use super::{
     BackupCommandError, KEY_FILE, Room, STORE_DIR, file_error, is_stream, remove_working_directory, sync,
     working_directory,
@@ -62,7 +62,9 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: Option<&Path>) 
     let add_fragments = |backup: &Path| {
         if let Some(old_data) = old_data {
             let count = copy_fragments(old_data, backup).map_err(|error| {
-                let message = format!("{error}; correct --fragments-from, or omit it");
+                let message = format!(
+                    "{error}; --fragments-from must name an old data directory that the node's user owns (chown -R)"
+                );
                 file_error(old_data)(io::Error::other(message))
             })?;
             fragment_note = format!(", with {count} fragments from its old disk");
@@ -146,7 +148,7 @@ fn move_into_place(backup: &Path, data: &Path, taken_ms: Option<u64>) -> Result<
     let rename = |from: &Path, to: &Path| std::fs::rename(from, to).map_err(file_error(to));
     let now_ms = clocks::wall_ms();
     Event::Restore.record(data, now_ms)?;
-    Event::UnopenedRestore.record(data, now_ms)?;
+    times::mark_unopened(data, &backup.join(STORE_DIR))?;
     Event::Backup.record(data, taken_ms.unwrap_or_default())?;
     if rosters::path(backup).exists() {
         rename(&rosters::path(backup), &rosters::path(data))?;

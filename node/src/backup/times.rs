@@ -1,9 +1,10 @@
 //! Small files in the data directory that record when the node was backed up and restored.
 
-use super::{BackupCommandError, file_error, sync};
+use super::{BackupCommandError, STORE_DIR, file_error, sync};
 use std::fs::File;
 use std::io::Write as _;
 use std::path::Path;
+use symbolon_store::backup::store_version;
 
 /// An event whose last occurrence a file records, in milliseconds since 1970.
 #[derive(Clone, Copy)]
@@ -12,8 +13,6 @@ pub(crate) enum Event {
     Backup,
     /// The data was restored.
     Restore,
-    /// The data was restored, and the node has not opened its store since.
-    UnopenedRestore,
 }
 
 impl Event {
@@ -21,7 +20,6 @@ impl Event {
         match self {
             Self::Backup => "backed-up",
             Self::Restore => "restored",
-            Self::UnopenedRestore => "restored-unopened",
         }
     }
 
@@ -33,21 +31,39 @@ impl Event {
 
     /// Records the time of the event, atomically.
     pub(super) fn record(self, data: &Path, time_ms: u64) -> Result<(), BackupCommandError> {
-        let path = data.join(self.file_name());
-        let temporary = path.with_extension("new");
-        // Root may run this, and must not follow a link that the node's user has put there.
-        let _ = std::fs::remove_file(&temporary);
-        let write = |mut file: File| write!(file, "{time_ms}").and_then(|()| file.sync_all());
-        File::create_new(&temporary)
-            .and_then(write)
-            .map_err(file_error(&temporary))?;
-        std::fs::rename(&temporary, &path).map_err(file_error(&path))
+        replace_file(&data.join(self.file_name()), time_ms.to_string().as_bytes())
     }
+}
 
-    /// Removes the record of the event.
-    pub(crate) fn forget(self, data: &Path) -> Result<(), BackupCommandError> {
-        let path = data.join(self.file_name());
-        std::fs::remove_file(&path).map_err(file_error(&path))?;
-        sync(data)
-    }
+/// The file that marks a restored store until the node has recorded the restore in it. It holds the store's version,
+/// which changes whenever the store is opened.
+const UNOPENED_FILE: &str = "restored-unopened";
+
+/// Marks the store in the directory `store`, which is about to become that of `data`, as restored and not opened since.
+pub(super) fn mark_unopened(data: &Path, store: &Path) -> Result<(), BackupCommandError> {
+    replace_file(&data.join(UNOPENED_FILE), &store_version(store)?)
+}
+
+/// Returns whether the store was restored and nothing has opened it since. An earlier build would not remove the mark.
+pub(crate) fn is_unopened(data: &Path) -> bool {
+    let mark = std::fs::read(data.join(UNOPENED_FILE)).ok();
+    mark.is_some() && mark == store_version(&data.join(STORE_DIR)).ok()
+}
+
+/// Removes the mark of [`mark_unopened`].
+pub(crate) fn remove_unopened_mark(data: &Path) -> Result<(), BackupCommandError> {
+    let path = data.join(UNOPENED_FILE);
+    std::fs::remove_file(&path).map_err(file_error(&path))?;
+    sync(data)
+}
+
+fn replace_file(path: &Path, content: &[u8]) -> Result<(), BackupCommandError> {
+    let temporary = path.with_extension("new");
+    // Root may run this, and must not follow a link that the node's user has put there.
+    let _ = std::fs::remove_file(&temporary);
+    let write = |mut file: File| file.write_all(content).and_then(|()| file.sync_all());
+    File::create_new(&temporary)
+        .and_then(write)
+        .map_err(file_error(&temporary))?;
+    std::fs::rename(&temporary, path).map_err(file_error(path))
 }

@@ -105,6 +105,14 @@ impl ClosedStore {
     }
 }
 
+/// Returns bytes that change whenever the store in the directory `store` is opened for writing.
+///
+/// # Errors
+/// [`BackupError::File`].
+pub fn store_version(store: &Path) -> Result<Vec<u8>, BackupError> {
+    manifest_name(&store.join(DATABASE_DIRECTORY))
+}
+
 /// Returns whether another process has the store in the directory `store` open for writing.
 ///
 /// # Errors
@@ -222,10 +230,10 @@ pub fn copy_local_records(from: &Path, to: &Path, prefix: &[u8]) -> Result<u64, 
 
 fn existing_database(store: &Path) -> Result<PathBuf, BackupError> {
     let database = store.join(DATABASE_DIRECTORY);
-    if database.join(CURRENT_FILE).is_file() {
-        Ok(database)
-    } else {
-        Err(BackupError::NoStore { path: store.to_owned() })
+    match database.join(CURRENT_FILE).metadata() {
+        Ok(file) if file.is_file() => Ok(database),
+        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => Err(file_error(store)(error)),
+        _ => Err(BackupError::NoStore { path: store.to_owned() }),
     }
 }
 

@@ -29,6 +29,11 @@ pub(super) fn items(answers: &[Answer], statuses: &[(u16, &StatusReply)]) -> Vec
         items.push(item(Kind::Restore, text.to_owned(), "list --lost-fragments"));
     }
     for (node, status) in statuses {
+        if status.counting && status.restored_ms != 0 && status.state == "serving" {
+            let text =
+                format!("node {node} was restored, and is still counting its fragments; keep the others running");
+            items.push(item(Kind::NodeWarning, text, "status"));
+        }
         if status.backed_up_ms != 0 && status.clock_ms.saturating_sub(status.backed_up_ms) > BACKUP_OVERDUE_MS {
             let text = format!(
                 "node {node} was last backed up {}; on its machine, see: systemctl status symbolon-node-backup",
@@ -112,7 +117,8 @@ mod tests {
             restore_confirmed_ms,
             ..StatusReply::default()
         };
-        assert!(items_for([node(true, 0), node(false, 0), node(false, 0)]).is_empty());
+        assert!(items_for([node(false, 0), node(false, 0), node(false, 0)]).is_empty());
+        assert_eq!(items_for([node(true, 0), node(false, 0), node(false, 0)]).len(), 1);
         let items = items_for([node(true, 4), node(true, 4), node(true, 5)]);
         assert!(items[0].to_string().contains("symbolon recover --from"));
         assert!(items_for([node(true, 4), node(true, 5), node(true, 5)]).is_empty());
@@ -136,6 +142,22 @@ mod tests {
         };
         assert_eq!(kinds(5), [Kind::Restore]);
         assert_eq!(kinds(0), [Kind::Integrity, Kind::Restore]);
+    }
+
+    #[test]
+    fn a_restored_node_is_not_healthy_until_it_has_counted_its_fragments() {
+        let node = |restored_ms, counting| StatusReply {
+            restored_ms,
+            counting,
+            ..StatusReply::default()
+        };
+        let items = items_for([node(0, true), node(5, true), node(5, false)]);
+        assert!(
+            items.len() == 1
+                && items[0]
+                    .to_string()
+                    .starts_with("node 2 was restored, and is still counting")
+        );
     }
 
     #[test]
