@@ -351,7 +351,8 @@ async fn each_import_follows_the_other_cluster_until_this_one_changes_the_same_t
     let import = "symbolon import --from old --access --yes";
     new.expect_exit(0, import);
     let state = |world: &World| {
-        let agents = ["owner", "groups"].map(|field| world.ok(&["agent", "list", "--field", field]));
+        let agents = ["owner", "groups"]
+            .map(|field| world.expect_exit(0, &format!("symbolon agent list --field {field} | sort")));
         (
             agents,
             world.ok(&["policy", "show", "--text"]),
@@ -463,4 +464,37 @@ impl World {
         fs::create_dir_all(self.path(".config/symbolon")).unwrap();
         fs::write(self.path(".config/symbolon/config.toml"), context).unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_swapped_contexts_nor_removed_metadata_nor_a_failed_erasure_brings_data_back() {
+    let (old, new) = tokio::join!(World::with_a_bot(), World::with_a_bot());
+    new.add_old_context(&old, &old.cluster.paths().identity("op-1"));
+    old.add_old_context(&new, &new.cluster.paths().identity("op-1"));
+    let import = "symbolon import --from old --yes";
+    for path in ["prod/there", "prod/here", "prod/replaced"] {
+        old.put(path, b"leaked");
+    }
+    new.expect_exit(0, import);
+    old.ok(&["destroy", "prod/there", "--all", "--yes"]);
+    old.expect_output(8, import, "swapped");
+    old.expect_exit(7, "symbolon get prod/there --reveal");
+
+    new.put("prod/replaced", b"fresh");
+    new.expect_exit(
+        0,
+        "symbolon metadata set prod/replaced a=b --replace; symbolon destroy prod/here --all --yes; \
+         symbolon metadata set prod/here --remove imported-from",
+    );
+    new.expect_output(8, import, "prod/here is skipped");
+    new.expect_exit(7, "symbolon get prod/here --reveal");
+    assert_eq!(new.ok(&["get", "prod/replaced"]), "fresh");
+
+    old.add_patient();
+    old.expect_exit(0, "symbolon data erase clinic 1002 --yes");
+    let forbid = r#"forbid(principal, action == Action::"destroy", resource in Folder::"data");"#;
+    fs::write(new.path("policies/keep.cedar"), forbid).unwrap();
+    new.ok(&["policy", "apply", "policies"]);
+    new.expect_exit(4, import);
+    new.expect_exit(7, "symbolon get data/clinic/keys --reveal");
 }

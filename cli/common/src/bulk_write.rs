@@ -212,7 +212,11 @@ async fn write_metadata<'a>(
         if *metadata != MetadataChange::default()
             && let Err(error) = client.set_metadata(item.path.as_str(), metadata).await
         {
-            let error = error.because("its value was written, but its metadata was not");
+            // Policies may depend on the entries, and only a limit on versions needs the right to destroy.
+            let has_entries =
+                *metadata != entries_only && client.set_metadata(item.path.as_str(), &entries_only).await.is_ok();
+            let missing = if has_entries { "settings were" } else { "metadata was" };
+            let error = error.because(format!("its value was written, but its {missing} not"));
             failures.push((item.path.as_str(), error));
         }
     }

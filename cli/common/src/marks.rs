@@ -9,3 +9,6 @@ pub const LEAKED_BEFORE_KEY: &str = "leaked_before";
 
 /// The mark that `run --proxy` adds to the purpose of each read of a proxied key.
 pub const PROXY_MARK: &str = "run --proxy";
+
+/// The metadata key under which an import records which versions of a secret are copies from another cluster.
+pub const IMPORTED_FROM_KEY: &str = "imported-from";

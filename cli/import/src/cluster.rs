@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 
 use crate::differences::Differences;
 use crate::metadata::{self, renumber_leak_marks};
-use crate::origin::{self, Origin};
+use crate::origin::{self, CHECKED_KEY, Origin};
 
 const READ_PURPOSE: &str = "import into another cluster";
 
@@ -40,9 +40,9 @@ pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Res
     let mut secrets = Vec::new();
     let mut failures = Vec::new();
     for (path, mut result) in paths.iter().zip(results) {
-        // Only the first version of a person's key counts, and the imported value becomes the first.
+        // The latest version of a person's key may not be the one that counts.
         if values_folder_of_key(path.as_str()).is_some() && result.as_ref().is_ok_and(|key| key.version != 1) {
-            result = client.get(path.as_str(), Some(1), READ_PURPOSE).await;
+            result = symbolon_data::read_key(client, path.as_str(), READ_PURPOSE).await;
         }
         let latest = match result {
             Ok(secret) => Some(secret),
@@ -123,6 +123,11 @@ pub(super) async fn compare(
             skipped.push(path.to_owned());
             continue;
         };
+        if let Some(stored) = &stored
+            && is_copy_of(stored, (&secret.metadata, latest.version), path, differences)
+        {
+            continue;
+        }
         let copy = stored
             .as_ref()
             .and_then(|stored| superseded_copy(latest, stored, &origin));
@@ -174,8 +179,13 @@ pub(super) async fn compare(
         }
         let writes_value = matches!(change, Change::New | Change::Changed { .. });
         let overwritten = stored.as_ref().filter(|_| writes_value);
-        if let Some(conflict) = overwritten.and_then(|stored| describe_harm(&item.path, stored, &origin)) {
-            differences.conflict(conflict);
+        if let Some(stored) = overwritten
+            && let Some(conflict) = describe_harm(&item.path, stored, &origin, source_version)
+        {
+            match values_folder_of_key(item.path.as_str()).is_some() && origin::checked_version(stored) > 0 {
+                true => differences.note(format!("{} keeps this cluster's own key", item.path)),
+                false => differences.conflict(conflict),
+            }
             *change = Change::None;
             continue;
         }
@@ -293,14 +303,36 @@ fn report_possible_copies(
             "versions of {path} were deleted or destroyed in the other cluster, but this one has {versions} of unknown \
              origin; destroy any copy: symbolon destroy {path} --versions N; if there is none: symbolon metadata set \
              {path} {}={}",
-            origin::CHECKED_KEY,
-            stored.latest
+            CHECKED_KEY, stored.latest
         ));
     } else if has_revoked_version && !origin.source_versions.is_empty() {
         differences.note(format!(
             "versions of {path} were deleted or destroyed in the other cluster; this one keeps its own {versions}"
         ));
     }
+}
+
+/// Returns whether `version` of `source` was itself imported from `stored`. That is a conflict if it is outdated there.
+fn is_copy_of(
+    stored: &v1::MetadataReply,
+    (source, version): (&v1::MetadataReply, u64),
+    path: &str,
+    differences: &mut Differences,
+) -> bool {
+    let Some(original) = Origin::of(Some(source), stored).source_versions.remove(&version) else {
+        return false;
+    };
+    if stored
+        .versions
+        .last()
+        .is_none_or(|latest| latest.version != original || latest.deleted)
+    {
+        differences.conflict(format!(
+            "{path} is skipped, because the other cluster only has an outdated copy from this one; check that you have not \
+             swapped the two contexts"
+        ));
+    }
+    true
 }
 
 /// Returns the version that shows that `latest` was imported before, and has been replaced, deleted or destroyed in
@@ -324,11 +356,23 @@ fn superseded_copy<'a>(latest: &Opened, stored: &'a v1::MetadataReply, origin: &
 }
 
 /// Explains why no new version may be imported on top of `stored`, if that would lose data of either cluster.
-fn describe_harm(path: &Path, stored: &v1::MetadataReply, origin: &Origin) -> Option<String> {
+fn describe_harm(path: &Path, stored: &v1::MetadataReply, origin: &Origin, source_version: u64) -> Option<String> {
     if values_folder_of_key(path.as_str()).is_some() {
         return Some(format!(
             "each cluster has created its own key for the person at {path}, so this one cannot reveal that person in the \
-             other's copies; tokenize that data again"
+             other's copies; tokenize that data again, and then: symbolon metadata set {path} {CHECKED_KEY}=1"
+        ));
+    }
+    // The record of an earlier import may have been removed, and builds before it have written none.
+    let may_be_revoked_copy = |version: &&v1::VersionInfo| {
+        let is_unexplained = origin.source_versions.is_empty() && version.version > origin::checked_version(stored);
+        version.deleted && is_unexplained && version.created_ms >= origin.created_ms(source_version)
+    };
+    if let Some(revoked) = stored.versions.iter().rfind(may_be_revoked_copy) {
+        return Some(format!(
+            "{path} is skipped, because its version {0} was deleted or destroyed in this cluster, and may have had the \
+             same value; if not: symbolon metadata set {path} {CHECKED_KEY}={0}",
+            revoked.version
         ));
     }
     let own_latest = stored

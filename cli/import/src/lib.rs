@@ -32,8 +32,9 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{now_ms, timestamp_json};
-use symbolon_client::Client;
-use symbolon_recovery::revocation;
+use symbolon_client::{Client, Code};
+use symbolon_monitor::restore::ClusterRestore;
+use symbolon_recovery::revocation::{self, Revocation};
 
 use access::AccessImport;
 use comparison::Comparison;
@@ -143,6 +144,12 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
                 "import the folder with --secrets-only, and apply policies for its new paths: symbolon policy apply",
             ));
     }
+    let statuses = while_waiting("querying every node", old.status()).await;
+    if ClusterRestore::of(&statuses).is_some_and(|restore| !restore.is_confirmed) {
+        let message = "the other cluster was restored, and may have agents and values that were revoked";
+        let advice = "first do the steps that this lists: symbolon --context OLD status";
+        return Err(Error::new(Code::Conflict, message).next(advice));
+    }
     visibility::warn_of_hidden_secrets(&old, folder).await?;
     let mut plan = Plan::default();
     let mut is_first = false;
@@ -166,8 +173,10 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
     }
     let compare_secrets = async {
         let secrets = cluster::read(&old, folder, to).await?;
-        if secrets.is_empty() && !import.access {
-            return Err(usage("there is nothing to import"));
+        match (secrets.is_empty(), import.access) {
+            (true, false) => return Err(usage("there is nothing to import")),
+            (true, true) if !folder.is_empty() => say("warning: the other cluster has no secret in this folder"),
+            _ => {}
         }
         let readable_client = (!is_first).then_some(client);
         cluster::compare(
@@ -243,22 +252,37 @@ async fn execute(plan: Plan, client: &Client, is_confirmed: bool, settings: &Set
         access_result = access.write(client).await;
     }
     // No failure may keep a secret from being revoked, and no such revocation keeps other secrets from being imported.
-    let revocation_result = revocation::apply_all(client, &plan.secret_differences.revocations).await;
+    let secret_revocations = plan.secret_differences.revocations.iter().cloned();
+    let (erasures, others): (Vec<_>, Vec<_>) = secret_revocations.partition(Revocation::is_erasure);
+    let erasure_result = revocation::apply_all(client, &erasures).await;
+    // With a rule set, an agent would get the records of a person whose erasure is missing.
+    let is_safe = |(item, _): &(ImportItem, Change)| erasure_result.is_ok() || !item.path.as_str().starts_with("data/");
+    let (items, changes): (Vec<_>, Vec<_>) = plan.items.into_iter().zip(plan.changes).filter(is_safe).unzip();
+    let erasure_result = erasure_result.map_err(|error| error.because("nothing in the folder data was imported"));
+    let revocation_result = first_error(erasure_result, revocation::apply_all(client, &others).await);
     let write_result = match access_result {
-        Ok(()) => write(client, &plan.items, &plan.changes).await,
+        Ok(()) => write(client, &items, &changes).await,
         Err(error) => Err(error.because("no secret was written, because they must not meet outdated permissions")),
     };
-    if let (Err(error), Err(_)) = (&revocation_result, &write_result) {
-        symbolon_cli_common::failure::show(error);
-    }
-    write_result?;
-    revocation_result.map_err(|error| error.because("everything else was imported"))?;
-    let mut summary = format!("{secrets} written, {} unchanged", plan.items.len() - write_count);
+    let revocation_result = revocation_result.map_err(|error| match write_result.is_ok() {
+        true => error.because("everything else was imported"),
+        false => error,
+    });
+    first_error(write_result, revocation_result)?;
+    let mut summary = format!("{secrets} written, {} unchanged", items.len() - write_count);
     if revocation_count > 0 {
         summary += &format!("; {revocations} repeated");
     }
     say(&summary);
     require_no_conflicts()
+}
+
+/// Returns the first of two errors, and prints the other.
+fn first_error(first: Result<(), Error>, second: Result<(), Error>) -> Result<(), Error> {
+    if let (Err(_), Err(error)) = (&first, &second) {
+        symbolon_cli_common::failure::show(error);
+    }
+    first.and(second)
 }
 
 fn print_changes(items: &[ImportItem], changes: &[Change], settings: &Settings) -> Result<(), Error> {

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use symbolon_cli_common::marks::IMPORTED_FROM_KEY;
 use symbolon_client::v1;
 use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
 
 /// The key of the metadata entry. Its text is the other secret's id, `entries=HASH`, and pairs such as `7.CREATED=2`. A
 /// restored cluster reuses version numbers, so each one comes with its time of creation, in hexadecimal milliseconds.
-pub(super) const METADATA_KEY: &str = "imported-from";
+pub(super) const METADATA_KEY: &str = IMPORTED_FROM_KEY;
 
 /// The key of the metadata entry with which an operator declares that, up to the version in its text, only the recorded
 /// versions were imported.
@@ -77,6 +78,11 @@ impl Origin {
         }
     }
 
+    /// Returns when a version was created in the other cluster, or 0.
+    pub(super) fn created_ms(&self, source_version: u64) -> u64 {
+        self.created_ms.get(&source_version).copied().unwrap_or_default()
+    }
+
     /// Returns whether `stored` already records this origin's hash of the metadata entries.
     pub(super) fn has_same_entries_hash_as(&self, stored: &v1::MetadataReply) -> bool {
         recorded_pairs(stored, &self.secret_id).and_then(entries_hash) == self.entries_hash.as_deref()
@@ -87,7 +93,7 @@ impl Origin {
         let mut text = self.secret_id.clone();
         text.extend(self.entries_hash.iter().map(|hash| format!(" entries={hash}")));
         for (version, source_version) in self.source_versions.iter().rev() {
-            let created_ms = self.created_ms.get(source_version).copied().unwrap_or_default();
+            let created_ms = self.created_ms(*source_version);
             let pair = format!(" {source_version}.{created_ms:x}={version}");
             if text.len() + pair.len() > METADATA_TEXT_BYTES_MAX {
                 break;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Map, Value};
 use symbolon_cli_common::failure::{DONE, Error, usage};
+use symbolon_cli_common::marks::IMPORTED_FROM_KEY;
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, list_folder_hint, secret_path};
@@ -135,8 +136,16 @@ fn metadata_record(path: &Path, reply: &v1::MetadataReply) -> Record {
 /// Runs `symbolon metadata set`, which changes a secret's metadata and settings.
 async fn set(set: &Set, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&set.path)?;
-    let change = build_change(set)?;
+    let mut change = build_change(set)?;
     let client = connect(settings).await?;
+    // Without this entry, a later import could no longer destroy its copies. If the request fails, so may the write.
+    if change.replace
+        && !change.remove.contains(IMPORTED_FROM_KEY)
+        && let Ok(stored) = while_waiting("reading", client.metadata(path.as_str())).await
+        && let Some(entry) = stored.custom.into_iter().find(|entry| entry.key == IMPORTED_FROM_KEY)
+    {
+        change.set.entry(entry.key).or_insert(entry.text);
+    }
     let result = while_waiting("writing", client.set_metadata(path.as_str(), &change)).await;
     let result = result.map_err(|error| match error.code {
         Code::Conflict => error.next(format!("symbolon metadata get {path}, then choose --cas again")),
