@@ -394,10 +394,8 @@ async fn each_import_follows_the_other_cluster_until_this_one_changes_the_same_t
     new.expect_output(8, import, "worker differs in its description, and both");
     assert!(!state(&new).1.contains("waits"));
     let ([owners, groups], ..) = state(&new);
-    assert!(
-        owners.contains("here") && !groups.contains("other"),
-        "{owners} {groups}"
-    );
+    assert!(owners.contains("here") && groups.contains("other"), "{owners} {groups}");
+    new.expect_output(0, "symbolon agent list --field suspended", "true");
 
     // A change of this cluster alone is no conflict.
     new.expect_exit(0, &format!("symbolon agent change worker --owner there; {import}"));
@@ -477,7 +475,12 @@ async fn neither_swapped_contexts_nor_removed_metadata_nor_a_failed_erasure_brin
     }
     new.expect_exit(0, import);
     old.ok(&["destroy", "prod/there", "--all", "--yes"]);
-    old.expect_output(8, import, "swapped");
+    new.ok(&["metadata", "set", "prod/here", "class=restricted"]);
+    let output = old.expect_exit(8, import);
+    assert!(
+        output.contains("swapped") && output.contains("prod/here was imported from this cluster"),
+        "{output}"
+    );
     old.expect_exit(7, "symbolon get prod/there --reveal");
 
     new.put("prod/replaced", b"fresh");

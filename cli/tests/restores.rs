@@ -705,7 +705,7 @@ async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_eras
     world.cluster.start(1).unwrap();
     let export = "symbolon audit export --node 1 --to frozen-1";
     world.wait_for_warning(export).await;
-    world.expect_exit(0, export);
+    world.expect_output(0, export, "unconfirmed");
     world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "this person was erased");
     assert!(!world.can_read(&world.path("thief"), "prod/key"));
 }

@@ -508,7 +508,7 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
         reserve_bytes: config.reserve_mib << 20,
         ..store_options(state_key)?
     };
-    let is_just_restored = backup::times::is_unopened(&config.data);
+    let is_just_restored = backup::times::claim_unopened(&config.data)?;
     let store = Arc::new(Store::open(&config.data.join(backup::STORE_DIR), options)?);
     if is_just_restored {
         record_restore(

@@ -50,16 +50,6 @@ impl Part {
         format!("agents/{}/{}", hex::encode(&agent.id), self.name())
     }
 
-    /// Gives `target` this part of `original`.
-    fn copy(self, original: &v1::Principal, target: &mut v1::Principal) {
-        match self {
-            Self::Groups => target.groups.clone_from(&original.groups),
-            Self::Expiry => target.expires_ms = original.expires_ms,
-            Self::Description => (target.owner, target.purpose) = (original.owner.clone(), original.purpose.clone()),
-            Self::Keys => target.keys.clone_from(&original.keys),
-        }
-    }
-
     /// Encodes this part, so that equal ones have the same bytes.
     fn value(self, agent: &v1::Principal) -> Vec<u8> {
         let value = match self {
@@ -253,31 +243,23 @@ impl AgentComparison<'_, '_> {
         changed.refined_by(agent.revision, original.revision)
     }
 
-    /// Gives `target`, which begins as a copy of an agent, a part of `original`. While changes are held back, it takes
-    /// only what restricts the agent. Returns whether `target` has changed.
-    fn take_part(&mut self, part: Part, original: &v1::Principal, target: &mut v1::Principal) -> bool {
-        let before = part.value(target);
-        let is_restriction = match part {
-            Part::Groups => original.groups.iter().all(|group| target.groups.contains(group)),
-            Part::Expiry => original.expires_ms < target.expires_ms,
-            Part::Description | Part::Keys => false,
-        };
-        if is_restriction
+    /// Returns whether `agent` may get a part of `original` now. Even leaving a group can grant access, if a `forbid` names
+    /// that group.
+    fn may_take(&mut self, part: Part, agent: &v1::Principal, original: &v1::Principal) -> bool {
+        let is_restriction = part == Part::Expiry && original.expires_ms < agent.expires_ms;
+        is_restriction
             || self
                 .shared
-                .may_grant(&format!("the change of the {} of {}", part.name(), target.name))
-        {
-            part.copy(original, target);
-        } else if part == Part::Groups {
-            target.groups.retain(|group| original.groups.contains(group));
-        }
-        part.value(target) != before
+                .may_grant(&format!("the change of the {} of {}", part.name(), agent.name))
     }
 
     /// Carries the changes of `original` over to `agent`, its imported copy.
     fn follow(&mut self, agent: &v1::Principal, original: &v1::Principal) {
         let name = &agent.name;
-        let mut target = agent.clone();
+        let mut target = v1::Principal {
+            revision: agent.revision,
+            ..original.clone()
+        };
         // Earlier builds show only the temporary one of two suspensions from everything.
         let mut needs_full_suspension = original.suspended && self.revoked_there.is_none();
         let mut parts = Vec::new();
@@ -293,7 +275,12 @@ impl AgentComparison<'_, '_> {
                 _ if part == Part::Expiry && original.expires_ms <= self.shared.now_ms => {
                     needs_full_suspension |= agent.expires_ms > self.shared.now_ms;
                 }
-                Changed::There => parts.extend(self.take_part(part, original, &mut target).then_some(part)),
+                Changed::There if self.may_take(part, agent, original) => parts.push(part),
+                // Until the change is applied, the agent must not keep what it has lost.
+                Changed::There => {
+                    let has_left_a_group = agent.groups.iter().any(|group| !original.groups.contains(group));
+                    needs_full_suspension |= part == Part::Groups && has_left_a_group;
+                }
                 _ => self.shared.differences.permission_conflict(
                     text + ", and both clusters may have changed it; make it the same in both: symbolon agent change",
                 ),
@@ -317,9 +304,9 @@ impl AgentComparison<'_, '_> {
         let names = parts.iter().map(|part| part.name()).collect::<Vec<_>>().join(" and ");
         if !parts.is_empty() && self.may_change {
             for part in &parts {
-                // Keys that only this cluster has must not count as imported.
-                let value = part.value(if *part == Part::Keys { original } else { &target });
-                self.shared.last_import.plan(&part.subject(agent), &value);
+                self.shared
+                    .last_import
+                    .plan(&part.subject(agent), &part.value(original));
             }
             let change = change_command(target, &parts);
             // This comes before any suspension, because it names the agent's current revision.

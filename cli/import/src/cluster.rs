@@ -331,6 +331,10 @@ fn is_copy_of(
             "{path} is skipped, because the other cluster only has an outdated copy from this one; check that you have not \
              swapped the two contexts"
         ));
+    } else if !metadata::is_included(source, stored) {
+        differences.conflict(format!(
+            "{path} was imported from this cluster, and has other metadata there; make it the same: symbolon metadata set"
+        ));
     }
     true
 }

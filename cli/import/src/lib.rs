@@ -145,10 +145,16 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
             ));
     }
     let statuses = while_waiting("querying every node", old.status()).await;
-    if ClusterRestore::of(&statuses).is_some_and(|restore| !restore.is_confirmed) {
-        let message = "the other cluster was restored, and may have agents and values that were revoked";
+    if let Some(restore) = ClusterRestore::of(&statuses).filter(|restore| !restore.is_confirmed) {
+        let risk = "was restored, and may have agents and values that were revoked";
         let advice = "first do the steps that this lists: symbolon --context OLD status";
-        return Err(Error::new(Code::Conflict, message).next(advice));
+        // A single node must not keep operators from moving away from it.
+        if restore.is_agreed {
+            return Err(Error::new(Code::Conflict, format!("the other cluster {risk}")).next(advice));
+        }
+        say(&format!(
+            "warning: a node of the other cluster says that it {risk}; {advice}"
+        ));
     }
     visibility::warn_of_hidden_secrets(&old, folder).await?;
     let mut plan = Plan::default();

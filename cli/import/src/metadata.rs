@@ -24,6 +24,19 @@ fn comparable_entries(metadata: &v1::MetadataReply) -> Entries<'_> {
         .collect()
 }
 
+/// Returns whether `stored` has all entries of `source`. Marks of leaks name different versions, so only their keys count.
+pub(super) fn is_included(source: &v1::MetadataReply, stored: &v1::MetadataReply) -> bool {
+    let has_key = |metadata: &v1::MetadataReply, key: &str| metadata.custom.iter().any(|entry| entry.key == key);
+    let has_marks = [LEAKED_KEY, LEAKED_BEFORE_KEY]
+        .iter()
+        .all(|key| !has_key(source, key) || has_key(stored, key));
+    let ours = comparable_entries(stored);
+    has_marks
+        && comparable_entries(source)
+            .iter()
+            .all(|(key, text)| ours.get(key) == Some(text))
+}
+
 fn hash(entries: &Entries<'_>) -> String {
     let hash = sha256(serde_json::json!(entries).to_string().as_bytes());
     format!("{:.16}", hex::encode(hash))

@@ -14,21 +14,28 @@ pub struct ClusterRestore {
     /// The log index up to which no change was lost. It is the lowest that a node reports, so that a single node cannot
     /// hide a lost change.
     pub surviving_index: u64,
+    /// Whether t nodes report it. Otherwise it may be one node's invention.
+    pub is_agreed: bool,
     /// Whether an operator has confirmed that the steps after this restore are done.
     pub is_confirmed: bool,
 }
 
 impl ClusterRestore {
     /// Returns the restore of the whole cluster, if a node reports one. Only one node knows of it if the other disks
-    /// were declared lost or have survived, and a false report can only make operators check for lost revocations.
+    /// were declared lost or have survived.
     pub fn of(answers: &[Answer]) -> Option<Self> {
         let restores = statuses(answers).filter_map(|(_, status)| status.restore);
         let mut restores: Vec<RestoreStatus> = restores.filter(|restore| restore.with_cluster).collect();
         restores.sort_unstable_by_key(|restore| restore.restored_ms);
+        let is_agreed = restores.len() > answers.len() / 2;
+        // Nobody could confirm a restore that lies in the future.
+        let now_ms = median(answers, |status| status.clock_ms).unwrap_or(u64::MAX);
+        restores.retain(|restore| is_agreed || restore.restored_ms <= now_ms);
         let time_ms = restores.get(answers.len() / 2).or(restores.last())?.restored_ms;
         let indices = restores.iter().map(|restore| restore.surviving_index);
         Some(Self {
             time_ms,
+            is_agreed,
             last_node_ms: restores.last()?.restored_ms,
             surviving_index: indices.filter(|index| *index != 0).min()?,
             is_confirmed: {

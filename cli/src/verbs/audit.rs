@@ -240,17 +240,37 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
             )),
         );
     }
-    let status = while_waiting("querying the node", client.node_status(node)).await;
-    let result = if status.is_ok_and(|status| status.state == "frozen") {
-        say(&format!(
-            "warning: node {node} is frozen, so its log is not compared with the other nodes' anchors"
-        ));
-        while_waiting("fetching and verifying", audit::export_unanchored(&client, node, to)).await?
-    } else {
-        while_waiting("fetching and verifying", audit::export(&client, node, to)).await?
+    let result = match while_waiting("fetching and verifying", audit::export(&client, node, to)).await {
+        Err(error) if error.code == Code::AuditBroken => {
+            return export_frozen_log(&client, (node, to), error, settings).await;
+        }
+        result => result?,
     };
     print_hint();
     print_verification(&result, settings)
+}
+
+/// Exports a log whose export has failed with `error`, if its node is frozen. Such a node cannot record a gap, and the
+/// others may not share its anchors, but only its log has the changes that they lack.
+async fn export_frozen_log(
+    client: &Client,
+    (node, to): (u16, &Path),
+    error: Error,
+    settings: &Settings,
+) -> Result<u8, Error> {
+    let status = while_waiting("querying the node", client.node_status(node)).await;
+    if !status.is_ok_and(|status| status.state == "frozen") {
+        return Err(error);
+    }
+    std::fs::remove_dir_all(to).map_err(|error| file(to, &error))?;
+    let log = while_waiting("fetching", audit::export_unanchored(client, node, to)).await?;
+    say(&printable(&format!(
+        "warning: node {node} is frozen, and only that node vouches for this export, which may lack entries: {}",
+        error.in_one_line()
+    )));
+    audit_gap::note_gaps(&log);
+    settings.output.one(&verification_record(&log, "unconfirmed"))?;
+    Ok(DONE)
 }
 
 /// Exports audit entries as JSON lines, one node after another.
@@ -372,7 +392,7 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
 
 fn print_verification(result: &Audited, settings: &Settings) -> Result<u8, Error> {
     audit_gap::note_gaps(result);
-    settings.output.one(&verification_record(result))?;
+    settings.output.one(&verification_record(result, "verified"))?;
     Ok(DONE)
 }
 
@@ -387,7 +407,7 @@ fn print_verifications(
         match result {
             Ok(verification) => {
                 audit_gap::note_gaps(&verification);
-                records.push(verification_record(&verification));
+                records.push(verification_record(&verification, "verified"));
             }
             Err(error) => {
                 symbolon_cli_common::failure::show(&error);
@@ -401,10 +421,10 @@ fn print_verifications(
     Ok(worst_error.map_or(DONE, |error| error.code.exit() as u8))
 }
 
-fn verification_record(result: &Audited) -> Record {
+fn verification_record(result: &Audited, verdict: &str) -> Record {
     Record::new()
         .with("node", result.node)
-        .with("verdict", "verified")
+        .with("verdict", verdict)
         .with("entries", result.size)
         .with("anchored", result.anchored)
         .with("archived", result.archived)

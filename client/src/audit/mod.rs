@@ -304,7 +304,8 @@ struct AnchorReports {
     anchored_size: Option<u64>,
     /// Every Merkle root that binds the log, keyed by log size.
     roots: BTreeMap<u64, BTreeSet<Hash>>,
-    gaps: Vec<SignedGap>,
+    /// The recorded gaps, or `None` if the nodes were not asked.
+    gaps: Option<Vec<SignedGap>>,
 }
 
 /// Fetches the anchors of `node`'s audit log from all nodes. They are asked several times, because the anchor may be
@@ -314,10 +315,10 @@ async fn fetch_anchor_reports(client: &Client, node: u16) -> AnchorReports {
     for _ in 0..ANCHOR_ATTEMPTS {
         let anchors = prove::fetch_anchors(client, node).await;
         let confirmed_count = |gaps: &[SignedGap]| gaps.iter().filter(|gap| gap.is_confirmed).count();
-        if confirmed_count(&anchors.gaps) > confirmed_count(&reports.gaps) {
+        if confirmed_count(&anchors.gaps) > confirmed_count(reports.gaps.as_deref().unwrap_or_default()) {
             reports.roots.clear();
         }
-        reports.gaps = anchors.gaps;
+        reports.gaps = Some(anchors.gaps);
         // A signed note from any one node is enough to bind the log, so the log's own node cannot revoke the note by
         // staying silent.
         for head in anchors.signed_heads {
@@ -407,6 +408,6 @@ async fn fetch_and_verify(
         return Err(to_error(Defect::Anchor { size: *size }));
     }
     audited.anchored = reports.anchored_size;
-    audited.gaps = reports.gaps;
+    audited.gaps = reports.gaps.unwrap_or(audited.gaps);
     Ok(VerifiedLog { audited, first_page })
 }

@@ -76,8 +76,8 @@ pub(crate) enum BackupCommandError {
     Running,
     /// The node's data directory already contains data, which a restore never overwrites.
     #[error(
-        "{} already holds a node's data, which a restore never overwrites. Move it away, and keep it until the node serves: \
-         mv {0} {0}.before (if it is a mount point, move its contents into a subdirectory)", data.display()
+        "{} already holds a node's data, which a restore never overwrites. Keep it until the node serves. If it is a mount \
+         point, move its contents into a subdirectory; otherwise: mv {0} {0}.before", data.display()
     )]
     HasData {
         /// The node's data directory.

@@ -36,7 +36,7 @@ impl Event {
 }
 
 /// The file that marks a restored store until the node has recorded the restore in it. It holds the store's version,
-/// which changes whenever the store is opened.
+/// which changes whenever the store is opened, or nothing once this build has begun to open it.
 const UNOPENED_FILE: &str = "restored-unopened";
 
 /// Marks the store in the directory `store`, which is about to become that of `data`, as restored and not opened since.
@@ -44,10 +44,19 @@ pub(super) fn mark_unopened(data: &Path, store: &Path) -> Result<(), BackupComma
     replace_file(&data.join(UNOPENED_FILE), &store_version(store)?)
 }
 
-/// Returns whether the store was restored and nothing has opened it since. An earlier build would not remove the mark.
-pub(crate) fn is_unopened(data: &Path) -> bool {
-    let mark = std::fs::read(data.join(UNOPENED_FILE)).ok();
-    mark.is_some() && mark == store_version(&data.join(STORE_DIR)).ok()
+/// Returns whether the store was restored, and no earlier build has opened it since, which would leave the mark behind.
+/// Call this before opening the store. The answer then stays the same if this start is interrupted.
+pub(crate) fn claim_unopened(data: &Path) -> Result<bool, BackupCommandError> {
+    let path = data.join(UNOPENED_FILE);
+    let mark = match std::fs::read(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(false),
+        result => result.map_err(file_error(&path))?,
+    };
+    if !mark.is_empty() && mark != store_version(&data.join(STORE_DIR))? {
+        return Ok(false);
+    }
+    replace_file(&path, b"")?;
+    sync(data).map(|()| true)
 }
 
 /// Removes the mark of [`mark_unopened`].
@@ -66,4 +75,24 @@ fn replace_file(path: &Path, content: &[u8]) -> Result<(), BackupCommandError> {
         .and_then(write)
         .map_err(file_error(&temporary))?;
     std::fs::rename(&temporary, path).map_err(file_error(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupted_first_start_still_knows_of_the_restore() {
+        let directory = tempfile::tempdir().unwrap();
+        let (data, store) = (directory.path(), directory.path().join(STORE_DIR));
+        std::fs::create_dir_all(store.join("db")).unwrap();
+        let open = |version: &str| std::fs::write(store.join("db/CURRENT"), version).unwrap();
+        open("1");
+        mark_unopened(data, &store).unwrap();
+        assert!(claim_unopened(data).unwrap());
+        open("2");
+        assert!(claim_unopened(data).unwrap());
+        remove_unopened_mark(data).unwrap();
+        assert!(!claim_unopened(data).unwrap());
+    }
 }
