@@ -212,7 +212,7 @@ async fn write_metadata<'a>(
         if *metadata != MetadataChange::default()
             && let Err(error) = client.set_metadata(item.path.as_str(), metadata).await
         {
-            // Policies may depend on the entries, and only a limit on versions needs the right to destroy.
+            // Policies may depend on the entries, and only a limit on versions needs permission to destroy.
             let has_entries =
                 *metadata != entries_only && client.set_metadata(item.path.as_str(), &entries_only).await.is_ok();
             let missing = if has_entries { "settings were" } else { "metadata was" };

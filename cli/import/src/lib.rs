@@ -144,18 +144,7 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
                 "import the folder with --secrets-only, and apply policies for its new paths: symbolon policy apply",
             ));
     }
-    let statuses = while_waiting("querying every node", old.status()).await;
-    if let Some(restore) = ClusterRestore::of(&statuses).filter(|restore| !restore.is_confirmed) {
-        let risk = "was restored, and may have agents and values that were revoked";
-        let advice = "first do the steps that this lists: symbolon --context OLD status";
-        // A single node must not keep operators from moving away from it.
-        if restore.is_agreed {
-            return Err(Error::new(Code::Conflict, format!("the other cluster {risk}")).next(advice));
-        }
-        say(&format!(
-            "warning: a node of the other cluster says that it {risk}; {advice}"
-        ));
-    }
+    require_finished_restore(&old).await?;
     visibility::warn_of_hidden_secrets(&old, folder).await?;
     let mut plan = Plan::default();
     let mut is_first = false;
@@ -200,6 +189,23 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
         Err(error) => plan.secrets_error = Some(error),
     }
     Ok(plan)
+}
+
+/// Fails if the cluster to import from was restored, and operators have not repeated its lost revocations yet.
+async fn require_finished_restore(old: &Client) -> Result<(), Error> {
+    let statuses = while_waiting("querying every node", old.status()).await;
+    if let Some(restore) = ClusterRestore::of(&statuses).filter(|restore| !restore.is_confirmed) {
+        let risk = "was restored, and may have agents and values that were revoked";
+        let advice = "first do the steps that this lists: symbolon --context OLD status";
+        // A single node must not keep operators from moving away from it.
+        if restore.is_agreed {
+            return Err(Error::new(Code::Conflict, format!("the other cluster {risk}")).next(advice));
+        }
+        say(&format!(
+            "warning: a node of the other cluster says that it {risk}; {advice}"
+        ));
+    }
+    Ok(())
 }
 
 /// Shows the plan, asks for confirmation unless `is_confirmed`, and carries it out.

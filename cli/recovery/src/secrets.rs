@@ -70,7 +70,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             let advice = format!(
                 "changes of this rotation by {} are lost; if it was paused, added or changed, repeat that before it runs: \
                  symbolon rotation list",
-                Vec::from_iter(authors).join(" and ")
+                authors.into_iter().collect::<Vec<_>>().join(" and ")
             );
             plan.advise(path, advice);
         } else if is_value_lost {
