@@ -501,3 +501,17 @@ async fn neither_swapped_contexts_nor_removed_metadata_nor_a_failed_erasure_brin
     new.expect_exit(4, import);
     new.expect_exit(7, "symbolon get data/clinic/keys --reveal");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_stays_erased_even_if_the_importer_may_not_see_the_keys_here() {
+    let (old, new) = tokio::join!(World::with_a_bot(), World::with_a_bot());
+    old.add_patient();
+    old.expect_exit(0, "symbolon data erase clinic 1002 --yes");
+    let forbid = r#"forbid(principal, action == Action::"readMetadata", resource in Folder::"data/clinic/people");"#;
+    fs::write(new.path("policies/hidden.cedar"), forbid).unwrap();
+    new.ok(&["policy", "apply", "policies"]);
+    new.add_old_context(&old, &old.cluster.paths().identity("op-1"));
+    new.expect_exit(0, "symbolon import --from old --yes");
+    let hide = format!("symbolon data hide clinic {:?} 2>/dev/null", old.path("patients.csv"));
+    assert_eq!(new.expect_exit(0, &hide), "id,name\n");
+}

@@ -90,6 +90,15 @@ pub(super) async fn compare(
             None => Ok(None),
         };
         let stored = match stored {
+            // An erasure can be repeated, and without it the imported rule set would show this person.
+            Err(error)
+                if error.code == Code::Denied
+                    && values_folder_of_key(path).is_some()
+                    && is_erased(&secret.metadata) =>
+            {
+                differences.revocations.push(Revocation::erase(path));
+                continue;
+            }
             Err(error) if error.code == Code::Denied => {
                 differences.conflict(format!(
                     "{path} is skipped, because you may not see it in this cluster; once the policies allow that, import again"

@@ -43,8 +43,9 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<String, BackupCommand
     write_backup(config, &destination, to, || Ok(()))
 }
 
-/// Adds a backup whose name has the node, the start of the genesis hash and the time to `directory`. Only if that succeeds, it removes this node's
-/// oldest backups there, so that `keep` remain, or fewer if they crowd the node's own disk. Returns a summary for the user.
+/// Adds a backup to `directory`. Its name has the node, the start of the genesis hash and the time. Only if that succeeds,
+/// it removes this node's oldest backups there, so that `keep` remain, or fewer if they crowd the node's own disk. Returns
+/// a summary for the user.
 pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize) -> Result<String, BackupCommandError> {
     require_outside_data(config, directory)?;
     token::create_data_directory(directory).map_err(file_error(directory))?;
