@@ -22,6 +22,9 @@ use crate::origin::{self, CHECKED_KEY, Origin};
 
 const READ_PURPOSE: &str = "import into another cluster";
 
+/// How much earlier than its original a copy may be dated, because each cluster has its own log time.
+const CLOCK_TOLERANCE_MS: u64 = 60_000;
+
 /// A secret of the other cluster.
 pub(super) struct SourceSecret {
     /// Its path in this cluster.
@@ -379,7 +382,9 @@ fn describe_harm(path: &Path, stored: &v1::MetadataReply, origin: &Origin, sourc
     // The record of an earlier import may have been removed, and builds before it have written none.
     let may_be_revoked_copy = |version: &&v1::VersionInfo| {
         let is_unexplained = origin.source_versions.is_empty() && version.version > origin::checked_version(stored);
-        version.deleted && is_unexplained && version.created_ms >= origin.created_ms(source_version)
+        version.deleted
+            && is_unexplained
+            && version.created_ms + CLOCK_TOLERANCE_MS >= origin.created_ms(source_version)
     };
     if let Some(revoked) = stored.versions.iter().rfind(may_be_revoked_copy) {
         return Some(format!(
