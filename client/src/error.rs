@@ -123,20 +123,25 @@ pub struct Report {
     pub culprits: Vec<Culprit>,
     /// The encoded command, if the code is [`Code::OutcomeUnknown`]. The same bytes may be sent again.
     pub unknown_outcome_command: Option<Bytes>,
-    /// Whether a read has failed because so many nodes lack their fragments that the version cannot be repaired.
-    pub are_fragments_lost: bool,
 }
 
 /// The error of a failed client call. It displays as a complete message, with lines for the causes (`because`), the
 /// suggested next step (`next`) and the evidence (`proof`).
 #[derive(Clone, PartialEq, Eq)]
-pub struct Error(Box<Report>);
+pub struct Error(Box<Report>, Cause);
+
+/// What is known about an error beyond its [`Report`]. Programs can build a report, so it cannot get new fields.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    FragmentsLost,
+    Other,
+}
 
 impl Error {
     /// Creates an error without reasons.
     #[must_use]
     pub fn new(code: Code, message: impl Into<String>) -> Self {
-        Self(Box::new(Report {
+        let report = Report {
             code,
             message: message.into(),
             because: Vec::new(),
@@ -144,8 +149,18 @@ impl Error {
             audit: None,
             culprits: Vec::new(),
             unknown_outcome_command: None,
-            are_fragments_lost: false,
-        }))
+        };
+        Self(Box::new(report), Cause::Other)
+    }
+
+    /// Returns whether a read has failed because so many nodes lack their fragments that the version cannot be repaired.
+    #[must_use]
+    pub fn are_fragments_lost(&self) -> bool {
+        self.1 == Cause::FragmentsLost
+    }
+
+    pub(crate) fn mark_fragments_lost(&mut self) {
+        self.1 = Cause::FragmentsLost;
     }
 
     /// Adds a line that explains why the error occurred.

@@ -102,7 +102,7 @@ impl People {
     async fn read_or_create(&self, token: PersonToken) -> Result<Person, Error> {
         match self.read(token).await {
             Err(error) if error.code == Code::NotFound => self.create(token).await?,
-            Err(error) if error.are_fragments_lost => {
+            Err(error) if error.are_fragments_lost() => {
                 put_random_key(&self.client, &self.rule_set.person_path(token), 2).await?
             }
             result => return result,
@@ -170,7 +170,7 @@ impl People {
             .await?
         {
             let secret = match self.client.get(path.as_str(), Some(1), &self.purpose).await {
-                Err(error) if error.code == Code::NotFound || error.are_fragments_lost => continue,
+                Err(error) if error.code == Code::NotFound || error.are_fragments_lost() => continue,
                 secret => secret?,
             };
             let stored = decrypt(person, secret.value.expose()).into_iter().flatten();
@@ -186,7 +186,7 @@ impl People {
 /// if a restore has lost the fragments of version 1.
 pub async fn read_key(client: &Client, path: &str, purpose: &str) -> Result<Opened, Error> {
     match client.get(path, Some(1), purpose).await {
-        Err(error) if error.are_fragments_lost => match client.get(path, Some(2), purpose).await {
+        Err(error) if error.are_fragments_lost() => match client.get(path, Some(2), purpose).await {
             Err(missing) if missing.code == Code::NotFound => Err(error),
             replacement => replacement,
         },

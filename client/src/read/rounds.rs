@@ -302,7 +302,9 @@ impl ReadOperation<'_> {
             .filter(|(_, failure)| failure.error().code == Code::NoValidFragment);
         let are_fragments_lost = lacking.count() >= summary.refusal_threshold;
         let mut error = error_from_failures(&summary, failures, culprits);
-        error.are_fragments_lost = are_fragments_lost;
+        if are_fragments_lost {
+            error.mark_fragments_lost();
+        }
         if error.code == Code::NoQuorum && !lagging_nodes.is_empty() {
             // These nodes are up, and wait for a leader.
             error.code = Code::NotFresh;
