@@ -191,12 +191,7 @@ impl SnapshotGuard for Guard {
         };
         let evidence = v1::SnapshotEvidence::decode(evidence).map_err(|_| rejection("the evidence does not parse"))?;
         let key_of = |node: u16, counter: u64| self.boots.signing_key(node, counter);
-        // No node has the index 0.
-        let ignored_signer = if self.is_without_a_node.load(Ordering::Relaxed) {
-            0
-        } else {
-            self.node
-        };
+        let ignored_signer = (!self.is_without_a_node.load(Ordering::Relaxed)).then_some(self.node);
         let checked = snapshots::check(
             &claim(meta),
             &evidence,

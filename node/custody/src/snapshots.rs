@@ -1,4 +1,4 @@
-//! Signed snapshots: a node accepts a state only if t other roster members signed it (docs/contributing/design/consensus.md).
+//! Signed snapshots: a node accepts a state only if t roster members signed it (docs/contributing/design/consensus.md).
 
 use std::collections::BTreeMap;
 use symbolon_crypto::Hash;
@@ -69,12 +69,12 @@ fn claim_of(signed: &v1::SnapshotSignature) -> Option<Claim> {
     })
 }
 
-/// Checks that t nodes other than `receiver` signed exactly the snapshot description `claim`. `key_of` returns the
+/// Checks that t nodes other than `ignored_signer` signed exactly the snapshot description `claim`. `key_of` returns the
 /// signing key for a node index and boot counter.
 pub fn check(
     claim: &Claim,
     evidence: &v1::SnapshotEvidence,
-    receiver: u16,
+    ignored_signer: Option<u16>,
     roster: &Roster,
     key_of: impl Fn(u16, u64) -> Option<VerifyingKey>,
     verify: &dyn Verify,
@@ -82,7 +82,7 @@ pub fn check(
     let mut signers: Vec<u16> = Vec::new();
     for signed in &evidence.signatures {
         let Ok(node) = u16::try_from(signed.node) else { continue };
-        if node == receiver || signers.contains(&node) || roster.node(node).is_none() {
+        if Some(node) == ignored_signer || signers.contains(&node) || roster.node(node).is_none() {
             continue;
         }
         let signer = Signer {

@@ -50,7 +50,14 @@ fn boot_key_lookup(world: &TestCluster) -> impl Fn(u16, u64) -> Option<Verifying
 /// Checks `signatures` over the claim as node 1 would. If too few are valid, the error is the number of valid ones.
 fn check_signatures(world: &TestCluster, signatures: Vec<SnapshotSignature>) -> Result<(), usize> {
     let evidence = SnapshotEvidence { signatures };
-    match check(&claim(), &evidence, 1, &world.roster, boot_key_lookup(world), &Portable) {
+    match check(
+        &claim(),
+        &evidence,
+        Some(1),
+        &world.roster,
+        boot_key_lookup(world),
+        &Portable,
+    ) {
         Ok(()) => Ok(()),
         Err(SnapshotRefused::TooFew { index, found, needed }) => {
             assert_eq!((index, needed), (1_000, usize::from(world.roster.threshold)));
@@ -172,7 +179,7 @@ fn a_node_outside_the_roster_is_not_counted_though_somebody_knows_its_key() {
         check(
             &claim(),
             &SnapshotEvidence { signatures },
-            1,
+            Some(1),
             &world.roster,
             key_of,
             &Portable,
@@ -269,7 +276,7 @@ fn what_is_collected_for_a_claim_is_evidence_for_it_and_for_no_other() {
         check(
             &claim(),
             &evidence,
-            1,
+            Some(1),
             &world.roster,
             boot_key_lookup(&world),
             &Portable

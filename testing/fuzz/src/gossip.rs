@@ -85,7 +85,7 @@ fn check_snapshot_signatures(signatures: Vec<v1::SnapshotSignature>) {
     );
     let evidence = v1::SnapshotEvidence { signatures };
     let key = |node, _| base.roster.node(node).map(|node| node.identity.clone());
-    if snapshots::check(&claim, &evidence, 1, &base.roster, key, &LenientProvider).is_ok() {
+    if snapshots::check(&claim, &evidence, Some(1), &base.roster, key, &LenientProvider).is_ok() {
         let mut nodes: Vec<u32> = evidence.signatures.iter().map(|signature| signature.node).collect();
         nodes.sort_unstable();
         nodes.dedup();
