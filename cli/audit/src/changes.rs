@@ -76,6 +76,8 @@ pub struct AgentChange {
     pub has_new_keys: bool,
     /// Whether the entry was cut off, so that it may have replaced the keys or changed more than it says.
     pub is_cut_off: bool,
+    /// Whether the groups were changed, but are too many for the entry.
+    pub has_unknown_groups: bool,
     /// The new groups.
     pub groups: Option<Vec<String>>,
     /// The new expiry, in Unix milliseconds.
@@ -184,16 +186,16 @@ pub fn parse_suspension(text: &str) -> Option<Suspension> {
     })
 }
 
+/// The length from which a final `…` shows that a node has cut the text off, and is not part of an agent's purpose.
+const CUT_OFF_BYTES_MIN: usize = 1_000;
+
 fn parse_agent_change(text: &str) -> AgentChange {
     // The owner and the purpose are free text, and come after the other parts except for the last.
     let is_structured = |part: &&str| !part.starts_with("owner ") && !part.starts_with("purpose ");
-    let is_cut_off = text.ends_with('…');
-    let parts = || {
-        text.split("; ")
-            .take_while(is_structured)
-            .filter(|part| !part.ends_with('…'))
-    };
+    let is_cut_off = text.ends_with('…') && text.len() >= CUT_OFF_BYTES_MIN;
+    let parts = || text.split("; ").take_while(is_structured);
     let groups = parts().find_map(|part| part.strip_prefix("groups "));
+    let has_unknown_groups = groups.is_some_and(|groups| groups.ends_with('…'));
     let names = |list: &str| {
         list.split(", ")
             .filter(|name| !name.is_empty())
@@ -204,7 +206,8 @@ fn parse_agent_change(text: &str) -> AgentChange {
         is_resumed: parts().next() == Some("resumed"),
         has_new_keys: text.rsplit("; ").next() == Some("new keys"),
         is_cut_off,
-        groups: groups.map(names),
+        has_unknown_groups,
+        groups: groups.filter(|_| !has_unknown_groups).map(names),
         expires_ms: parts().find_map(|part| parse_time(part.strip_prefix("until ")?)),
     }
 }
@@ -284,6 +287,7 @@ mod tests {
             is_resumed: true,
             has_new_keys: true,
             is_cut_off: false,
+            has_unknown_groups: false,
             groups: Some(vec!["a".into(), "b".into()]),
             expires_ms: Some(9_000),
         };
@@ -293,7 +297,10 @@ mod tests {
             parse_agent_change("purpose x; resumed; groups admins"),
             AgentChange::default()
         );
-        let cut_off = parse_agent_change("groups first, seco…");
+        let cut_off = parse_agent_change(&format!("groups {}seco…", "first, ".repeat(150)));
         assert!(cut_off.is_cut_off && !cut_off.has_new_keys && cut_off.groups.is_none());
+        let shortened = parse_agent_change("groups first, seco…; same keys");
+        assert!(shortened.has_unknown_groups && !shortened.is_cut_off && shortened.groups.is_none());
+        assert!(!parse_agent_change("purpose and so on…").is_cut_off);
     }
 }

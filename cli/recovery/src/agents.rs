@@ -46,7 +46,9 @@ fn histories(changes: &[Change]) -> BTreeMap<&str, History<'_>> {
                 combined.is_resumed |= update.is_resumed;
                 combined.has_new_keys |= update.has_new_keys;
                 combined.is_cut_off |= update.is_cut_off;
-                combined.groups = update.groups.or(combined.groups.take());
+                if update.groups.is_some() || update.has_unknown_groups {
+                    (combined.groups, combined.has_unknown_groups) = (update.groups, update.has_unknown_groups);
+                }
                 combined.expires_ms = update.expires_ms.or(combined.expires_ms);
             }
             _ => history.is_removed = true,
@@ -202,19 +204,31 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
         plan.advise(name, format!("it had been resumed: symbolon agent resume {name}"));
     }
 
-    // Leaving a group can grant access too, if a `forbid` names that group.
-    let groups = lost.change.groups.as_ref().filter(|_| later.change.groups.is_none());
-    if let Some(groups) = groups {
-        let option = |flag: &str, from: &[String], except: &[String]| -> String {
-            let groups = from.iter().filter(|group| !except.contains(group));
-            groups.map(|group| format!(" {flag} {group}")).collect()
-        };
-        let options = option("--leave", &agent.groups, groups) + &option("--join", groups, &agent.groups);
-        if !options.is_empty() {
-            plan.advise(
-                name,
-                format!("its groups were changed: symbolon agent change {name}{options}"),
-            );
-        }
+    if later.change.groups.is_none() && !later.change.has_unknown_groups {
+        advise_on_groups(agent, &lost.change, plan);
+    }
+}
+
+/// Even leaving a group can grant access, if a `forbid` names that group, so changes of groups are left to the operators.
+fn advise_on_groups(agent: &v1::Principal, lost: &AgentChange, plan: &mut Plan) {
+    let name = &agent.name;
+    if lost.has_unknown_groups {
+        let advice = format!(
+            "its groups were changed, and are too many for the logs; repeat that from your own records: symbolon agent \
+             change {name}"
+        );
+        return plan.advise(name, advice);
+    }
+    let Some(groups) = &lost.groups else { return };
+    let option = |flag: &str, from: &[String], except: &[String]| -> String {
+        let groups = from.iter().filter(|group| !except.contains(group));
+        groups.map(|group| format!(" {flag} {group}")).collect()
+    };
+    let options = option("--leave", &agent.groups, groups) + &option("--join", groups, &agent.groups);
+    if !options.is_empty() {
+        plan.advise(
+            name,
+            format!("its groups were changed: symbolon agent change {name}{options}"),
+        );
     }
 }

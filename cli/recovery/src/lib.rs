@@ -63,6 +63,10 @@ pub struct Recover {
 
 /// Runs `symbolon recover`, and returns its exit code.
 pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error> {
+    if recover.since > Some(now_ms()?) {
+        return Err(usage("--since is in the future, so no lost change would be found")
+            .next("pass the time of the oldest backup"));
+    }
     let client = connect_without_deadline(settings).await?;
     let operators = while_waiting("fetching operators", client.operators()).await?;
     let identity = client.identity();
@@ -96,7 +100,9 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
     if let Some(first) = changes.lost.first().filter(|_| recover.frozen.is_some()) {
         let time = format_timestamp(first.log_time_ms);
         say(&format!(
-            "the first lost change is from {time}, so the frozen node needs a backup from before then"
+            "the first lost change is log entry {}, from {time}. The frozen node needs a backup that ends before it; \
+             symbolon-node drill shows a backup's last entry",
+            first.log_index
         ));
     }
     if changes.lost.is_empty() && changes.unconfirmed.is_empty() && recover.frozen.is_none() {

@@ -371,20 +371,30 @@ fn base_entry(author: Option<&Operator>, action: &str, signers: &[&Operator], st
     }
 }
 
+/// Describes a change of an agent. If that is too long, only the groups are cut off, so that the entry still shows whether
+/// the keys were replaced.
 fn describe_changes(update: &v1::ChangePrincipal) -> String {
     let text = |label, text: &String| (!text.is_empty()).then(|| format!("{label} {text}"));
-    let changes = [
-        update.resume.then(|| "resumed".to_owned()),
-        update
-            .groups
-            .as_ref()
-            .map(|groups| format!("groups {}", groups.names.join(", "))),
-        (update.expires_ms != 0).then(|| format!("until {}", format_timestamp(update.expires_ms))),
-        text("owner", &update.owner),
-        text("purpose", &update.purpose),
-        (!update.keys.is_empty()).then(|| "new keys".to_owned()),
-    ];
-    changes.into_iter().flatten().collect::<Vec<_>>().join("; ")
+    let describe = |groups: Option<&str>, same_keys: Option<&str>| {
+        let keys = (!update.keys.is_empty()).then_some("new keys").or(same_keys);
+        let changes = [
+            update.resume.then(|| "resumed".to_owned()),
+            groups.map(|groups| format!("groups {groups}")),
+            (update.expires_ms != 0).then(|| format!("until {}", format_timestamp(update.expires_ms))),
+            text("owner", &update.owner),
+            text("purpose", &update.purpose),
+            keys.map(str::to_owned),
+        ];
+        changes.into_iter().flatten().collect::<Vec<_>>().join("; ")
+    };
+    let groups = update.groups.as_ref().map(|groups| groups.names.join(", "));
+    let description = describe(groups.as_deref(), None);
+    let Some(mut groups) = groups.filter(|_| description.len() > TEXT_BYTES_MAX) else {
+        return description;
+    };
+    let room = TEXT_BYTES_MAX.saturating_sub(describe(Some("…"), Some("same keys")).len());
+    groups.truncate(groups.floor_char_boundary(room));
+    describe(Some(&(groups + "…")), Some("same keys"))
 }
 
 /// Returns the names of the operators who signed a change, as many as fit in one audit entry.
