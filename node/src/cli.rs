@@ -1,6 +1,6 @@
 //! The command line of `symbolon-node`.
 
-use crate::backup::{self, Source};
+use crate::backup::{self, OldData, Source};
 use crate::config::{Config, LogFormat, LogLevel};
 use crate::ownership::act_as_owner;
 use crate::run::RunError;
@@ -116,6 +116,9 @@ enum Command {
         /// Also keep the fragments in this earlier data directory of the node, if it is still readable
         #[arg(long, value_name = "DIRECTORY")]
         fragments_from: Option<PathBuf>,
+        /// If the node still has data, keep its fragments, and move it into a subdirectory once the backup is verified
+        #[arg(long)]
+        replace: bool,
     },
     /// Test a backup: restore it next to the node's data, open all of it with the HSM token, and delete the copy
     ///
@@ -248,20 +251,28 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             config,
             from,
             fragments_from,
-        } => restore(&config, &from, fragments_from.as_deref())?,
+            replace,
+        } => {
+            let old_data = OldData {
+                directory: fragments_from.as_deref(),
+                may_replace: replace,
+            };
+            restore(&config, &from, old_data)?;
+        }
         Command::Drill { config, from, scratch } => drill(&config, &from, scratch.as_deref())?,
     }
     Ok(())
 }
 
-fn restore(path: &Path, from: &Path, old_data: Option<&Path>) -> Result<(), Box<dyn std::error::Error>> {
+fn restore(path: &Path, from: &Path, old_data: OldData<'_>) -> Result<(), Box<dyn std::error::Error>> {
     let config = Config::read(path)?;
     let source = Source::open(from)?;
     if service::must_run_as_service(&config) {
-        let old_data = old_data.map(std::path::absolute).transpose()?;
+        let directory = old_data.directory.map(std::path::absolute).transpose()?;
         let mut arguments = vec![OsStr::new("restore")];
+        arguments.extend(old_data.may_replace.then_some(OsStr::new("--replace")));
         arguments.extend(
-            old_data
+            directory
                 .iter()
                 .flat_map(|data| ["--fragments-from".as_ref(), data.as_os_str()]),
         );

@@ -9,7 +9,7 @@ mod space;
 pub(crate) mod times;
 
 pub(crate) use create::{backup, backup_into};
-pub(crate) use restore::{Source, restore, restore_data};
+pub(crate) use restore::{OldData, Source, restore, restore_data};
 pub(crate) use space::Room;
 
 use crate::temporary::RemovedOnSignal;
@@ -76,8 +76,8 @@ pub(crate) enum BackupCommandError {
     Running,
     /// The node's data directory already contains data, which a restore never overwrites.
     #[error(
-        "{} already holds a node's data, which a restore never overwrites. Keep it until the node serves. If it is a mount \
-         point, move its contents into a subdirectory; otherwise: mv {0} {0}.before", data.display()
+        "{} already holds a node's data, which may be newer than the backup. To move it into a subdirectory and restore \
+         anyway, add --replace", data.display()
     )]
     HasData {
         /// The node's data directory.

@@ -14,7 +14,7 @@ use crate::{clocks, live_copy, rosters};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use symbolon_node_core::OWN_RECORD_KIND;
 use symbolon_store::backup::{self, BackupError};
 
@@ -47,40 +47,79 @@ impl Source {
     }
 }
 
-/// Restores a backup as a stopped node's data, and adds the fragments in `old_data`, an earlier data directory of the
-/// node. Returns a summary for the user.
-pub(crate) fn restore(config: &Config, source: Source, old_data: Option<&Path>) -> Result<String, BackupCommandError> {
+/// What a restore does with the node's earlier data.
+#[derive(Clone, Copy)]
+pub(crate) struct OldData<'a> {
+    /// An earlier data directory, whose fragments are added to the backup's.
+    pub(crate) directory: Option<&'a Path>,
+    /// Whether the data directory may still hold data. Its fragments are added too, and it is moved aside.
+    pub(crate) may_replace: bool,
+}
+
+/// Restores a backup as a stopped node's data. Returns a summary for the user.
+pub(crate) fn restore(config: &Config, source: Source, old_data: OldData<'_>) -> Result<String, BackupCommandError> {
     if live_copy::is_running(config).map_err(file_error(&config.data))? {
         return Err(BackupCommandError::Running);
     }
-    if config.data.join(STORE_DIR).exists() {
+    let has_data = config.data.join(STORE_DIR).exists();
+    if has_data && !old_data.may_replace {
         return Err(BackupCommandError::HasData {
             data: config.data.clone(),
         });
     }
-    let mut fragment_note = String::new();
-    let add_fragments = |backup: &Path| {
-        if let Some(old_data) = old_data {
-            let count = copy_fragments(old_data, backup).map_err(|error| {
+    let (mut fragment_count, mut moved_note) = (None, String::new());
+    let use_old_data = |backup: &Path| {
+        if let Some(directory) = old_data.directory {
+            fragment_count = Some(copy_fragments(directory, backup).map_err(|error| {
                 let message = format!(
                     "{error}; --fragments-from must name an old data directory that the node's user owns (chown -R)"
                 );
-                file_error(old_data)(io::Error::other(message))
-            })?;
-            fragment_note = format!(", with {count} fragments from its old disk");
+                file_error(directory)(io::Error::other(message))
+            })?);
+        }
+        if has_data {
+            // Damage is the usual reason for a restore, and the other nodes can repair what is missing.
+            match copy_fragments(&config.data, backup) {
+                Ok(count) => *fragment_count.get_or_insert(0) += count,
+                Err(error @ BackupCommandError::OtherData { .. }) => return Err(error),
+                Err(error) => eprintln!("warning: not all fragments in the replaced data can be kept: {error}"),
+            }
+            let directory = move_aside(&config.data)?;
+            moved_note = format!(
+                "The replaced data is in {}. Keep it until status has no warning.\n",
+                directory.display()
+            );
         }
         Ok(())
     };
-    let taken_ms = restore_with(config, source, &Room::at(&config.data, config)?, add_fragments)?;
+    let taken_ms = restore_with(config, source, &Room::at(&config.data, config)?, use_old_data)?;
+    let fragment_note = fragment_count.map(|count| format!(", with {count} fragments from its old disk"));
     let backup = match taken_ms {
         Some(taken_ms) => format!("its backup of {}", format_time(taken_ms)),
         None => "its backup".to_owned(),
     };
     Ok(format!(
-        "restored node {} from {backup}{fragment_note}\n\
+        "restored node {} from {backup}{}\n{moved_note}\
          It has forgotten what it acknowledged since. Start it, and then follow the advice of: symbolon status\n",
-        config.node
+        config.node,
+        fragment_note.unwrap_or_default()
     ))
+}
+
+/// Moves a node's data into a new subdirectory of `data`, which may be a mount point. Returns that subdirectory.
+fn move_aside(data: &Path) -> Result<PathBuf, BackupCommandError> {
+    let path_of = |number: u32| data.join(format!("replaced-{number}"));
+    let directory = (1..).map(path_of).find(|path| !path.exists()).unwrap_or_default();
+    token::create_data_directory(&directory).map_err(file_error(&directory))?;
+    // The store goes first, so that an interruption leaves no data that a node could start with.
+    let paths = |data: &Path| [data.join(STORE_DIR), data.join(KEY_FILE), rosters::path(data)];
+    for (from, to) in paths(data).into_iter().zip(paths(&directory)) {
+        match std::fs::rename(&from, to) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            result => result.map_err(file_error(&from))?,
+        }
+    }
+    sync(&directory).and_then(|()| sync(data)).map(|()| directory)
 }
 
 /// Creates the node's data from a backup. Returns when the backup was taken, if it says so.

@@ -1,0 +1,136 @@
+//! Recovers from a history that has lost a revocation, which a frozen node still has.
+
+use std::net::UdpSocket;
+
+use symbolon_devcluster::Spec;
+use symbolon_devcluster::limits::READY_TIMEOUT;
+
+use crate::live::eventually;
+use crate::on_a_cluster::{World, text};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_false_leader_freezes_an_honest_node_and_the_manual_brings_its_revocation_back() {
+    recover_from_a_false_leader(false).await;
+}
+
+/// The revocation then needs an election without node 2, which can give the true log the later term.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_manual_also_works_if_the_deceived_node_was_the_leader() {
+    recover_from_a_false_leader(true).await;
+}
+
+/// Node 3 acknowledges a revocation with node 1, forgets it, and then forms a majority with node 2, which never got it.
+async fn recover_from_a_false_leader(is_node_2_leader: bool) {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.add_bots(&["thief"]);
+    world.put("prod/key", b"value");
+    let operator = world.cluster.operator().await.unwrap();
+    loop {
+        let leader = world.cluster.leader(&operator).await.unwrap();
+        if (leader == 2) == is_node_2_leader {
+            break;
+        }
+        world.cluster.stop(leader).await.unwrap();
+        world.put("prod/key", b"value");
+        world.cluster.start(leader).unwrap();
+        world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    }
+    world.wait_for_replication();
+    world.back_up(1);
+    world.copy_disk(3).await;
+
+    // A paused node would get the revocation later from its socket's buffer, so fill that.
+    world.cluster.pause(2).unwrap();
+    let address = operator.roster().node(2).unwrap().address.clone();
+    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    for size in [1200, 1] {
+        for _ in 0..20_000 {
+            socket.send_to(&vec![0; size], &address).unwrap();
+        }
+    }
+    world.ok(&["agent", "suspend", "thief"]);
+    eventually("node 1 has logged the revocation", async || {
+        let entries = world.run(&["audit", "tail", "--node", "1", "-o", "jsonl"]);
+        text(&entries.stdout).contains("suspendAgent")
+    })
+    .await;
+
+    world.cluster.pause(1).unwrap();
+    world.put_old_disk_back(3);
+    world.cluster.resume(2).unwrap();
+    world.cluster.start_sabotaged(3, "one-answer-is-enough").unwrap();
+    let thief = world.path("thief");
+    eventually("the revocation is undone", async || {
+        let read = world.command(&thief, &["get", "prod/key", "--reveal"]).output();
+        read.unwrap().status.success()
+    })
+    .await;
+    for _ in 0..5 {
+        world.put("prod/other", b"value");
+    }
+    world.cluster.resume(1).unwrap();
+
+    // Node 2 stays frozen too if it learns that node 3 has signed both histories.
+    let export = "symbolon audit export --node 1 --to frozen-1";
+    world.wait_for_warning(export).await;
+    assert_eq!(world.cluster.http(1, "/health").await.unwrap().status, 503);
+    world.expect_exit(0, export);
+    world.cluster.stop_all().await.unwrap();
+    let restore = world.node_line(1, "restore --from backups/node-1-*.tar");
+    world.expect_output(1, &restore, "--replace");
+    let data = world.cluster.paths().data(1);
+    world.expect_exit(1, &world.node_line(1, "restore --from policies/all.cedar --replace"));
+    assert!(data.join("db").exists(), "a bad backup replaces nothing");
+    world.expect_output(0, &format!("{restore} --replace"), "fragments from its old disk");
+    assert!(data.join("replaced-1/db").exists());
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "repeated 1 revocation");
+    assert!(!world.can_read(&thief, "prod/key"));
+    world.wait_for_warning("symbolon audit gap record 1").await;
+    world.expect_exit(0, "symbolon audit gap record 1");
+    world.cluster.stop(3).await.unwrap();
+    eventually("the honest nodes serve alone", async || {
+        world.run(&["get", "prod/other", "--reveal"]).status.success()
+    })
+    .await;
+    assert!(!world.can_read(&thief, "prod/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_erasure() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.back_up(1);
+    world.add_bots(&["thief"]);
+    world.add_patient();
+    world.wait_until_anchored(1).await;
+    world.restore_and_start(1).await;
+    world.back_up(3);
+    world.cluster.stop(2).await.unwrap();
+    world.expect_exit(0, "symbolon agent suspend thief; symbolon data erase clinic 55 --yes");
+    eventually("node 1 has logged the erasure", async || {
+        world
+            .ok(&["audit", "tail", "--node", "1", "-o", "jsonl"])
+            .contains(r#""action":"destroy""#)
+    })
+    .await;
+
+    // Nodes 2 and 3 continue without those changes.
+    world.cluster.kill(1).unwrap();
+    world.restore(3);
+    for node in [2, 3] {
+        world.cluster.start(node).unwrap();
+    }
+    for node in [2, 3] {
+        world.wait_for_warning(&format!("node {node} is booting")).await;
+    }
+    world.ok(&["operator", "override", "1"]);
+    (0..30).for_each(|_| world.put("prod/key", b"value"));
+    world.cluster.start(1).unwrap();
+    let export = "symbolon audit export --node 1 --to frozen-1";
+    world.wait_for_warning(export).await;
+    world.expect_output(0, export, "unconfirmed");
+    world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "this person was erased");
+    assert!(!world.can_read(&world.path("thief"), "prod/key"));
+}

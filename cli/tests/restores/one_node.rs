@@ -1,0 +1,219 @@
+//! Restores nodes one at a time, and checks their audit logs afterwards.
+
+use serde_json::Value;
+use symbolon_devcluster::limits::READY_TIMEOUT;
+
+use super::NODES;
+use crate::live::eventually;
+use crate::on_a_cluster::World;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_each_node_was_restored_the_logs_verify_and_name_three_signed_gaps() {
+    let mut world = World::with_a_bot().await;
+    world.put("prod/key", b"value");
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    // The backups lack this boot, and the nodes are still started only once after their restore.
+    world.cluster.stop_all().await.unwrap();
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.put("prod/since", b"value");
+    world.ok(&["get", "prod/key", "--reveal", "--receipt", "lost.receipt"]);
+    world.expect_output(8, "symbolon audit gap record 1", "no unrecorded gap");
+
+    for node in NODES {
+        world.restore_and_start(node).await;
+        let command = format!("symbolon audit gap record {node}");
+        world.wait_for_warning(&command).await;
+        assert!(!world.status().contains("the cluster was restored"));
+        world.expect_output(4, &format!("symbolon --identity bot audit gap record {node}"), "SY04");
+        world.expect_exit(0, &command);
+        eventually("the node has all fragments", async || {
+            !world.status().contains("warning")
+        })
+        .await;
+    }
+
+    world.ok(&["get", "prod/since", "--reveal", "--purpose", "afterwards"]);
+    world.expect_output(0, "symbolon audit search prod/since --action read", "afterwards");
+    for node in NODES {
+        world.expect_exit(0, &format!("symbolon audit prove {node}:0 --to {node}.proof"));
+    }
+    world.ok(&["audit", "export", "--to", "export"]);
+    for verify in ["symbolon audit verify", "symbolon audit verify --dir export"] {
+        let output = world.expect_exit(0, verify);
+        let gap = "note: gap 1, signed by spiffe://local/operator/op-1";
+        assert_eq!(output.matches(gap).count(), 3, "{output}");
+    }
+    world.expect_output(9, "symbolon audit prove lost.receipt", "gap");
+    world.expect_output(2, "symbolon recover --from export", "no restore of the whole cluster");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_that_drops_entries_fails_verification_until_operators_record_the_gap() {
+    let mut world = World::with_a_bot().await;
+    world.copy_disk(2).await;
+    for _ in 0..3 {
+        world.put("prod/key", b"value");
+    }
+    world.wait_for_replication();
+    world.wait_until_anchored(2).await;
+    world.put_old_disk_back(2);
+    world.cluster.start(2).unwrap();
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    world.wait_for_warning("the audit log of node 2 does not verify").await;
+    world.expect_output(9, "symbolon audit verify", "SY0603");
+    world.expect_exit(0, "symbolon audit gap record 2");
+    eventually("the log verifies", async || {
+        world.run(&["audit", "verify"]).status.success()
+    })
+    .await;
+    eventually("the SIEM learns of the gap", async || {
+        let events = world.ok(&["audit", "export", "--format", "ocsf"]);
+        events.contains("Gap in the audit log of node 2")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gap_covers_every_loss_of_repeated_restores() {
+    let mut world = World::with_a_bot().await;
+    let surviving = |world: &World| world.records(&["audit", "gap", "list"]).pop().unwrap()["surviving"].clone();
+    let grow_log = |world: &World| (0..5).for_each(|_| world.put("prod/key", b"value"));
+    let warning = "symbolon audit gap record 1";
+    world.back_up(1);
+    grow_log(&world);
+    world.expect_exit(0, &world.node_line(1, "backup --to abandoned.tar"));
+    world.restore_and_start(1).await;
+    world.wait_for_warning(warning).await;
+    let first_surviving = surviving(&world);
+
+    // The next backup has the first loss, whose gap is still unrecorded.
+    grow_log(&world);
+    world.back_up(1);
+    world.restore_and_start(1).await;
+    world.wait_for_warning(warning).await;
+    assert_eq!(surviving(&world), first_surviving);
+    world.back_up(1);
+    world.expect_exit(0, warning);
+
+    // That loss is recorded now, although the backup does not know it.
+    world.restore_and_start(1).await;
+    world.wait_for_warning(warning).await;
+    assert!(surviving(&world).as_u64() > first_surviving.as_u64());
+    world.expect_exit(0, warning);
+
+    // This backup is longer, but has nothing of what the node has logged since its first restore.
+    world.expect_exit(0, "mv abandoned.tar backups/node-1-*.tar");
+    world.restore_and_start(1).await;
+    world.wait_for_warning(warning).await;
+    assert_eq!(surviving(&world), first_surviving);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_report_names_a_gap_even_if_its_author_conceals_it_or_the_node_was_replaced() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(3);
+    world.restore_and_start(3).await;
+    world.wait_for_warning("symbolon audit gap record 3").await;
+    world.expect_exit(0, "symbolon audit gap record 3");
+    world.wait_for_replication();
+    let loss = "node 3 was restored at";
+    world.expect_output(9, "symbolon audit report --to report", loss);
+    let path = world.path("report/report.json");
+    let mut manifest: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    assert_ne!(manifest["stated_gaps"].take(), Value::Null);
+    manifest["stated_gaps"] = Value::Array(Vec::new());
+    std::fs::write(path, manifest.to_string()).unwrap();
+    world.expect_output(9, "symbolon audit report --dir report", loss);
+
+    let entry = crate::replaced_node::create_node(&mut world, 4, "local-3").await;
+    world.expect_exit(0, &format!("symbolon node replace 3 {entry} --yes"));
+    world.expect_output(9, "symbolon audit report --to later-report", loss);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_keeps_old_fragments_and_neither_redates_changes_nor_trusts_its_own_clock() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(3);
+    world.put("prod/key", b"value");
+    world.ok(&["agent", "suspend", "billing-bot"]);
+    world.wait_for_replication();
+    world.wait_until_anchored(3).await;
+    let data = world.cluster.paths().data(3);
+    let restore = world.node_line(3, "restore --from backups/node-3-*.tar");
+    world.expect_output(1, &restore, "this node is running");
+    world.cluster.stop(3).await.unwrap();
+    let foreign = format!("{restore} --fragments-from {:?}", world.cluster.paths().data(2));
+    world.expect_output(
+        1,
+        &format!("mv {data:?} kept; {foreign}"),
+        "not a data directory of the node",
+    );
+    world.expect_exit(0, &format!("rm -r {data:?}; mv kept {data:?}"));
+    let output = world.restore_with_old_fragments(3);
+    assert!(output.contains("with 1 fragments from its old disk"), "{output}");
+
+    // The restore ran on a machine whose clock was years behind.
+    world.expect_exit(0, &format!("echo 1000000000000 >{data:?}/restored"));
+    let restarted = humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string();
+    world.cluster.start(3).unwrap();
+    world.wait_for_warning("symbolon audit gap record 3").await;
+    let gap = &world.records(&["audit", "gap", "list"])[0];
+    assert!(
+        gap["until"].as_str().unwrap() > restarted.as_str() && gap["surviving"] != 0,
+        "{gap}"
+    );
+    let entries = world.ok(&["audit", "tail", "--node", "3", "-o", "jsonl"]);
+    let suspension = entries.lines().find(|entry| entry.contains("suspendAgent")).unwrap();
+    let suspension: Value = serde_json::from_str(suspension).unwrap();
+    assert!(
+        suspension["local_time"].as_str().unwrap() < restarted.as_str(),
+        "{suspension}"
+    );
+    let entry = crate::replaced_node::create_node(&mut world, 4, "local-3").await;
+    world.expect_output(
+        8,
+        &format!("symbolon node replace 3 {entry} --yes"),
+        "its gap is not recorded",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_catches_up_from_a_snapshot_although_the_third_one_is_lost() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    world.cluster.kill(3).unwrap();
+    world.ok(&["operator", "lost", "3"]);
+    world.back_up(2);
+    world.write_until_purged(1, "prod/later").await;
+    world.restore(2);
+    world.cluster.start(2).unwrap();
+    eventually("both nodes serve", async || {
+        world.run(&["get", "prod/key", "--reveal"]).status.success()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_that_an_earlier_build_has_opened_is_not_dated_again() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(1);
+    world.restore(1);
+    let mark = world.cluster.paths().data(1).join("restored-unopened");
+    let content = std::fs::read(&mark).unwrap();
+    world.cluster.start(1).unwrap();
+    world.wait_for_warning("symbolon audit gap record 1").await;
+    let gap = world.records(&["audit", "gap", "list"]).remove(0);
+    world.put("prod/key", b"value");
+
+    // An earlier build would have left the mark.
+    world.cluster.stop(1).await.unwrap();
+    std::fs::write(mark, content).unwrap();
+    world.cluster.start(1).unwrap();
+    world.wait_for_warning("symbolon audit gap record 1").await;
+    let again = world.records(&["audit", "gap", "list"]).remove(0);
+    assert_eq!(
+        (&again["until"], &again["surviving"]),
+        (&gap["until"], &gap["surviving"])
+    );
+}
