@@ -515,3 +515,33 @@ async fn a_person_stays_erased_even_if_the_importer_may_not_see_the_keys_here() 
     let hide = format!("symbolon data hide clinic {:?} 2>/dev/null", old.path("patients.csv"));
     assert_eq!(new.expect_exit(0, &hide), "id,name\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_whose_restriction_is_held_back_is_suspended_instead() {
+    let (old, new) = tokio::join!(World::with(Spec::default()), World::with(Spec::default()));
+    let policies = r#"forbid(principal in Group::"barred", action, resource);
+        forbid(principal is Agent, action, resource) when { principal.owner == "nobody" };"#;
+    fs::write(old.path("policies/limits.cedar"), policies).unwrap();
+    old.ok(&["policy", "apply", "policies"]);
+    old.add_bots(&["barred", "orphan", "promoted"]);
+    old.put("prod/key", b"value");
+    old.put("prod/rotated", b"leaked");
+    new.add_old_context(&old, &old.cluster.paths().identity("op-1"));
+    new.expect_exit(0, "symbolon import --from old --access --yes");
+    old.put("prod/rotated", b"fresh");
+    old.expect_exit(
+        0,
+        "symbolon agent change barred --join barred; symbolon agent change orphan --owner nobody; \
+         symbolon agent change promoted --join admins --purpose other; symbolon destroy prod/rotated --versions 1 --yes; \
+         echo // >>policies/all.cedar; symbolon policy apply policies",
+    );
+    let can_read = || ["barred", "orphan", "promoted"].map(|agent| new.can_read(&old.path(agent), "prod/key"));
+    new.expect_output(
+        0,
+        "symbolon import --from old --dry-run",
+        "prod/rotated will have no readable value",
+    );
+    assert_eq!(can_read(), [true; 3]);
+    new.expect_exit(8, "symbolon import --from old --yes");
+    assert_eq!(can_read(), [false, false, true]);
+}

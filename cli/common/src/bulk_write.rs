@@ -1,6 +1,7 @@
 //! Writes many secrets: checks them, compares them with the stored values, and writes only those that differ.
 
-use symbolon_client::{Client, MetadataChange, PutOptions};
+use futures::{StreamExt as _, stream};
+use symbolon_client::{Client, MetadataChange, Opened, PutOptions, v1};
 use symbolon_crypto::limits::VALUE_BYTES_MAX;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
@@ -10,6 +11,9 @@ use crate::failure::{Error, usage};
 use crate::limits::IMPORT_BYTES_MAX;
 use crate::progress::while_waiting;
 use crate::times::now_ms;
+
+/// The number of secrets whose metadata is read or written at a time.
+const CONCURRENT_REQUESTS: usize = 16;
 
 /// A secret to import.
 pub struct ImportItem {
@@ -117,48 +121,57 @@ pub fn check(items: &[ImportItem]) -> Result<(), Error> {
 pub async fn compare(client: &Client, items: &[ImportItem]) -> Result<Vec<Change>, Error> {
     let paths: Vec<&str> = items.iter().map(|item| item.path.as_str()).collect();
     let stored = client.get_many(&paths, "compare before an import").await;
-    let mut changes = Vec::with_capacity(items.len());
-    for (item, stored) in items.iter().zip(stored) {
-        let stored = match stored {
-            Ok(stored) => stored,
-            Err(error) if error.code == Code::NotFound => {
-                changes.push(Change::New);
-                continue;
-            }
-            Err(error) => return Err(error.because(format!("{} cannot be compared", item.path))),
+    let comparisons = items
+        .iter()
+        .zip(stored)
+        .map(|(item, stored)| compare_one(client, item, stored));
+    run_concurrently(comparisons.collect()).await.into_iter().collect()
+}
+
+async fn compare_one(client: &Client, item: &ImportItem, stored: Result<Opened, Error>) -> Result<Change, Error> {
+    let stored = match stored {
+        Ok(stored) => stored,
+        Err(error) if error.code == Code::NotFound => return Ok(Change::New),
+        Err(error) => return Err(error.because(format!("{} cannot be compared", item.path))),
+    };
+    let same_type = item
+        .content_type
+        .as_ref()
+        .is_none_or(|content_type| *content_type == stored.content_type);
+    let same_value = stored.value.expose() == item.value.as_slice() && same_type;
+    let changed = Change::Changed {
+        version: stored.version,
+        content_type: stored.content_type,
+    };
+    Ok(if !same_value {
+        changed
+    } else if item.metadata.is_none() && item.expires_ms == 0 {
+        Change::None
+    } else {
+        let metadata = client.metadata(item.path.as_str()).await?;
+        let stored_expires_ms = metadata.versions.last().map_or(0, |version| version.expires_ms);
+        let has_entry = |(key, text): (&String, &String)| {
+            let mut entries = metadata.custom.iter();
+            entries.any(|entry| entry.key == *key && entry.text == *text)
         };
-        let same_type = item
-            .content_type
-            .as_ref()
-            .is_none_or(|content_type| *content_type == stored.content_type);
-        let same_value = stored.value.expose() == item.value.as_slice() && same_type;
-        let changed = Change::Changed {
-            version: stored.version,
-            content_type: stored.content_type,
-        };
-        let change = if !same_value {
+        let same_metadata = item.metadata.iter().flat_map(|change| &change.set).all(has_entry);
+        if stored_expires_ms.abs_diff(item.expires_ms) > EXPIRY_TOLERANCE_MS {
             changed
-        } else if item.metadata.is_none() && item.expires_ms == 0 {
+        } else if same_metadata {
             Change::None
         } else {
-            let metadata = client.metadata(item.path.as_str()).await?;
-            let stored_expires_ms = metadata.versions.last().map_or(0, |version| version.expires_ms);
-            let has_entry = |(key, text): (&String, &String)| {
-                let mut entries = metadata.custom.iter();
-                entries.any(|entry| entry.key == *key && entry.text == *text)
-            };
-            let same_metadata = item.metadata.iter().flat_map(|change| &change.set).all(has_entry);
-            if stored_expires_ms.abs_diff(item.expires_ms) > EXPIRY_TOLERANCE_MS {
-                changed
-            } else if same_metadata {
-                Change::None
-            } else {
-                Change::Metadata
-            }
-        };
-        changes.push(change);
-    }
-    Ok(changes)
+            Change::Metadata
+        }
+    })
+}
+
+/// Fetches the metadata of the secrets at `paths`, in that order.
+pub async fn fetch_metadata(client: &Client, paths: &[&str]) -> Vec<Result<v1::MetadataReply, Error>> {
+    run_concurrently(paths.iter().map(|path| client.metadata(path)).collect()).await
+}
+
+async fn run_concurrently<T>(requests: Vec<impl Future<Output = T>>) -> Vec<T> {
+    stream::iter(requests).buffered(CONCURRENT_REQUESTS).collect().await
 }
 
 /// Writes the values and metadata of those `items` that differ from the stored secrets, as `changes` indicates. A
@@ -176,7 +189,15 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
         let results = writes.iter().zip(results);
         failures.extend(results.filter_map(|((path, ..), result)| Some((*path, result.err()?))));
         // An interruption must leave few secrets without their settings.
-        write_metadata(client, batch, &mut failures).await;
+        let is_written = |item: &ImportItem| failures.iter().all(|(path, _)| *path != item.path.as_str());
+        let written = batch
+            .iter()
+            .filter(|(item, change)| **change != Change::None && is_written(item));
+        let requests = written
+            .map(|(item, change)| write_metadata(client, item, change))
+            .collect();
+        let results = while_waiting("writing", run_concurrently(requests)).await;
+        failures.extend(results.into_iter().filter_map(Result::err));
     }
     match combine_failures(failures, items.len()) {
         None => Ok(()),
@@ -184,42 +205,34 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
     }
 }
 
-/// Writes the metadata of those items in `batch` that are not among `failures`, and adds its own failures.
-async fn write_metadata<'a>(
-    client: &Client,
-    batch: &[(&'a ImportItem, &Change)],
-    failures: &mut Vec<(&'a str, Error)>,
-) {
-    for &(item, change) in batch {
-        let write_failed = failures.iter().any(|(path, _)| *path == item.path.as_str());
-        let Some(metadata) = item
-            .metadata
-            .as_ref()
-            .filter(|_| *change != Change::None && !write_failed)
-        else {
-            continue;
-        };
-        // An existing secret keeps its settings and its other metadata entries.
-        let entries_only = MetadataChange {
-            set: metadata.set.clone(),
-            ..MetadataChange::default()
-        };
-        let metadata = if *change == Change::New {
-            metadata
-        } else {
-            &entries_only
-        };
-        if *metadata != MetadataChange::default()
-            && let Err(error) = client.set_metadata(item.path.as_str(), metadata).await
-        {
-            // Policies may depend on the entries, and only a limit on versions needs permission to destroy.
-            let has_entries =
-                *metadata != entries_only && client.set_metadata(item.path.as_str(), &entries_only).await.is_ok();
-            let missing = if has_entries { "settings were" } else { "metadata was" };
-            let error = error.because(format!("its value was written, but its {missing} not"));
-            failures.push((item.path.as_str(), error));
-        }
+/// Writes the metadata of an item whose value is stored. A failure comes with the item's path.
+async fn write_metadata<'a>(client: &Client, item: &'a ImportItem, change: &Change) -> Result<(), (&'a str, Error)> {
+    let (path, Some(metadata)) = (item.path.as_str(), &item.metadata) else {
+        return Ok(());
+    };
+    // An existing secret keeps its settings and its other metadata entries.
+    let entries_only = MetadataChange {
+        set: metadata.set.clone(),
+        ..MetadataChange::default()
+    };
+    let metadata = if *change == Change::New {
+        metadata
+    } else {
+        &entries_only
+    };
+    if *metadata == MetadataChange::default() {
+        return Ok(());
     }
+    let Err(error) = client.set_metadata(path, metadata).await else {
+        return Ok(());
+    };
+    // Policies may depend on the entries, and only a limit on versions needs permission to destroy.
+    let has_entries = *metadata != entries_only && client.set_metadata(path, &entries_only).await.is_ok();
+    let missing = if has_entries { "settings were" } else { "metadata was" };
+    Err((
+        path,
+        error.because(format!("its value was written, but its {missing} not")),
+    ))
 }
 
 /// Returns the path, value and options with which to write an imported secret. Returns `None` if `change` says that the

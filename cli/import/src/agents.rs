@@ -23,6 +23,8 @@ struct AgentComparison<'a, 'b> {
     revoked_here: BTreeSet<Bytes>,
     /// Whether one signature is enough to change an agent.
     may_change: bool,
+    /// The policy files of both clusters.
+    policy_files: Vec<v1::PolicySource>,
     shared: &'a mut Comparison<'b>,
 }
 
@@ -89,6 +91,7 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
             .await?
             .unwrap_or_default(),
         may_change: new.operators().await?.identity_signatures <= 1,
+        policy_files: [old.policies().await?.sources, new.policies().await?.sources].concat(),
         shared,
     };
     let mut taken_names = BTreeSet::new();
@@ -253,6 +256,35 @@ impl AgentComparison<'_, '_> {
                 .may_grant(&format!("the change of the {} of {}", part.name(), agent.name))
     }
 
+    /// Returns whether a part of `original` may take access from `agent`. If that part cannot be applied, the agent is
+    /// suspended instead. This searches the policies' texts, so it errs on the side of a suspension.
+    fn may_restrict(&self, part: Part, agent: &v1::Principal, original: &v1::Principal) -> bool {
+        let is_in_a_file = |words: &[&str]| {
+            let has_all = |file: &v1::PolicySource| words.iter().all(|word| file.text.contains(word));
+            self.policy_files.iter().any(has_all)
+        };
+        match part {
+            Part::Keys => true,
+            // The import after that time suspends the agent.
+            Part::Expiry => false,
+            Part::Description => {
+                agent.owner != original.owner && (is_in_a_file(&[".owner"]) || is_in_a_file(&["\"owner\"]"]))
+                    || agent.purpose != original.purpose
+                        && (is_in_a_file(&[".purpose"]) || is_in_a_file(&["\"purpose\"]"]))
+            }
+            Part::Groups => {
+                let mut joined = original.groups.iter().filter(|group| !agent.groups.contains(group));
+                let is_excluded = |group: &String| {
+                    let quoted = format!("\"{group}\"");
+                    ["forbid", "unless", "!", "else"]
+                        .iter()
+                        .any(|negation| is_in_a_file(&[negation, &quoted]))
+                };
+                agent.groups.iter().any(|group| !original.groups.contains(group)) || joined.any(is_excluded)
+            }
+        }
+    }
+
     /// Carries the changes of `original` over to `agent`, its imported copy.
     fn follow(&mut self, agent: &v1::Principal, original: &v1::Principal) {
         let name = &agent.name;
@@ -276,14 +308,13 @@ impl AgentComparison<'_, '_> {
                     needs_full_suspension |= agent.expires_ms > self.shared.now_ms;
                 }
                 Changed::There if self.may_take(part, agent, original) => parts.push(part),
-                // Until the change is applied, the agent must not keep what it has lost.
-                Changed::There => {
-                    let has_left_a_group = agent.groups.iter().any(|group| !original.groups.contains(group));
-                    needs_full_suspension |= part == Part::Groups && has_left_a_group;
+                Changed::There => needs_full_suspension |= self.may_restrict(part, agent, original),
+                _ => {
+                    needs_full_suspension |= self.may_restrict(part, agent, original);
+                    self.shared.differences.permission_conflict(
+                        text + ", and both clusters may have changed it; make it the same in both: symbolon agent change",
+                    );
                 }
-                _ => self.shared.differences.permission_conflict(
-                    text + ", and both clusters may have changed it; make it the same in both: symbolon agent change",
-                ),
             }
         }
         match self.keys_to_follow(agent, original) {
@@ -295,7 +326,6 @@ impl AgentComparison<'_, '_> {
                 ));
             }
             Some(keys) => {
-                needs_full_suspension |= !self.may_change;
                 parts.push(Part::Keys);
                 target.keys = keys;
             }
@@ -313,6 +343,7 @@ impl AgentComparison<'_, '_> {
             let revocation = Revocation::command(name, format!("change its {names}"), Payload::Change(change));
             self.shared.differences.revocations.push(revocation);
         } else if !parts.is_empty() {
+            needs_full_suspension |= parts.iter().any(|part| self.may_restrict(*part, agent, original));
             self.shared.differences.permission_conflict(format!(
                 "the other cluster has changed the {names} of {name}, and an import has only one signature; repeat that \
                  with symbolon agent rekey or symbolon agent change"

@@ -19,6 +19,7 @@ mod origin;
 mod other_files;
 mod policies;
 mod source;
+mod versions;
 mod visibility;
 
 use std::path::PathBuf;
@@ -80,6 +81,9 @@ pub struct Import {
     /// Do not compare policies and agents, even if an earlier import has brought them
     #[arg(long, requires = "from", conflicts_with = "access")]
     secrets_only: bool,
+    /// Only show what would be written and revoked
+    #[arg(long, conflicts_with_all = ["yes", "moves", "undo"])]
+    dry_run: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -101,7 +105,12 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
         Some(context) => plan_from_cluster(import, &client, &settings.for_context(context)?).await?,
         None => plan_from_files(import, &client).await?,
     };
-    execute(plan, &client, import.yes, settings).await.map(|()| DONE)
+    plan.show(settings)?;
+    if import.dry_run {
+        say("nothing was changed, because of --dry-run");
+        return plan.secrets_error.map_or(Ok(DONE), Err);
+    }
+    execute(plan, &client, import.yes).await.map(|()| DONE)
 }
 
 /// Everything that an import will do.
@@ -116,6 +125,17 @@ struct Plan {
     secret_differences: Differences,
     /// Why the secrets could not be compared. That keeps no agent from being revoked, and new policies may remove the cause.
     secrets_error: Option<Error>,
+}
+
+impl Plan {
+    fn show(&self, settings: &Settings) -> Result<(), Error> {
+        print_changes(&self.items, &self.changes, settings)?;
+        if let Some(access) = &self.access {
+            access.show(settings)?;
+        }
+        self.access_differences.show(settings)?;
+        self.secret_differences.show(settings)
+    }
 }
 
 async fn plan_from_files(import: &Import, client: &Client) -> Result<Plan, Error> {
@@ -183,8 +203,15 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
         .await
     };
     match compare_secrets.await {
-        Ok(_) if plan.access_differences.has_outdated_permissions => {}
-        Ok(writes) => (plan.items, plan.changes) = writes,
+        Ok(writes) if plan.access_differences.has_outdated_permissions => {
+            for path in writes.replacements {
+                plan.secret_differences.note(format!(
+                    "{path} will have no readable value here until the conflicts are resolved, because the imported one \
+                     was revoked"
+                ));
+            }
+        }
+        Ok(writes) => (plan.items, plan.changes) = (writes.items, writes.changes),
         Err(error) if plan.access.is_none() || is_first => return Err(error),
         Err(error) => plan.secrets_error = Some(error),
     }
@@ -208,16 +235,9 @@ async fn require_finished_restore(old: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Shows the plan, asks for confirmation unless `is_confirmed`, and carries it out.
-async fn execute(plan: Plan, client: &Client, is_confirmed: bool, settings: &Settings) -> Result<(), Error> {
-    print_changes(&plan.items, &plan.changes, settings)?;
-    if let Some(access) = &plan.access {
-        access.show(settings)?;
-    }
+/// Asks for confirmation unless `is_confirmed`, and carries the plan out.
+async fn execute(plan: Plan, client: &Client, is_confirmed: bool) -> Result<(), Error> {
     let differences = [&plan.access_differences, &plan.secret_differences];
-    differences
-        .iter()
-        .try_for_each(|differences| differences.show(settings))?;
     let require_no_conflicts = || match &plan.secrets_error {
         Some(error) => Err(error
             .clone()

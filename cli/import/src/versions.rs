@@ -1,0 +1,221 @@
+//! Compares the versions of one secret in two clusters: which imported ones must be revoked, and whether a new one may be
+//! imported on top of them.
+
+use symbolon_client::{Opened, v1};
+use symbolon_data::erase::values_folder_of_key;
+use symbolon_recovery::revocation::{Revocation, describe_versions};
+use symbolon_wire::path::Path;
+
+use crate::cluster::SourceSecret;
+use crate::differences::Differences;
+use crate::metadata;
+use crate::origin::{self, CHECKED_KEY, Origin};
+
+/// How far the dates of a copy and its original may be off, because each cluster has its own log time.
+const CLOCK_TOLERANCE_MS: u64 = 60_000;
+
+/// Deletes or destroys the imported versions whose originals were deleted or destroyed. Returns whether the latest
+/// version is among them.
+pub(super) fn carry_revocations(
+    secret: &SourceSecret,
+    stored: &v1::MetadataReply,
+    origin: &Origin,
+    differences: &mut Differences,
+) -> bool {
+    let path = secret.target.as_str();
+    let source_versions = &secret.metadata.versions;
+    let (mut to_destroy, mut to_delete, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
+    for version in stored.versions.iter().filter(|version| !version.destroyed) {
+        let Some(source_number) = origin.source_versions.get(&version.version) else {
+            let is_checked = version.version <= origin::checked_version(stored);
+            unknown.extend((!version.deleted && !is_checked).then_some(version.version));
+            continue;
+        };
+        match source_versions.iter().find(|source| source.version == *source_number) {
+            Some(source) if source.destroyed => to_destroy.push(version.version),
+            Some(source) if source.deleted && !version.deleted => to_delete.push(version.version),
+            // The other cluster has replaced this value, and no longer serves any.
+            _ if secret.latest.is_none() && version.version == stored.latest && !version.deleted => {
+                let has_expired_too = *source_number == secret.metadata.latest;
+                to_delete.extend((!has_expired_too).then_some(version.version));
+            }
+            // A version that the other cluster no longer lists was displaced by newer ones, not revoked.
+            _ => {}
+        }
+    }
+    let is_latest_revoked = to_destroy.contains(&stored.latest) || to_delete.contains(&stored.latest);
+    differences.revocations.extend(Revocation::destroy(path, to_destroy));
+    differences.revocations.extend(Revocation::delete(path, to_delete));
+    report_possible_copies(secret, stored, (origin, &unknown), differences);
+    is_latest_revoked
+}
+
+/// Reports the versions that may be copies of revoked ones. `unknown` are the readable versions that `origin` does not name.
+fn report_possible_copies(
+    secret: &SourceSecret,
+    stored: &v1::MetadataReply,
+    (origin, unknown): (&Origin, &[u64]),
+    differences: &mut Differences,
+) {
+    let (path, source_versions) = (secret.target.as_str(), &secret.metadata.versions);
+    // The record has room only for recent versions, and a restore of the other cluster may have replaced an original.
+    let is_record_full = origin.source_versions.len() >= origin::VERSIONS_RECORDED_MIN;
+    let first_recorded = origin.source_versions.keys().next().copied().filter(|_| is_record_full);
+    let is_untraced =
+        |version: &u64| origin.source_versions.get(version) == Some(&0) || Some(*version) < first_recorded;
+    let readable = stored.versions.iter().filter(|version| !version.deleted);
+    let untraced: Vec<u64> = readable.map(|version| version.version).filter(is_untraced).collect();
+    if let Some(versions) = describe_versions(&untraced)
+        && source_versions.iter().any(|source| source.deleted)
+    {
+        differences.conflict(format!(
+            "versions of {path} were deleted or destroyed in the other cluster, and the originals of this one's \
+             {versions} are no longer known: symbolon delete {path} --versions N, or symbolon destroy"
+        ));
+    }
+
+    let Some(versions) = describe_versions(unknown) else {
+        return;
+    };
+    let is_revoked = source_versions.last().is_some_and(|latest| latest.deleted);
+    let has_revoked_version = source_versions.iter().any(|source| source.deleted);
+    // An import copies only the latest version, so a copy of an earlier one is older than that.
+    let latest_ms = source_versions.last().map_or(0, |latest| latest.created_ms) + CLOCK_TOLERANCE_MS;
+    let is_older = |version: &v1::VersionInfo| unknown.contains(&version.version) && version.created_ms < latest_ms;
+    let may_have_revoked_copy = is_revoked || has_revoked_version && stored.versions.iter().any(is_older);
+    let last_imported = origin.source_versions.values().max().copied().unwrap_or_default();
+    let is_unrecorded = |source: &v1::VersionInfo| source.deleted && source.version > last_imported;
+    let may_be_interrupted = source_versions.iter().any(is_unrecorded);
+    if may_have_revoked_copy && (origin.source_versions.is_empty() || may_be_interrupted) {
+        // An earlier build, or an interrupted import, has not recorded what it imported.
+        differences.conflict(format!(
+            "versions of {path} were deleted or destroyed in the other cluster, but this one has {versions} of unknown \
+             origin; destroy any copy: symbolon destroy {path} --versions N; if there is none: symbolon metadata set \
+             {path} {}={}",
+            CHECKED_KEY, stored.latest
+        ));
+    } else if has_revoked_version && !origin.source_versions.is_empty() {
+        differences.note(format!(
+            "versions of {path} were deleted or destroyed in the other cluster; this one keeps its own {versions}"
+        ));
+    }
+}
+
+/// Returns whether `version` of `source` was itself imported from `stored`. That is a conflict if it is outdated there.
+pub(super) fn is_copy_of(
+    stored: &v1::MetadataReply,
+    (source, version): (&v1::MetadataReply, u64),
+    path: &str,
+    differences: &mut Differences,
+) -> bool {
+    let Some(original) = Origin::of(Some(source), stored).source_versions.remove(&version) else {
+        return false;
+    };
+    if stored
+        .versions
+        .last()
+        .is_none_or(|latest| latest.version != original || latest.deleted)
+    {
+        differences.conflict(format!(
+            "{path} is skipped, because the other cluster only has an outdated copy from this one; check that you have not \
+             swapped the two contexts"
+        ));
+    } else if !metadata::is_included(source, stored) {
+        differences.conflict(format!(
+            "{path} was imported from this cluster, and has other metadata there; make it the same: symbolon metadata set"
+        ));
+    }
+    true
+}
+
+/// Returns whether `latest` was imported before, and must not be imported again. If so, this says why.
+pub(super) fn is_superseded(
+    (path, latest): (&str, &Opened),
+    stored: &v1::MetadataReply,
+    origin: &Origin,
+    differences: &mut Differences,
+) -> bool {
+    let Some(copy) = superseded_copy(latest, stored, origin) else {
+        return false;
+    };
+    match !copy.destroyed && origin.source_versions.contains_key(&copy.version) {
+        true => differences.conflict(format!(
+            "{path} is deleted only in this cluster, perhaps by an earlier import; delete it in the other too, or: \
+             symbolon undelete {path} --versions {}",
+            copy.version
+        )),
+        false => differences.note(format!(
+            "{path} was changed or destroyed in this cluster since its import, and stays so"
+        )),
+    }
+    true
+}
+
+/// Returns the version that shows that `latest` was imported before, and has been replaced, deleted or destroyed in
+/// this cluster since. Importing it again would undo that.
+fn superseded_copy<'a>(latest: &Opened, stored: &'a v1::MetadataReply, origin: &Origin) -> Option<&'a v1::VersionInfo> {
+    let was_imported = origin
+        .source_versions
+        .values()
+        .any(|version| *version == latest.version);
+    let current = stored.versions.last().filter(|_| was_imported)?;
+    match origin.source_versions.get(&current.version) {
+        Some(version) if *version == latest.version => current.deleted.then_some(current),
+        // The other cluster was restored to an earlier version, which may have been revoked since.
+        Some(_) => {
+            let is_copy = |copy: &&v1::VersionInfo| origin.source_versions.get(&copy.version) == Some(&latest.version);
+            let copies = stored.versions.iter().filter(is_copy);
+            copies.chain([current]).find(|version| version.deleted)
+        }
+        None => Some(current),
+    }
+}
+
+/// Explains why no new version may be imported on top of `stored`, if that would lose data of either cluster.
+pub(super) fn describe_harm(
+    path: &Path,
+    stored: &v1::MetadataReply,
+    origin: &Origin,
+    source_version: u64,
+) -> Option<String> {
+    if values_folder_of_key(path.as_str()).is_some() {
+        return Some(format!(
+            "each cluster has created its own key for the person at {path}, so this one cannot reveal that person in the \
+             other's copies; tokenize that data again, and then: symbolon metadata set {path} {CHECKED_KEY}=1"
+        ));
+    }
+    // The record of an earlier import may have been removed, and builds before it have written none.
+    let may_be_revoked_copy = |version: &&v1::VersionInfo| {
+        let is_unexplained = origin.source_versions.is_empty() && version.version > origin::checked_version(stored);
+        version.deleted
+            && is_unexplained
+            && version.created_ms + CLOCK_TOLERANCE_MS >= origin.created_ms(source_version)
+    };
+    if let Some(revoked) = stored.versions.iter().rfind(may_be_revoked_copy) {
+        return Some(format!(
+            "{path} is skipped, because its version {0} was deleted or destroyed in this cluster, and may have had the \
+             same value; if not: symbolon metadata set {path} {CHECKED_KEY}={0}",
+            revoked.version
+        ));
+    }
+    let own_latest = stored
+        .versions
+        .last()
+        .filter(|latest| !origin.source_versions.contains_key(&latest.version));
+    if let Some(own) = own_latest.filter(|own| !own.deleted && !origin.source_versions.is_empty()) {
+        return Some(format!(
+            "{path} has a new value in each cluster, and this one keeps its own. Store the right one in both; or to take \
+             the other's: symbolon delete {path} --versions {}",
+            own.version
+        ));
+    }
+    let limit = stored.settings?.max_versions;
+    let is_displaced = |number: &u64| limit != 0 && number + limit <= stored.latest + 1;
+    let versions = stored.versions.iter().filter(|version| !version.destroyed);
+    let mut displaced = versions.map(|version| version.version).filter(is_displaced);
+    let version = displaced.find(|number| !origin.source_versions.contains_key(number))?;
+    Some(format!(
+        "{path} is skipped, because importing it would destroy this cluster's version {version}; keep more: symbolon \
+         metadata set {path} --max-versions N"
+    ))
+}
