@@ -87,7 +87,7 @@ test-clients: setup build
 # The same tests with long campaigns: more operations, seeds, kills and strangers, and every crash point.
 soak: sabotaged
 	SYMBOLON_OPERATIONS=100000 SYMBOLON_KILLS=100 SYMBOLON_SEEDS=2000 SYMBOLON_STRANGERS=10000 \
-		SYMBOLON_CRASH_STRIDE=1 SYMBOLON_CRASH_SEEDS=20 SYMBOLON_PAUSE_S=70 SYMBOLON_TOWNS=20 SYMBOLON_MODEL_TERMS=2 $(TEST)
+		SYMBOLON_CRASH_STRIDE=1 SYMBOLON_CRASH_SEEDS=20 SYMBOLON_PAUSE_S=70 SYMBOLON_TOWNS=20 SYMBOLON_IMPORT_SEEDS=50 SYMBOLON_MODEL_TERMS=2 $(TEST)
 
 # Rotations and leases on versions of servers that this release of Debian does not have, and crashes of real gateways on all.
 # Before that, whether five drivers verify the server of their lease.

@@ -38,6 +38,7 @@ mod notifications;
 mod on_a_cluster;
 mod pages;
 mod proxied_identity;
+mod random_imports;
 mod replaced_node;
 mod report;
 mod restores;
