@@ -7,6 +7,7 @@ pub mod cli;
 mod clocks;
 mod config;
 mod connection_limits;
+mod data_lock;
 mod drill;
 mod genesis;
 mod hardening;

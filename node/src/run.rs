@@ -68,6 +68,9 @@ const EPOCH_SEED_PREFIX: u8 = 0x04;
 /// The reason why a node does not start, or stops running.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunError {
+    /// A restore is in progress.
+    #[error(transparent)]
+    Locked(#[from] crate::data_lock::Locked),
     /// The configuration names no roster.
     #[error("`genesis` is not set: create a roster with `symbolon init`, then set its path")]
     NoGenesis,
@@ -472,6 +475,7 @@ enum MemberExit {
 /// Runs the node until it is told to stop.
 pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     tokio::spawn(stop.clone().watch());
+    let _lock = crate::data_lock::DataLock::for_node(&config.data)?;
     // This comes first, so that operators do not unseal a node that cannot start.
     crate::ownership::repair(&config)?;
     let loaded_rosters = match rosters::load(&config)? {

@@ -10,9 +10,7 @@ use symbolon_cli_common::output::{Format, Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Change, ChangeKind, Client, Watch as Watching};
-use symbolon_monitor::restore::ClusterRestore;
 use symbolon_wire::Code;
 
 #[derive(Debug, Args)]
@@ -55,29 +53,15 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
     if !path.ends_with('/') && is_folder(&client, &path).await {
         path.push('/');
     }
-    let earlier_position = match watch.after {
-        Some(after) => check_position(&client, after).await?,
-        None => None,
-    };
-    let start = earlier_position.or(watch.after);
-    let mut watching = while_waiting("connecting", client.watch(&path, start)).await?;
+    if let Some(after) = watch.after {
+        check_position_reached(&client, after).await?;
+    }
+    let mut watching = while_waiting("connecting", client.watch(&path, watch.after)).await?;
     if watch.after.is_none() {
         say(&format!("watching {path} from position {} on", watching.position()));
     }
-    let follow = async {
-        let outcome = print_changes(&mut watching, watch.run.as_deref(), settings).await;
-        // The error's advice would lead back to the same earlier position.
-        if outcome.as_ref().is_err_and(|error| error.code == Code::TooFarBehind)
-            && Some(watching.position()) < watch.after
-        {
-            say("warning: the nodes no longer have those earlier changes");
-            watching = client.watch(&path, watch.after).await?;
-            return print_changes(&mut watching, watch.run.as_deref(), settings).await;
-        }
-        outcome
-    };
     let outcome = tokio::select! {
-        outcome = follow => outcome.map(Some),
+        outcome = print_changes(&mut watching, watch.run.as_deref(), settings) => outcome.map(Some),
         () = signals.wait() => Ok(None),
     };
     let position = match &outcome {
@@ -92,29 +76,16 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
 }
 
 /// Fails if `after`, the index from `--after`, is beyond the end of the replicated log. The watch would report nothing
-/// until the log reached it. Returns an earlier position to start from if a restored cluster has reused that index.
-async fn check_position(client: &Client, after: u64) -> Result<Option<u64>, Error> {
+/// until the log reached it.
+async fn check_position_reached(client: &Client, after: u64) -> Result<(), Error> {
     let answers = client.status().await;
     let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    if let Some(end) = statuses.map(|status| status.accepted).max().filter(|end| after > *end) {
-        return Err(usage(format!("the log ends at {end}, before position {after}"))
+    match statuses.map(|status| status.accepted).max() {
+        Some(end) if after > end => Err(usage(format!("the log ends at {end}, before position {after}"))
             .because("the position is mistyped or from another cluster, or the cluster was restored from a backup")
-            .next("omit --after to watch from the current position"));
+            .next("omit --after to watch from the current position")),
+        _ => Ok(()),
     }
-    let restore = ClusterRestore::of(&answers).filter(|restore| restore.is_agreed && after > restore.surviving_index);
-    let Some(restore) = restore else { return Ok(None) };
-    let time = format_timestamp(restore.time_ms);
-    if restore.is_confirmed {
-        say(&format!(
-            "note: the cluster was restored at {time}; if the position is older, read the watched secrets again"
-        ));
-        return Ok(None);
-    }
-    say(&format!(
-        "warning: the cluster was restored at {time}, so all changes since then are reported; if the position is older, \
-         read the watched secrets again"
-    ));
-    Ok(Some(restore.surviving_index))
 }
 
 /// Returns whether the path is a folder and not a secret. If the user lacks the permission to check, the path counts as

@@ -217,3 +217,36 @@ async fn a_restore_that_an_earlier_build_has_opened_is_not_dated_again() {
         (&gap["until"], &gap["surviving"])
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_replaces_data_only_with_a_verified_backup_and_keeps_its_fragments() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(2);
+    world.back_up(3);
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    let data = world.cluster.paths().data(3);
+    let restore = world.node_line(3, "restore --from backups/node-3-*.tar");
+    let replace = format!("{restore} --replace");
+    world.expect_output(1, &replace, "this node is running");
+    world.cluster.stop(3).await.unwrap();
+    world.expect_output(1, &restore, "add --replace");
+    world.expect_output(1, &replace.replace("node-3-*", "node-2-*"), "not a backup of node 3");
+    assert!(data.join("db").exists() && !data.join("replaced-1").exists());
+    world.expect_output(0, &replace, "with 1 fragments from its old disk");
+
+    // This is what an interruption leaves.
+    std::fs::remove_dir_all(data.join("db")).unwrap();
+    world.expect_output(0, &replace, "with 1 fragments from its old disk");
+    assert!(data.join("replaced-1/db").exists() && data.join("replaced-2/keys").exists());
+
+    world.expect_exit(0, &format!("echo damaged >{data:?}/db/db/CURRENT"));
+    world.expect_output(0, &replace, "not all fragments");
+    world.cluster.start(3).unwrap();
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    world.cluster.stop(1).await.unwrap();
+    eventually("nodes 2 and 3 serve", async || {
+        world.run(&["get", "prod/key", "--reveal"]).status.success()
+    })
+    .await;
+}

@@ -72,7 +72,9 @@ pub(crate) enum BackupCommandError {
         data: PathBuf,
     },
     /// The node to restore is running.
-    #[error("this node is running. If its data is really lost, stop it first: systemctl stop symbolon-node")]
+    #[error(
+        "this node is running, or being restored. If its data is really lost, stop it first: systemctl stop symbolon-node"
+    )]
     Running,
     /// The node's data directory already contains data, which a restore never overwrites.
     #[error(

@@ -8,6 +8,7 @@ use super::{
     working_directory,
 };
 use crate::config::Config;
+use crate::data_lock::DataLock;
 use crate::key_file::KeyFile;
 use crate::token::{self, Token, TokenError};
 use crate::{clocks, live_copy, rosters};
@@ -58,16 +59,14 @@ pub(crate) struct OldData<'a> {
 
 /// Restores a backup as a stopped node's data. Returns a summary for the user.
 pub(crate) fn restore(config: &Config, source: Source, old_data: OldData<'_>) -> Result<String, BackupCommandError> {
-    if live_copy::is_running(config).map_err(file_error(&config.data))? {
-        return Err(BackupCommandError::Running);
+    let data = &config.data;
+    token::create_data_directory(data).map_err(file_error(data))?;
+    let _lock = DataLock::for_restore(data).map_err(|_| BackupCommandError::Running)?;
+    require_stopped(config)?;
+    if data.join(STORE_DIR).exists() && !old_data.may_replace {
+        return Err(BackupCommandError::HasData { data: data.clone() });
     }
-    let has_data = config.data.join(STORE_DIR).exists();
-    if has_data && !old_data.may_replace {
-        return Err(BackupCommandError::HasData {
-            data: config.data.clone(),
-        });
-    }
-    let (mut fragment_count, mut moved_note) = (None, String::new());
+    let mut fragment_count = None;
     let use_old_data = |backup: &Path| {
         if let Some(directory) = old_data.directory {
             fragment_count = Some(copy_fragments(directory, backup).map_err(|error| {
@@ -77,49 +76,83 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: OldData<'_>) ->
                 file_error(directory)(io::Error::other(message))
             })?);
         }
-        if has_data {
-            // Damage is the usual reason for a restore, and the other nodes can repair what is missing.
-            match copy_fragments(&config.data, backup) {
-                Ok(count) => *fragment_count.get_or_insert(0) += count,
-                Err(error @ BackupCommandError::OtherData { .. }) => return Err(error),
-                Err(error) => eprintln!("warning: not all fragments in the replaced data can be kept: {error}"),
-            }
-            let directory = move_aside(&config.data)?;
-            moved_note = format!(
-                "The replaced data is in {}. Keep it until status has no warning.\n",
-                directory.display()
-            );
+        if old_data.may_replace {
+            *fragment_count.get_or_insert(0) += copy_replaced_fragments(data, backup)?;
+            require_stopped(config)?;
+            move_aside(data)?;
         }
         Ok(())
     };
-    let taken_ms = restore_with(config, source, &Room::at(&config.data, config)?, use_old_data)?;
+    let taken_ms = restore_with(config, source, &Room::at(data, config)?, use_old_data)?;
     let fragment_note = fragment_count.map(|count| format!(", with {count} fragments from its old disk"));
     let backup = match taken_ms {
         Some(taken_ms) => format!("its backup of {}", format_time(taken_ms)),
         None => "its backup".to_owned(),
     };
     Ok(format!(
-        "restored node {} from {backup}{}\n{moved_note}\
+        "restored node {} from {backup}{}\n\
          It has forgotten what it acknowledged since. Start it, and then follow the advice of: symbolon status\n",
         config.node,
         fragment_note.unwrap_or_default()
     ))
 }
 
-/// Moves a node's data into a new subdirectory of `data`, which may be a mount point. Returns that subdirectory.
-fn move_aside(data: &Path) -> Result<PathBuf, BackupCommandError> {
-    let path_of = |number: u32| data.join(format!("replaced-{number}"));
-    let directory = (1..).map(path_of).find(|path| !path.exists()).unwrap_or_default();
-    token::create_data_directory(&directory).map_err(file_error(&directory))?;
+/// Fails if the node runs. Earlier builds do not lock the data directory, and its data may have been moved away.
+fn require_stopped(config: &Config) -> Result<(), BackupCommandError> {
+    let is_in_use = backup::is_in_use(&config.data.join(STORE_DIR))?;
+    match is_in_use || live_copy::is_running(config).map_err(file_error(&config.data))? {
+        true => Err(BackupCommandError::Running),
+        false => Ok(()),
+    }
+}
+
+/// Returns the paths of the subdirectories for replaced data, in the order in which they are used.
+fn replaced_directories(data: &Path) -> impl Iterator<Item = PathBuf> {
+    (1..).map(|number: u32| data.join(format!("replaced-{number}")))
+}
+
+/// Adds the fragments in `data` to an unpacked backup, and those that earlier restores, which may have been interrupted,
+/// have moved aside. Returns how many the backup lacked.
+fn copy_replaced_fragments(data: &Path, backup: &Path) -> Result<u64, BackupCommandError> {
+    let earlier = replaced_directories(data).take_while(|directory| directory.exists());
+    let mut count = 0;
+    for directory in earlier.chain([data.to_owned()]) {
+        match copy_fragments(&directory, backup) {
+            Ok(added) => count += added,
+            Err(BackupCommandError::Store(BackupError::NoStore { .. })) => {}
+            // Damage is the usual reason for a restore, and the other nodes can repair what is missing.
+            Err(error) => {
+                backup::check(&backup.join(STORE_DIR))?;
+                eprintln!(
+                    "warning: not all fragments in {} can be kept: {error}",
+                    directory.display()
+                );
+            }
+        }
+    }
+    Ok(count)
+}
+
+/// Moves a node's data, if there is any, into a new subdirectory of `data`, which may be a mount point.
+fn move_aside(data: &Path) -> Result<(), BackupCommandError> {
     // The store goes first, so that an interruption leaves no data that a node could start with.
     let paths = |data: &Path| [data.join(STORE_DIR), data.join(KEY_FILE), rosters::path(data)];
+    let directory = replaced_directories(data).find(|directory| !directory.exists());
+    let Some(directory) = directory.filter(|_| paths(data).iter().any(|path| path.exists())) else {
+        return Ok(());
+    };
+    token::create_data_directory(&directory).map_err(file_error(&directory))?;
+    eprintln!(
+        "moving the node's data to {}; keep it until symbolon status has no warning",
+        directory.display()
+    );
     for (from, to) in paths(data).into_iter().zip(paths(&directory)) {
         match std::fs::rename(&from, to) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             result => result.map_err(file_error(&from))?,
         }
     }
-    sync(&directory).and_then(|()| sync(data)).map(|()| directory)
+    sync(&directory).and_then(|()| sync(data))
 }
 
 /// Creates the node's data from a backup. Returns when the backup was taken, if it says so.
