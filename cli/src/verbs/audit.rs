@@ -264,13 +264,13 @@ async fn export_frozen_log(
     }
     std::fs::remove_dir_all(to).map_err(|error| file(to, &error))?;
     let log = while_waiting("fetching", audit::export_unanchored(client, node, to)).await?;
-    say(&printable(&format!(
-        "warning: node {node} is frozen, and only that node vouches for this export, which may lack entries: {}",
-        error.in_one_line()
-    )));
     audit_gap::note_gaps(&log);
     settings.output.one(&verification_record(&log, "unconfirmed"))?;
-    Ok(DONE)
+    Err(error
+        .because(format!(
+            "node {node} is frozen; its log was exported, but only that node vouches for it, and it may lack entries"
+        ))
+        .next(format!("symbolon recover --frozen {}", to.display())))
 }
 
 /// Exports audit entries as JSON lines, one node after another.

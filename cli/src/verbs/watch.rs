@@ -10,7 +10,9 @@ use symbolon_cli_common::output::{Format, Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Change, ChangeKind, Client, Watch as Watching};
+use symbolon_monitor::restore::ClusterRestore;
 use symbolon_wire::Code;
 
 #[derive(Debug, Args)]
@@ -54,7 +56,7 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
         path.push('/');
     }
     if let Some(after) = watch.after {
-        check_position_reached(&client, after).await?;
+        check_position(&client, after).await?;
     }
     let mut watching = while_waiting("connecting", client.watch(&path, watch.after)).await?;
     if watch.after.is_none() {
@@ -76,16 +78,29 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
 }
 
 /// Fails if `after`, the index from `--after`, is beyond the end of the replicated log. The watch would report nothing
-/// until the log reached it.
-async fn check_position_reached(client: &Client, after: u64) -> Result<(), Error> {
+/// until the log reached it. Also fails if the index may be from a history that a restore has just replaced.
+async fn check_position(client: &Client, after: u64) -> Result<(), Error> {
     let answers = client.status().await;
     let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    match statuses.map(|status| status.accepted).max() {
-        Some(end) if after > end => Err(usage(format!("the log ends at {end}, before position {after}"))
+    if let Some(end) = statuses.map(|status| status.accepted).max().filter(|end| after > *end) {
+        return Err(usage(format!("the log ends at {end}, before position {after}"))
             .because("the position is mistyped or from another cluster, or the cluster was restored from a backup")
-            .next("omit --after to watch from the current position")),
-        _ => Ok(()),
+            .next("omit --after to watch from the current position"));
     }
+    let Some(restore) = ClusterRestore::of(&answers).filter(|restore| after > restore.surviving_index) else {
+        return Ok(());
+    };
+    let time = format_timestamp(restore.time_ms);
+    if restore.is_agreed && !restore.is_confirmed {
+        let message = format!("the cluster was restored at {time}, and has reused position {after}");
+        return Err(Error::new(Code::TooFarBehind, message)
+            .because("positions are accepted again once operators have run symbolon recover --done")
+            .next("watch without --after, and read the watched secrets again"));
+    }
+    say(&format!(
+        "note: the cluster was restored at {time}; if the position is from before then, read the watched secrets again"
+    ));
+    Ok(())
 }
 
 /// Returns whether the path is a folder and not a secret. If the user lacks the permission to check, the path counts as

@@ -262,7 +262,7 @@ async fn a_person_whose_key_has_too_few_fragments_gets_a_new_one_and_can_still_b
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_from_before_the_restore_misses_no_write_and_many_groups_hide_no_rekey() {
+async fn an_outdated_position_is_rejected_and_many_groups_do_not_pass_for_a_rekey() {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);
     world.add_bots(&["busy"]);
@@ -279,11 +279,7 @@ async fn a_watch_from_before_the_restore_misses_no_write_and_many_groups_hide_no
 
     world.expect_output(0, "symbolon recover --from export --yes", "too many for the logs");
     assert!(world.can_read(&world.path("busy"), "prod/key"));
-    world.put("prod/missed", b"value");
-    (0..30).for_each(|_| world.put("other/key", b"value"));
-    world.put("prod/last", b"value");
-    let watch = format!("watch prod/ --after {} >seen", position.trim());
-    let _watch = world.start(&watch, "watch.log");
-    world.wait_for_log("seen", "prod/last").await;
-    world.expect_output(0, "cat seen", "prod/missed");
+    (0..30).for_each(|_| world.put("prod/missed", b"value"));
+    let watch = format!("timeout 60 symbolon watch prod/ --after {}", position.trim());
+    assert!(text(&world.line(&watch).output().unwrap().stderr).contains("SY0420"));
 }

@@ -438,3 +438,26 @@ fn hash(hash: &Hash) -> Bytes {
 fn id(id: PrincipalId) -> Bytes {
     Bytes::copy_from_slice(id.bytes())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_groups_hide_neither_new_keys_nor_an_expiry() {
+        for (keys, last_part) in [
+            (vec![Bytes::from_static(b"key")], "new keys"),
+            (Vec::new(), "same keys"),
+        ] {
+            let names = vec!["ä".repeat(30); 32];
+            let text = sanitize_text(describe_changes(&v1::ChangePrincipal {
+                groups: Some(v1::Groups { names }),
+                expires_ms: 9_000,
+                purpose: "p".repeat(256),
+                keys,
+                ..v1::ChangePrincipal::default()
+            }));
+            assert!(text.contains("…; until 1970") && text.ends_with(last_part), "{text}");
+        }
+    }
+}
