@@ -537,7 +537,7 @@ async fn an_agent_whose_restriction_is_held_back_is_suspended_instead() {
     );
     let can_read = || ["barred", "orphan", "promoted"].map(|agent| new.can_read(&old.path(agent), "prod/key"));
     new.expect_output(
-        0,
+        8,
         "symbolon import --from old --dry-run",
         "prod/rotated will have no readable value",
     );

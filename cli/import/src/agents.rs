@@ -265,8 +265,7 @@ impl AgentComparison<'_, '_> {
         };
         match part {
             Part::Keys => true,
-            // The import after that time suspends the agent.
-            Part::Expiry => false,
+            Part::Expiry => original.expires_ms < agent.expires_ms,
             Part::Description => {
                 agent.owner != original.owner && (is_in_a_file(&[".owner"]) || is_in_a_file(&["\"owner\"]"]))
                     || agent.purpose != original.purpose
@@ -276,7 +275,7 @@ impl AgentComparison<'_, '_> {
                 let mut joined = original.groups.iter().filter(|group| !agent.groups.contains(group));
                 let is_excluded = |group: &String| {
                     let quoted = format!("\"{group}\"");
-                    ["forbid", "unless", "!", "else"]
+                    ["forbid", "unless", "!", "else", "risk"]
                         .iter()
                         .any(|negation| is_in_a_file(&[negation, &quoted]))
                 };
@@ -349,15 +348,27 @@ impl AgentComparison<'_, '_> {
                  with symbolon agent rekey or symbolon agent change"
             ));
         }
-        let suspensions = match needs_full_suspension {
-            true => vec![v1::Suspension::default()],
-            false => active_suspensions(original),
-        };
-        suspensions
-            .iter()
-            .for_each(|suspension| self.suspend(agent, suspension));
-        if suspensions.is_empty() && !active_suspensions(agent).is_empty() {
-            let text = format!("{name} is suspended only in this cluster, and stays so: symbolon agent resume {name}");
+        self.follow_suspensions(agent, original, needs_full_suspension);
+    }
+
+    fn follow_suspensions(&mut self, agent: &v1::Principal, original: &v1::Principal, needs_full_suspension: bool) {
+        let (name, theirs) = (&agent.name, active_suspensions(original));
+        // Resuming an agent lifts all of its suspensions, including those that the other cluster still has.
+        let advice = format!("symbolon agent resume {name}, and then import again");
+        if needs_full_suspension {
+            self.suspend(agent, &v1::Suspension::default());
+            if !original.suspended {
+                self.shared.differences.note(format!(
+                    "{name} is suspended here, because it has expired or a change that may restrict it cannot be applied; \
+                     once that is resolved: {advice}"
+                ));
+            }
+            return;
+        }
+        theirs.iter().for_each(|suspension| self.suspend(agent, suspension));
+        let is_own = |own: &v1::Suspension| theirs.iter().all(|suspension| !suspension.includes(own));
+        if active_suspensions(agent).iter().any(is_own) {
+            let text = format!("{name} has a suspension only in this cluster, and keeps it; to lift it: {advice}");
             self.shared.differences.note(text);
         }
     }

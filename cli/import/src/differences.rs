@@ -34,6 +34,10 @@ impl Differences {
         self.conflict(text);
     }
 
+    pub(super) fn has_conflicts(&self) -> bool {
+        !self.conflicts.is_empty()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.revocations.is_empty() && self.notes.is_empty() && self.conflicts.is_empty()
     }

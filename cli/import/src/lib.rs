@@ -108,6 +108,11 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
     plan.show(settings)?;
     if import.dry_run {
         say("nothing was changed, because of --dry-run");
+        if plan.access_differences.has_conflicts() || plan.secret_differences.has_conflicts() {
+            return Err(
+                Error::new(Code::Conflict, "the import would leave conflicts").next("follow the warnings above")
+            );
+        }
         return plan.secrets_error.map_or(Ok(DONE), Err);
     }
     execute(plan, &client, import.yes).await.map(|()| DONE)
@@ -221,18 +226,21 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
 /// Fails if the cluster to import from was restored, and operators have not repeated its lost revocations yet.
 async fn require_finished_restore(old: &Client) -> Result<(), Error> {
     let statuses = while_waiting("querying every node", old.status()).await;
-    if let Some(restore) = ClusterRestore::of(&statuses).filter(|restore| !restore.is_confirmed) {
-        let risk = "was restored, and may have agents and values that were revoked";
-        let advice = "first do the steps that this lists: symbolon --context OLD status";
+    let Some(restore) = ClusterRestore::of(&statuses).filter(|restore| !restore.is_confirmed) else {
+        return Ok(());
+    };
+    let error = Error::new(
+        Code::Conflict,
+        "the other cluster was restored, and may have agents and values that were revoked",
+    );
+    let advice = "first do the steps that this lists: symbolon --context OLD status";
+    Err(match restore.is_agreed {
+        true => error.next(advice),
         // A single node must not keep operators from moving away from it.
-        if restore.is_agreed {
-            return Err(Error::new(Code::Conflict, format!("the other cluster {risk}")).next(advice));
-        }
-        say(&format!(
-            "warning: a node of the other cluster says that it {risk}; {advice}"
-        ));
-    }
-    Ok(())
+        false => error.because("only some of its nodes say so").next(format!(
+            "{advice}\nif you know that this is false, stop those nodes, and import again"
+        )),
+    })
 }
 
 /// Asks for confirmation unless `is_confirmed`, and carries the plan out.

@@ -1,5 +1,6 @@
 //! What the nodes report about backups and restores.
 
+use symbolon_cli_common::times::now_ms;
 use symbolon_wire::v1::{RestoreStatus, StatusReply};
 
 use crate::nodes::{Answer, median};
@@ -28,8 +29,9 @@ impl ClusterRestore {
         let mut restores: Vec<RestoreStatus> = restores.filter(|restore| restore.with_cluster).collect();
         restores.sort_unstable_by_key(|restore| restore.restored_ms);
         let is_agreed = restores.len() > answers.len() / 2;
-        // Nobody could confirm a restore that lies in the future.
-        let now_ms = median(answers, |status| status.clock_ms).unwrap_or(u64::MAX);
+        // Nobody could confirm a restore that lies in the future. One slow clock must not make it look so.
+        let now_ms = median(answers, |status| status.clock_ms).max(now_ms().ok());
+        let now_ms = now_ms.unwrap_or(u64::MAX);
         restores.retain(|restore| is_agreed || restore.restored_ms <= now_ms);
         let time_ms = restores.get(answers.len() / 2).or(restores.last())?.restored_ms;
         let indices = restores.iter().map(|restore| restore.surviving_index);
