@@ -1,7 +1,6 @@
 //! Reads one node's audit log from a given time on. Entries that the node has archived elsewhere are read from their
 //! files; each is compared with its hash in the node's log.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
@@ -54,28 +53,33 @@ pub struct ScanCounts {
     pub gaps: Vec<AuditGap>,
 }
 
-/// The paths of the audit archive files, keyed by node and by the index of the file's first entry.
+/// A file with archived audit entries.
+#[derive(Debug)]
+struct ArchiveFile {
+    node: u16,
+    indices: std::ops::Range<u64>,
+    path: PathBuf,
+}
+
+/// The audit archive files. Those of a restored node overlap, because it reuses the indices of its lost entries.
 #[derive(Debug, Default)]
-pub struct Archives(BTreeMap<(u16, u64), PathBuf>);
+pub struct Archives(Vec<ArchiveFile>);
 
 impl Archives {
     /// Finds the files with archived audit log entries in the directories `folders`.
     pub fn open(folders: &[PathBuf]) -> Result<Self, Error> {
-        let mut files = BTreeMap::new();
+        let mut files = Vec::new();
         for folder in folders {
             let count_before = files.len();
             for entry in folder.read_dir().map_err(|error| file(folder, &error))? {
                 let path = entry.map_err(|error| file(folder, &error))?.path();
                 let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-                let range = name.strip_prefix("entries-").and_then(|range| range.split_once('-'));
-                // A file that the node has not finished writing has a different suffix.
-                let range = range.and_then(|(first, end)| Some((first.parse().ok()?, end.parse::<u64>().ok()?)));
-                let Some((first, _)) = range else {
+                let Some(indices) = indices_in_name(name) else {
                     continue;
                 };
                 if let Some(leaf) = read_archive_file(&path, 1)?.into_iter().next() {
-                    let leaf = decode(0, first, leaf)?;
-                    files.insert((u16::try_from(leaf.node).unwrap_or_default(), first), path);
+                    let node = u16::try_from(decode(0, indices.start, leaf)?.node).unwrap_or_default();
+                    files.push(ArchiveFile { node, indices, path });
                 }
             }
             if files.len() == count_before {
@@ -91,16 +95,26 @@ impl Archives {
     /// Reads a node's archived audit entries from one archive file, starting at index `first`. Stops at the first entry
     /// that does not match its hash in `hashes`.
     fn entries(&self, node: u16, first: u64, hashes: &[Hash]) -> Result<Vec<Bytes>, Error> {
-        let Some(((_, begin), path)) = self.0.range((node, 0)..=(node, first)).next_back() else {
-            return Ok(Vec::new());
-        };
-        let skip_count = usize::try_from(first - begin).unwrap_or(usize::MAX);
-        let leaves = read_archive_file(path, skip_count.saturating_add(hashes.len()))?
-            .into_iter()
-            .skip(skip_count);
-        let verified = leaves.zip(hashes).take_while(|(leaf, hash)| leaf_hash(leaf) == **hash);
-        Ok(verified.map(|(leaf, _)| leaf).collect())
+        let mut longest = Vec::new();
+        let has_entry = |file: &&ArchiveFile| file.node == node && file.indices.contains(&first);
+        for file in self.0.iter().filter(has_entry) {
+            let skip_count = usize::try_from(first - file.indices.start).unwrap_or(usize::MAX);
+            let leaves = read_archive_file(&file.path, skip_count.saturating_add(hashes.len()))?;
+            let candidates = leaves.into_iter().skip(skip_count).zip(hashes);
+            let verified = candidates.take_while(|(leaf, hash)| leaf_hash(leaf) == **hash);
+            longest = std::cmp::max_by_key(longest, verified.map(|(leaf, _)| leaf).collect(), Vec::len);
+        }
+        Ok(longest)
     }
+}
+
+/// Returns the indices of the entries in the archive file of this name. It may have the suffix with which a restored
+/// node or `mv --backup=numbered` sets a file aside, but not that of an unfinished one.
+fn indices_in_name(name: &str) -> Option<std::ops::Range<u64>> {
+    let (stem, suffix) = name.split_once('.').unwrap_or((name, ""));
+    let (first, end) = stem.strip_prefix("entries-")?.split_once('-')?;
+    let is_copy = suffix.starts_with("before-restore-") || suffix.starts_with('~');
+    (suffix.is_empty() || is_copy).then_some(first.parse().ok()?..end.parse().ok()?)
 }
 
 fn read_archive_file(path: &Path, limit: usize) -> Result<Vec<Bytes>, Error> {
@@ -301,4 +315,34 @@ async fn partition_point(log: Log<'_>, end: u64, is_earlier: impl Fn(&AuditLeaf)
         }
     }
     Ok(low)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use symbolon_wire::framed::write_framed;
+
+    #[test]
+    fn archive_files_from_before_a_restore_hide_no_later_entry() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut files = Vec::new();
+        for (name, leaves) in [
+            ("entries-0-4.~1~", &["a", "b", "c", "d"][..]),
+            ("entries-0-2", &["a", "lost"]),
+            ("entries-2-3", &["lost"]),
+        ] {
+            let path = directory.path().join(name);
+            let mut file = File::create(&path).unwrap();
+            leaves
+                .iter()
+                .for_each(|leaf| write_framed(&mut file, leaf.as_bytes()).unwrap());
+            let indices = indices_in_name(name).unwrap();
+            files.push(ArchiveFile { node: 1, indices, path });
+        }
+        let hashes = ["a", "b", "c", "d"].map(|leaf| leaf_hash(leaf.as_bytes()));
+        let archives = Archives(files);
+        assert_eq!(archives.entries(1, 0, &hashes).unwrap().len(), 4);
+        assert_eq!(archives.entries(1, 2, &hashes[2..]).unwrap(), ["c", "d"]);
+        assert_eq!(indices_in_name("entries-0-4.part"), None);
+    }
 }
