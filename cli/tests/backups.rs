@@ -268,3 +268,33 @@ async fn a_released_build_and_this_one_back_up_each_other_s_running_nodes() {
     world.expect_exit(0, &format!("{old_node:?} backup --config {config:?} --to released.tar"));
     world.expect_exit(0, &world.node_line(1, "drill --from released.tar"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_an_empty_database_nor_a_wrong_clock_displaces_a_good_backup() {
+    let mut world = World::with_a_bot().await;
+    let backup = world.node_line(2, "backup --into backups --keep 2");
+    world.back_up(2);
+    world.expect_exit(0, "cd backups; touch node-2-$(ls | cut -d- -f3)-29990101T000000Z.tar");
+    world.expect_output(0, &backup, "dated in the future");
+    assert_eq!(
+        world.expect_exit(0, "rm backups/*-2999*; ls backups").lines().count(),
+        2
+    );
+
+    let drill = |input: &str| world.node_line(2, &format!("drill --from {input}"));
+    world.expect_output(
+        1,
+        &format!("cat backups/*.tar >both.tar; {}", drill("both.tar")),
+        "more data follows",
+    );
+    let unpack = "mkdir copy; tar -C copy -xf $(ls backups/*.tar | tail -1); mkdir copy/db/db/@eaDir";
+    world.expect_exit(0, &format!("{unpack}; {}", drill("copy")));
+
+    world.cluster.kill(2).unwrap();
+    fs::remove_dir_all(world.cluster.paths().data(2).join("db")).unwrap();
+    world.cluster.start(2).unwrap();
+    eventually("the node gives up", async || !world.cluster.is_running(2).unwrap()).await;
+    world.expect_output(1, &backup, "this database is empty");
+    world.expect_exit(0, &world.node_line(2, "restore --from copy --replace"));
+    world.expect_output(0, &world.node_line(2, "check-config"), "replaced-1 holds data");
+}

@@ -433,6 +433,13 @@ impl Config {
                 check_exists("token.folder", folder);
             }
         }
+        warnings.extend(crate::backup::replaced_data(&self.data).map(|directory| {
+            format!(
+                "{} holds data that a restore has replaced, with the keys and destroyed values of that time; delete it \
+                 once symbolon status has no warning",
+                directory.display()
+            )
+        }));
         warnings
     }
 

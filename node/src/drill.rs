@@ -34,9 +34,12 @@ pub(crate) enum DrillError {
     /// The backup's keys cannot be decrypted without operators who unseal them.
     #[error(
         "each block of the backup is intact, but its keys can only be unsealed by operators on a running \
-         node, so no fragment was tried"
+         node, so no fragment was tried{}", taken.as_ref().map(|time| format!("; it was taken at {time}")).unwrap_or_default()
     )]
-    Sealed,
+    Sealed {
+        /// When the backup was taken, if it says so.
+        taken: Option<String>,
+    },
     /// Some fragments in the backup cannot be decrypted.
     #[error("{count} of {total} fragments in the backup cannot be decrypted; make a new backup")]
     Fragments {
@@ -72,11 +75,11 @@ pub(crate) async fn drill(mut config: Config, source: Source, scratch: Option<&P
 
 async fn restore_and_verify(config: &Config, source: Source, room: &Room) -> Result<String, DrillError> {
     let started = Instant::now();
-    backup::restore_data(config, source, room)?;
+    let taken = backup::restore_data(config, source, room)?.map(backup::format_time);
     let restore_time = started.elapsed();
     let known_rosters = rosters::load_for_member(config)?;
     let unsealing = run::start_unsealing(config, known_rosters.newest())?;
-    let state_key = unsealing.state_key().ok_or(DrillError::Sealed)?;
+    let state_key = unsealing.state_key().ok_or(DrillError::Sealed { taken })?;
     let store = Store::open(
         &config.data.join(backup::STORE_DIR),
         run::store_options(state_key).map_err(RunError::from)?,

@@ -237,8 +237,14 @@ pub(super) fn unpack(input: impl Read, to: &Path, room: &Room) -> Result<(), Bac
     let result = unpack_entries(&mut archive, to, room);
     let mut input = archive.into_inner();
     match result {
-        // The writer of a pipe fails if its last bytes are not read.
-        Ok(()) => io::copy(&mut input, &mut io::sink()).map(drop).map_err(file_error(to)),
+        // This also spares the writer of a pipe an error about unread bytes.
+        Ok(()) => match input.bytes().find(|byte| !matches!(byte, Ok(0))) {
+            None => Ok(()),
+            Some(Err(error)) => Err(file_error(to)(error)),
+            Some(Ok(_)) => Err(BackupCommandError::NotABackup {
+                reason: "more data follows its end; if backups were appended to one file, split it".to_owned(),
+            }),
+        },
         Err(BackupCommandError::File { reason, .. })
             if reason.kind() != io::ErrorKind::StorageFull && matches!(input.read(&mut [0]), Ok(0)) =>
         {

@@ -75,9 +75,15 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
         sync(directory)
     })?;
 
-    // The new backup stays even if a wrong clock has given it an early name.
+    // Nothing shows whether the clock is wrong now or was then, so backups with later names are neither counted nor removed.
     let mut earlier = dated_files(directory, &prefix, "tar")?;
-    earlier.retain(|other| *other != path);
+    for later in earlier.iter().filter(|other| **other > path) {
+        eprintln!(
+            "warning: {} is dated in the future; check the clock, or remove it",
+            later.display()
+        );
+    }
+    earlier.retain(|other| *other < path);
     let (expired, retained) = earlier.split_at(earlier.len().saturating_sub(keep.get() - 1));
     let mut remove = |old: &Path| {
         summary += &format!("removed {}\n", old.display());
@@ -151,6 +157,7 @@ fn write_backup(
 
     let mut copy = || {
         let checked = symbolon_store::backup::check(&store)?;
+        super::require_epoch_key(&config.data, &store)?;
         contents.add_manifest(config.node, taken_ms)?;
         destination.write(&contents, config)?;
         Ok(checked)
@@ -199,7 +206,7 @@ fn require_usable_keys(config: &Config) -> Result<(), BackupCommandError> {
 }
 
 /// Formats a time in milliseconds since 1970 as RFC 3339.
-pub(super) fn format_time(time_ms: u64) -> String {
+pub(crate) fn format_time(time_ms: u64) -> String {
     // RFC 3339 has no form for years after 9999.
     let seconds = (time_ms / 1000).min(253_402_300_799);
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds)).to_string()

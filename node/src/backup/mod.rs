@@ -8,10 +8,11 @@ mod restore;
 mod space;
 pub(crate) mod times;
 
-pub(crate) use create::{backup, backup_into};
-pub(crate) use restore::{OldData, Source, restore, restore_data};
+pub(crate) use create::{backup, backup_into, format_time};
+pub(crate) use restore::{OldData, Source, replaced_data, restore, restore_data};
 pub(crate) use space::Room;
 
+use crate::key_file::KeyFile;
 use crate::temporary::RemovedOnSignal;
 use nix::errno::Errno;
 use nix::sys::signal::kill;
@@ -19,7 +20,7 @@ use nix::unistd::Pid;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use symbolon_store::backup::BackupError;
+use symbolon_store::backup::{BackupError, first_local_record};
 
 /// The name of the store's directory, in a backup and in the data directory.
 pub(crate) const STORE_DIR: &str = "db";
@@ -59,6 +60,12 @@ pub(crate) enum BackupCommandError {
         /// What was wrong with the input.
         reason: String,
     },
+    /// The database was created again after the node had run, so it has none of the node's data.
+    #[error(
+        "this database is empty, because the node has started after its data was lost; restore the node from an earlier \
+         backup"
+    )]
+    EmptyStore,
     /// The backup's keys belong to another HSM token.
     #[error("this is not a backup of node {node}: its keys do not open with this node's token")]
     OtherNode {
@@ -130,6 +137,21 @@ fn file_error(path: &Path) -> impl Fn(io::Error) -> BackupCommandError {
     move |reason| BackupCommandError::File {
         path: path.clone(),
         reason,
+    }
+}
+
+/// Returns the wrapped key that encrypts the fragments in a closed store. It is different for each node.
+fn wrapped_epoch_key(store: &Path) -> Result<Option<Box<[u8]>>, BackupError> {
+    first_local_record(store, &[crate::run::EPOCH_KEY_PREFIX])
+}
+
+/// Fails if no node could start with `store` and the key file in `data`. Its first start moves a seed from that file into
+/// the store.
+fn require_epoch_key(data: &Path, store: &Path) -> Result<(), BackupCommandError> {
+    let has_started = KeyFile::read(data).is_ok_and(|keys| keys.seed.is_none());
+    match has_started && wrapped_epoch_key(store)?.is_none() {
+        true => Err(BackupCommandError::EmptyStore),
+        false => Ok(()),
     }
 }
 

@@ -4,8 +4,8 @@ use super::archive::{self, Contents, Manifest};
 use super::create::format_time;
 use super::times::{self, Event};
 use super::{
-    BackupCommandError, KEY_FILE, Room, STORE_DIR, file_error, is_stream, remove_working_directory, sync,
-    working_directory,
+    BackupCommandError, KEY_FILE, Room, STORE_DIR, file_error, is_stream, remove_working_directory, require_epoch_key,
+    sync, working_directory, wrapped_epoch_key,
 };
 use crate::config::Config;
 use crate::data_lock::DataLock;
@@ -21,6 +21,8 @@ use symbolon_store::backup::{self, BackupError};
 
 /// The name of the temporary directory into which a backup is unpacked, inside the data directory.
 const STAGING_DIR: &str = "backup";
+/// How the names of the subdirectories for replaced data begin. A number follows.
+const REPLACED_PREFIX: &str = "replaced-";
 
 /// An open backup, as a tar archive. Root opens it before it acts as the node's user, who may not be allowed to.
 pub(crate) struct Source(pub(crate) File);
@@ -106,17 +108,19 @@ fn require_stopped(config: &Config) -> Result<(), BackupCommandError> {
     }
 }
 
-/// Returns the paths of the subdirectories for replaced data, in the order in which they are used.
-fn replaced_directories(data: &Path) -> impl Iterator<Item = PathBuf> {
-    (1..).map(|number: u32| data.join(format!("replaced-{number}")))
+/// Returns the subdirectories of `data` into which restores have moved earlier data.
+pub(crate) fn replaced_data(data: &Path) -> impl Iterator<Item = PathBuf> {
+    // Every other use of the directory reports that it is unreadable.
+    let entries = data.read_dir().into_iter().flatten().flatten();
+    let replaced = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(REPLACED_PREFIX));
+    replaced.map(|entry| entry.path())
 }
 
 /// Adds the fragments in `data` to an unpacked backup, and those that earlier restores, which may have been interrupted,
 /// have moved aside. Returns how many the backup lacked.
 fn copy_replaced_fragments(data: &Path, backup: &Path) -> Result<u64, BackupCommandError> {
-    let earlier = replaced_directories(data).take_while(|directory| directory.exists());
     let mut count = 0;
-    for directory in earlier.chain([data.to_owned()]) {
+    for directory in [data.to_owned()].into_iter().chain(replaced_data(data)) {
         match copy_fragments(&directory, backup) {
             Ok(added) => count += added,
             Err(BackupCommandError::Store(BackupError::NoStore { .. })) => {}
@@ -137,13 +141,14 @@ fn copy_replaced_fragments(data: &Path, backup: &Path) -> Result<u64, BackupComm
 fn move_aside(data: &Path) -> Result<(), BackupCommandError> {
     // The store goes first, so that an interruption leaves no data that a node could start with.
     let paths = |data: &Path| [data.join(STORE_DIR), data.join(KEY_FILE), rosters::path(data)];
-    let directory = replaced_directories(data).find(|directory| !directory.exists());
+    let mut directories = (1..).map(|number: u32| data.join(format!("{REPLACED_PREFIX}{number}")));
+    let directory = directories.find(|directory| !directory.exists());
     let Some(directory) = directory.filter(|_| paths(data).iter().any(|path| path.exists())) else {
         return Ok(());
     };
     token::create_data_directory(&directory).map_err(file_error(&directory))?;
     eprintln!(
-        "moving the node's data to {}; keep it until symbolon status has no warning",
+        "moving the node's data to {}; delete it once symbolon status has no warning",
         directory.display()
     );
     for (from, to) in paths(data).into_iter().zip(paths(&directory)) {
@@ -164,7 +169,7 @@ pub(crate) fn restore_data(config: &Config, source: Source, room: &Room) -> Resu
 fn copy_fragments(old_data: &Path, backup: &Path) -> Result<u64, BackupCommandError> {
     let (old_store, store) = (old_data.join(STORE_DIR), backup.join(STORE_DIR));
     // Each node's wrapped epoch keys differ, and another node's records could never be decrypted.
-    if !backup::share_local_records(&old_store, &store, &[crate::run::EPOCH_KEY_PREFIX])? {
+    if wrapped_epoch_key(&old_store)? != wrapped_epoch_key(&store)? {
         return Err(BackupCommandError::OtherData {
             data: old_data.to_owned(),
         });
@@ -209,10 +214,13 @@ fn verify(config: &Config, backup: &Path) -> Result<Option<u64>, BackupCommandEr
     {
         return Err(BackupCommandError::OtherNode { node: config.node });
     }
-    match backup::check(&backup.join(STORE_DIR)) {
-        Err(BackupError::NoStore { .. }) => Err(BackupCommandError::Truncated),
-        checked => Ok(checked.map(|_| manifest.map(|manifest| manifest.taken_ms))?),
-    }
+    let store = backup.join(STORE_DIR);
+    match backup::check(&store) {
+        Err(BackupError::NoStore { .. }) => return Err(BackupCommandError::Truncated),
+        checked => checked?,
+    };
+    require_epoch_key(backup, &store)?;
+    Ok(manifest.map(|manifest| manifest.taken_ms))
 }
 
 /// Moves the store last, so that an interrupted restore leaves no data that a node could start with.

@@ -82,7 +82,12 @@ impl ClosedStore {
             // RocksDB writes its diagnostic messages to `LOG` and `LOG.old.*`.
             let holds_data = |name: &String| name != LOCK_FILE && !name.starts_with("LOG");
             let names = names_in(&store.join(&directory))?.into_iter().filter(holds_data);
-            files.extend(names.map(|name| directory.join(name)));
+            // Some network file systems add subdirectories of their own to a backup.
+            files.extend(
+                names
+                    .map(|name| directory.join(name))
+                    .filter(|file| !store.join(file).is_dir()),
+            );
         }
         Ok(Self {
             database,
@@ -178,23 +183,23 @@ fn check_database(database: &Path) -> Result<CheckSummary, BackupError> {
     Ok(summary)
 }
 
-/// Returns whether the first local record whose key begins with `prefix` is the same in two stores.
+/// Returns the stored bytes of the first local record whose key begins with `prefix`, if the closed store has one.
 ///
 /// # Errors
 /// Returns [`BackupError`] on failure.
-pub fn share_local_records(first: &Path, second: &Path, prefix: &[u8]) -> Result<bool, BackupError> {
-    let error = crate::rocks::fault::rocksdb_error("comparing records");
+pub fn first_local_record(store: &Path, prefix: &[u8]) -> Result<Option<Box<[u8]>>, BackupError> {
+    let error = crate::rocks::fault::rocksdb_error("reading a record");
     let prefix = crate::keys::local(prefix);
-    let first_record = |store: &Path| -> Result<_, BackupError> {
-        let families = family_descriptors(BLOCK_CACHE_BYTES);
-        let db = DB::open_cf_descriptors_read_only(&Options::default(), existing_database(store)?, families, false);
-        let db = db.map_err(&error)?;
-        let family = db.cf_handle(Space::Local.name());
-        let family = family.ok_or_else(|| crate::rocks::fault::missing_family_error(Space::Local))?;
-        let mut records = db.iterator_cf(family, IteratorMode::From(&prefix, rocksdb::Direction::Forward));
-        Ok(records.next().transpose().map_err(&error)?)
-    };
-    Ok(first_record(first)? == first_record(second)?)
+    let families = family_descriptors(BLOCK_CACHE_BYTES);
+    let db = DB::open_cf_descriptors_read_only(&Options::default(), existing_database(store)?, families, false);
+    let db = db.map_err(&error)?;
+    let family = db.cf_handle(Space::Local.name());
+    let family = family.ok_or_else(|| crate::rocks::fault::missing_family_error(Space::Local))?;
+    let mut records = db.iterator_cf(family, IteratorMode::From(&prefix, rocksdb::Direction::Forward));
+    let record = records.next().transpose().map_err(&error)?;
+    Ok(record
+        .filter(|(key, _)| key.starts_with(&prefix))
+        .map(|(_, value)| value))
 }
 
 /// Adds the local records whose keys begin with `prefix` from the store in `from` to the one in `to`, unless that has
