@@ -3,8 +3,8 @@
 //! decrypted and stored if their sealing sessions still exist, and the other nodes repair the rest.
 
 use crate::fragments::{
-    AppliedDealing, CheckFault, FragmentEvent, OWN_RECORD_KIND, UNPROVEN_RECORD_KIND, own_key_prefix, session_of,
-    unproven_key_prefix, version_of,
+    AppliedDealing, CheckFault, FragmentEvent, OWN_RECORD_KIND, UNPROVEN_RECORD_KIND, own_key, own_key_prefix,
+    session_of, unproven_key_prefix, version_of,
 };
 use crate::machine::ViewAdapter;
 use crate::member::{Member, ServingState};
@@ -270,7 +270,7 @@ async fn count_fragments(
                 continue;
             }
             readable_versions += 1;
-            if has_fragment(&member.local, secret, version)? {
+            if has_usable_fragment(member, secret, version)? {
                 continue;
             }
             let lookup = {
@@ -293,7 +293,7 @@ async fn count_fragments(
                 .is_empty();
             if is_unproven {
                 unproven.add(secret, version);
-            } else if has_fragment(&member.local, secret, version)? {
+            } else if has_usable_fragment(member, secret, version)? {
                 // Checked again: a session ends once all nodes have confirmed, and this node stores its fragment before
                 // it confirms.
                 continue;
@@ -312,6 +312,20 @@ async fn count_fragments(
 pub fn is_readable(state: &VersionState, now_ms: u64) -> bool {
     let is_expired = state.expires_ms != 0 && state.expires_ms <= now_ms;
     !(state.destroyed || state.author_at_fault || is_expired)
+}
+
+/// Returns whether this node has its fragment of a version. A restored node also decrypts it, because it may be from an
+/// abandoned history, in which that version had another value.
+fn has_usable_fragment(member: &Member, secret: SecretId, version: u64) -> Result<bool, CheckFault> {
+    let Some(holder) = member.holder.load_full().filter(|_| member.restore.time_ms() != 0) else {
+        return Ok(has_fragment(&member.local, secret, version)?);
+    };
+    let reader = member.store.reader();
+    let Some((record, _)) = query::version(&ViewAdapter::new(&reader), secret, version)? else {
+        return Ok(false);
+    };
+    let at_rest = member.local.get(&own_key(&record))?;
+    Ok(at_rest.is_some_and(|at_rest| holder.try_open(&record, &at_rest).is_ok()))
 }
 
 fn has_fragment(local: &LocalRecords, secret: SecretId, version: u64) -> Result<bool, StoreFault> {
@@ -355,7 +369,7 @@ async fn erase_orphans_of_kind(kind: u8, store: &Store, local: &LocalRecords) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fragments::{own_key, unproven_key};
+    use crate::fragments::unproven_key;
     use bytes::Bytes;
     use prost::Message;
     use rand_core::SeedableRng;

@@ -293,7 +293,16 @@ impl PendingWork {
                 self.writes.insert(own_key(&record), Some(at_rest));
                 self.writes.insert(unproven_key(&record), None);
             }
-            RepairedFragment::Unproven(fragment) => drop(self.writes.insert(unproven_key(&record), Some(fragment))),
+            RepairedFragment::Unproven(fragment) => {
+                // A fragment from an abandoned history would take precedence over the repaired one.
+                if let (Ok(Some(stored)), Some(holder)) =
+                    (member.local.get(&own_key(&record)), member.holder.load_full())
+                    && holder.try_open(&record, &stored).is_err()
+                {
+                    self.writes.insert(own_key(&record), None);
+                }
+                self.writes.insert(unproven_key(&record), Some(fragment));
+            }
         }
     }
 

@@ -94,6 +94,15 @@ fn failure_margin(serving: usize, nodes: usize, threshold: usize) -> Option<Stri
 /// Returns warnings about nodes that do not answer.
 fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
     let lost = lost_nodes(answers);
+    // A backup with changes that the cluster has lost would freeze its node.
+    let backup = match crate::restore::ClusterRestore::of(answers) {
+        None => "any backup".to_owned(),
+        Some(restore) => format!(
+            "a backup from after {}, or one that ends by log entry {}",
+            symbolon_cli_common::times::format_timestamp(restore.time_ms),
+            restore.surviving_index
+        ),
+    };
     let unreachable = answers
         .iter()
         .filter(|(node, _)| !lost.contains(node))
@@ -111,7 +120,7 @@ fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
             }
             _ => format!(
                 "node {node} gives no answer: start symbolon-node on its machine if it is not running. If its disk is lost, \
-                 restore it with its token and any backup (symbolon-node restore); without these: symbolon node replace {node}"
+                 restore it with its token and {backup} (symbolon-node restore); without these: symbolon node replace {node}"
             ),
         })
         .collect()
