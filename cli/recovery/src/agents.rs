@@ -1,7 +1,7 @@
 //! Plans what to do about the lost changes of agents. Audit entries name an agent only by its name, which may have been
 //! reused, before the loss or since.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_audit::changes::{AgentChange, Change, Effect};
 use symbolon_cli_common::times::format_timestamp;
@@ -9,7 +9,7 @@ use symbolon_wire::v1::{self, command_body::Payload};
 
 use crate::lost_changes::LostChanges;
 use crate::plan::Plan;
-use crate::revocation::Revocation;
+use crate::revocation::{Revocation, active_suspensions, describe_suspension};
 
 /// What a series of changes has done to the agent that had a name when the series began.
 #[derive(Default)]
@@ -134,11 +134,20 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
     }
     // A name cannot be registered while its previous agent exists.
     if lost.is_removed || lost.registration.is_some() {
-        plan.revocations.extend(full_suspension.filter(|_| lost.is_removed));
-        return plan.advise(
-            name,
-            format!("an agent of this name was removed: symbolon agent remove {name}"),
-        );
+        let is_revoked = lost.is_removed || lost.is_successor_revoked;
+        // Or the registration has survived after all, and only seems lost because a log has skipped it.
+        let may_be_successor = lost.registration.is_some();
+        let is_vouched_for = may_be_successor && later.change.is_resumed;
+        plan.revocations
+            .extend(full_suspension.filter(|_| is_revoked && !is_vouched_for));
+        let advice = match (may_be_successor, is_vouched_for) {
+            (false, _) => "it was removed, and is only suspended now",
+            (true, false) => "an earlier agent of this name was removed; if this is that one",
+            (true, true) => {
+                "an earlier agent of this name was removed, and this one was resumed since; if it is that one"
+            }
+        };
+        return plan.advise(name, format!("{advice}: symbolon agent remove {name}"));
     }
 
     // This comes before any suspension, because it names the agent's current revision.
@@ -173,18 +182,16 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
         }
         None => {}
     }
+    let resumption = describe_resumption(agent, (lost, later), context.now_ms);
     if lost.change.has_new_keys && !later.change.has_new_keys {
         needs_full_suspension = true;
-        let advice = format!(
-            "its old keys are back, so it stays suspended until: symbolon agent rekey {name} FILE.pub, and then: symbolon \
-             agent resume {name}"
-        );
+        let advice = format!("its old keys are back: symbolon agent rekey {name} FILE.pub; {resumption}");
         plan.advise(name, advice);
     } else if lost.change.is_cut_off && !later.change.is_resumed {
         needs_full_suspension = true;
         let advice = format!(
             "the entry of a lost change is too long to show whether it replaced its keys, so it is suspended; repeat that \
-             change from your own records, and then: symbolon agent resume {name}"
+             change from your own records; {resumption}"
         );
         plan.advise(name, advice);
     }
@@ -194,11 +201,14 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
         plan.revocations.extend(full_suspension);
     } else if !later.change.is_resumed {
         plan.revocations.extend(missing_suspensions);
-    } else if !missing_suspensions.is_empty() {
-        plan.advise(
-            name,
-            "it was suspended, but has been resumed since; check that this was meant",
-        );
+    } else {
+        for suspension in missing_suspensions {
+            let advice = format!(
+                "it has been resumed since; unless that was meant to end this too: {}",
+                suspension.action
+            );
+            plan.advise(name, advice);
+        }
     }
     if lost.change.is_resumed && lost.suspensions.is_empty() && agent.suspended && !needs_full_suspension {
         plan.advise(name, format!("it had been resumed: symbolon agent resume {name}"));
@@ -207,6 +217,29 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
     if later.change.groups.is_none() && !later.change.has_unknown_groups {
         advise_on_groups(agent, &lost.change, plan);
     }
+}
+
+/// Says how to lift the suspension with which `recover` protects an agent. That lifts all others too.
+fn describe_resumption(agent: &v1::Principal, (lost, later): (&History<'_>, &History<'_>), now_ms: u64) -> String {
+    let name = &agent.name;
+    let mut wanted = active_suspensions(agent);
+    wanted.retain(|suspension| !lost.change.is_resumed || later.suspensions.contains(suspension));
+    // The logs do not show whether an operator or an earlier run of this command has suspended it.
+    let is_suspended_since = later.suspensions.contains(&v1::Suspension::default());
+    wanted.retain(|suspension| *suspension != v1::Suspension::default() || !is_suspended_since);
+    wanted.extend(lost.suspensions.iter().cloned());
+    wanted.retain(|suspension| suspension.lasts(now_ms));
+    if wanted.contains(&v1::Suspension::default()) {
+        return "it was also suspended, and stays so".to_owned();
+    }
+    let suspensions: BTreeSet<String> = wanted.iter().map(describe_suspension).collect();
+    let repeat = |suspension: &String| format!("; that lifts all suspensions, so again {suspension}");
+    let repeats: String = suspensions.iter().map(repeat).collect();
+    let condition = match is_suspended_since {
+        true => ", unless an operator has suspended it for another reason",
+        false => "",
+    };
+    format!("then{condition}: symbolon agent resume {name}{repeats}")
 }
 
 /// Even leaving a group can grant access, if a `forbid` names that group, so changes of groups are left to the operators.

@@ -7,7 +7,7 @@ mod cluster_settings;
 mod lost_changes;
 mod plan;
 pub mod revocation;
-mod secrets;
+pub mod secrets;
 
 use std::path::PathBuf;
 
@@ -145,7 +145,7 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
     let may_change = changes.is_certain && operators.identity_signatures <= 1;
     let context = agents::Context {
         may_change,
-        now_ms: now_ms()?,
+        now_ms: revocation::cluster_time_ms(client).await?,
     };
     let mut plan = Plan::default();
     let principals = while_waiting("fetching agents", client.principals()).await?.principals;
@@ -185,12 +185,12 @@ fn print_plan(plan: &Plan, settings: &Settings) -> Result<(), Error> {
 async fn confirm_restore(client: &Client, restore: Option<ClusterRestore>) -> Result<(), Error> {
     let restore = restore.ok_or_else(|| no_restore_error().next("symbolon status"))?;
     if !restore.is_confirmed {
+        // This also tells the client when commands expire, because log time lags after an outage.
+        let now_ms = revocation::cluster_time_ms(client).await?;
         let payload = Payload::ConfirmRestore(v1::ConfirmRestore {
             // One node must not silence the reminder for later restores.
-            restored_ms: restore.last_node_ms.min(now_ms()?).max(restore.time_ms),
+            restored_ms: restore.last_node_ms.min(now_ms).max(restore.time_ms),
         });
-        // Commands expire by log time, which lags after an outage.
-        client.ask_node_clocks().await;
         while_waiting("submitting", revocation::sign_and_submit(client, payload)).await?;
     }
     say(&format!(

@@ -11,6 +11,7 @@ use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Client, Code};
+use symbolon_wire::v1::AuditGap;
 
 /// How far back from its last change a frozen node's log is compared with the others by default, in milliseconds.
 const FROZEN_HISTORY_MS: u64 = 7 * 24 * 3_600_000;
@@ -51,14 +52,18 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
         Loss::Restore { surviving_index, .. } => change.log_index > surviving_index,
         Loss::Since(since_ms) => change.log_time_ms.saturating_add(CLOCK_SKEW_MAX_MS) >= since_ms,
     };
-    let exported: Vec<_> = read_exports(client, directories, is_wanted)?.into_changes().collect();
+    let mut exported: Vec<_> = read_exports(client, directories, is_wanted)?.into_changes().collect();
     // One node can understate what has survived, so the cluster's logs must cover the same changes.
     let since_ms = exported
         .first()
         .map_or(since_ms, |(first, _)| first.log_time_ms.min(since_ms));
-    let live = read_logs(client, since_ms, is_wanted).await?;
+    let (live, _) = read_logs(client, since_ms, |_| true).await?;
     let live = live.into_changes().filter(|(_, nodes)| nodes.len() >= threshold);
-    let mut live: BTreeSet<Change> = live.map(|(change, _)| change).collect();
+    let (mut live, surviving): (BTreeSet<Change>, BTreeSet<Change>) =
+        live.map(|(change, _)| change).partition(is_wanted);
+    if let (Loss::Restore { .. }, Some(last)) = (loss, surviving.last()) {
+        leave_out_earlier_loss(&mut exported, last.log_time_ms);
+    }
 
     let mut changes = LostChanges {
         is_certain: true,
@@ -83,6 +88,20 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
     }
     changes.later = live.into_iter().collect();
     Ok(changes)
+}
+
+/// Removes the changes that an earlier restore has lost, whose steps were confirmed. They have later indices than the
+/// changes that have survived this restore, but earlier times, and their names may have been reused since.
+fn leave_out_earlier_loss(exported: &mut Vec<(Change, BTreeSet<u16>)>, last_surviving_ms: u64) {
+    let first_ms = exported.first().map(|(change, _)| change.log_time_ms);
+    exported.retain(|(change, _)| change.log_time_ms >= last_surviving_ms);
+    if let Some(first_ms) = first_ms.filter(|first_ms| *first_ms < last_surviving_ms) {
+        say(&format!(
+            "warning: these logs also have changes that an earlier restore has lost, which are left out; to list them: \
+             --since {} --dry-run",
+            format_timestamp(first_ms)
+        ));
+    }
 }
 
 /// Verifies and reads exported logs, and reports up to which time they are complete.
@@ -158,9 +177,14 @@ fn warn_of_missing_entries(name: &str, counts: &ScanCounts) {
     }
 }
 
-/// Reads the changes in the cluster's logs from `since_ms` on. At least t of them must be readable.
-async fn read_logs(client: &Client, since_ms: u64, is_wanted: impl Fn(&Change) -> bool) -> Result<Tally, Error> {
-    let (mut tally, mut readable) = (Tally::default(), 0);
+/// Reads the changes in the cluster's logs from `since_ms` on, and returns them with the gaps of each node's log. At least t
+/// logs must be readable.
+async fn read_logs(
+    client: &Client,
+    since_ms: u64,
+    is_wanted: impl Fn(&Change) -> bool,
+) -> Result<(Tally, BTreeMap<u16, Vec<AuditGap>>), Error> {
+    let (mut tally, mut gaps) = (Tally::default(), BTreeMap::new());
     let archives = Archives::default();
     for node in client.roster().indices() {
         let scanning = scan(client, node, from_time(since_ms), &archives, |entry| {
@@ -168,7 +192,7 @@ async fn read_logs(client: &Client, since_ms: u64, is_wanted: impl Fn(&Change) -
             Ok(())
         });
         match while_waiting("reading the audit logs", scanning).await {
-            Ok(_) => readable += 1,
+            Ok(counts) => drop(gaps.insert(node, counts.gaps)),
             Err(error) if matches!(error.code, Code::Denied | Code::UnknownKey) => return Err(error),
             Err(error) => say(&format!(
                 "warning: cannot read the log of node {node}: {}",
@@ -177,11 +201,11 @@ async fn read_logs(client: &Client, since_ms: u64, is_wanted: impl Fn(&Change) -
         }
     }
     let threshold = usize::from(client.roster().threshold);
-    if readable < threshold {
+    if gaps.len() < threshold {
         let message = format!("fewer than {threshold} of the cluster's audit logs can be read; nothing was changed");
         return Err(Error::new(Code::NoQuorum, message).next("symbolon status"));
     }
-    Ok(tally)
+    Ok((tally, gaps))
 }
 
 /// Compares the exported log of a frozen node with the cluster's own logs.
@@ -208,7 +232,7 @@ pub(crate) async fn from_frozen_node(
     let end_ms = exported.last().map_or(0, |change| change.log_time_ms);
     let since_ms = since_ms.unwrap_or(end_ms.saturating_sub(FROZEN_HISTORY_MS));
     exported.retain(|change| change.log_time_ms >= since_ms);
-    let live = read_logs(client, since_ms, |change| change.log_time_ms >= since_ms).await?;
+    let (live, mut gaps) = read_logs(client, since_ms, |change| change.log_time_ms >= since_ms).await?;
     let mut holders: BTreeMap<Change, BTreeSet<u16>> = live.into_changes().collect();
     for change in &exported {
         holders.entry(change.clone()).or_default();
@@ -221,12 +245,41 @@ pub(crate) async fn from_frozen_node(
             holders.remove(&frozen);
         }
     }
+    for (node, status) in client.status().await {
+        let unrecorded_gap = status.ok().and_then(|status| status.unrecorded_gap);
+        gaps.entry(node).or_default().extend(unrecorded_gap);
+    }
+    gaps.remove(&frozen);
+    let is_lacking = |change: &Change, holders: &BTreeSet<u16>| {
+        let is_excused = |gap: &AuditGap| gap.overlaps(change.log_time_ms, change.log_time_ms);
+        let mut others = gaps.iter().filter(|(node, _)| !holders.contains(node));
+        others.any(|(_, gaps)| !gaps.iter().any(is_excused))
+    };
     let compared = holders.into_iter().map(|(change, holders)| ComparedChange {
         is_exported: exported.contains(&change),
+        is_only_missing_in_gaps: !is_lacking(&change, &holders),
         holder_count: holders.len(),
         change,
     });
-    Ok(sort_out(compared.collect(), usize::from(client.roster().threshold)))
+    let (compared, threshold) = (compared.collect::<Vec<_>>(), usize::from(client.roster().threshold));
+    warn_of_excused_changes(&compared, threshold);
+    Ok(sort_out(compared, threshold))
+}
+
+/// Names the changes that do not count as lost only because of a gap, which a malicious node can claim.
+fn warn_of_excused_changes(compared: &[ComparedChange], threshold: usize) {
+    let is_excused = |compared: &&ComparedChange| {
+        compared.is_exported && compared.is_only_missing_in_gaps && (1..threshold).contains(&compared.holder_count)
+    };
+    let excused: Vec<_> = compared.iter().filter(is_excused).collect();
+    if let Some(first) = excused.first() {
+        say(&format!(
+            "warning: from log entry {} on, a gap in another node's log may hide the loss of {}; make sure that this \
+             node was really restored: symbolon audit gap list",
+            first.change.log_index,
+            format_count(excused.len(), "change", "changes")
+        ));
+    }
 }
 
 /// A change in the log of a frozen node or in those of the cluster.
@@ -236,6 +289,8 @@ struct ComparedChange {
     is_exported: bool,
     /// The number of the cluster's logs that have it.
     holder_count: usize,
+    /// Whether each of the other logs that lacks it has a gap at that time.
+    is_only_missing_in_gaps: bool,
 }
 
 /// Decides which of a frozen node's changes are lost. `compared` is oldest first.
@@ -248,7 +303,8 @@ fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
     for (position, compared) in compared.into_iter().enumerate() {
         // A node that catches up from a snapshot logs none of its changes. But a false leader can also append its own
         // history to the true one, so a later change that all have does not prove that an earlier one has survived.
-        let may_have_survived = Some(position) < last_common && compared.holder_count > 0;
+        let may_have_survived =
+            (Some(position) < last_common || compared.is_only_missing_in_gaps) && compared.holder_count > 0;
         if compared.holder_count >= threshold {
             changes
                 .later
@@ -287,7 +343,18 @@ mod tests {
             ("write", 2),
             ("delete", 1),
         ];
-        let compared = (1..).zip(changes).map(|(state_index, (action, holder_count))| {
+        assert_eq!(sorted_indices(&changes, false), [vec![4, 6], vec![2], vec![]]);
+    }
+
+    #[test]
+    fn a_change_that_only_a_restored_log_lacks_is_not_lost() {
+        let changes = [("write", 2), ("removeAgent", 1), ("registerAgent", 1), ("delete", 0)];
+        assert_eq!(sorted_indices(&changes, true), [vec![4], vec![2], vec![]]);
+    }
+
+    /// Takes actions with the numbers of their holders, and returns the positions of the lost, unconfirmed and later ones.
+    fn sorted_indices(changes: &[(&str, usize)], is_only_missing_in_gaps: bool) -> [Vec<u64>; 3] {
+        let compared = (1..).zip(changes).map(|(state_index, &(action, holder_count))| {
             let leaf = AuditLeaf {
                 state_index,
                 action: action.to_owned(),
@@ -299,13 +366,11 @@ mod tests {
                 change: Change::of(&leaf).unwrap(),
                 is_exported: true,
                 holder_count,
+                is_only_missing_in_gaps,
             }
         });
         let changes = sort_out(compared.collect(), 2);
         let indices = |changes: Vec<Change>| changes.iter().map(|change| change.log_index).collect::<Vec<_>>();
-        assert_eq!(
-            [changes.lost, changes.unconfirmed, changes.later].map(indices),
-            [vec![4, 6], vec![2], vec![]]
-        );
+        [changes.lost, changes.unconfirmed, changes.later].map(indices)
     }
 }

@@ -3,7 +3,7 @@
 use symbolon_cli_common::bulk_write::combine_failures;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::times::format_timestamp;
+use symbolon_cli_common::times::{format_timestamp, now_ms};
 use symbolon_client::{Client, Level, Options};
 use symbolon_wire::limits::DELETE_VERSIONS_MAX;
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -52,10 +52,7 @@ impl Revocation {
             let payload = Payload::Suspend(v1::SuspendPrincipal { id });
             return Some(Self::command(&agent.name, "suspend", payload));
         }
-        let mut action = format!("suspend from {}", suspension.scope());
-        if suspension.until_ms != 0 {
-            action += &format!(" until {}", format_timestamp(suspension.until_ms));
-        }
+        let action = describe_suspension(suspension);
         let suspension = Some(suspension.clone());
         let payload = Payload::Limit(v1::LimitPrincipal { id, suspension });
         Some(Self::command(&agent.name, action, payload))
@@ -113,6 +110,11 @@ impl Revocation {
     }
 }
 
+/// Returns the time on the nodes' clocks. By this machine's, a suspension might seem to have ended.
+pub async fn cluster_time_ms(client: &Client) -> Result<u64, Error> {
+    client.ask_node_clocks().await.map_or_else(now_ms, Ok)
+}
+
 /// Submits a command that the caller signs alone.
 pub(crate) async fn sign_and_submit(client: &Client, payload: Payload) -> Result<(), Error> {
     let mut command = client.build_command(payload, Options::default().command_life);
@@ -126,6 +128,12 @@ pub fn active_suspensions(agent: &v1::Principal) -> Vec<v1::Suspension> {
     let is_indefinite = agent.suspended && agent.suspensions.iter().all(|suspension| !suspension.path.is_empty());
     let indefinite = is_indefinite.then(v1::Suspension::default);
     indefinite.into_iter().chain(agent.suspensions.clone()).collect()
+}
+
+/// Formats a partial or temporary suspension as a step, such as `suspend from prod/payroll`.
+pub(crate) fn describe_suspension(suspension: &v1::Suspension) -> String {
+    let until = (suspension.until_ms != 0).then(|| format!(" until {}", format_timestamp(suspension.until_ms)));
+    format!("suspend from {}{}", suspension.scope(), until.unwrap_or_default())
 }
 
 /// Formats ascending versions, such as `version 3` or `versions 1 to 4`. Returns `None` if there are none.

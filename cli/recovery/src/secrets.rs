@@ -155,12 +155,12 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
 }
 
 /// Returns whether a secret is the record of a rotation, which the gateway updates at each run.
-pub(crate) fn is_rotation_record(path: &str) -> bool {
+pub fn is_rotation_record(path: &str) -> bool {
     path == "rotation/overdue" || path.starts_with(ROTATION_RECORDS)
 }
 
 /// Returns the name of the rule set whose keys are at `path`.
-fn rule_set_of_keys(path: &str) -> Option<&str> {
+pub fn rule_set_of_keys(path: &str) -> Option<&str> {
     let name = path.strip_prefix("data/")?.strip_suffix("/keys")?;
     (!name.contains('/')).then_some(name)
 }

@@ -283,3 +283,76 @@ async fn an_outdated_position_is_rejected_and_many_groups_do_not_pass_for_a_reke
     let watch = format!("timeout 60 symbolon watch prod/ --after {}", position.trim());
     assert!(text(&world.line(&watch).output().unwrap().stderr).contains("SY0420"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fragment_from_an_abandoned_history_is_repaired() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.put("prod/key", b"abandoned");
+    world.wait_for_replication();
+    world.cluster.stop(3).await.unwrap();
+    world.expect_exit(0, &format!("cp -a {:?} old-disk", world.cluster.paths().data(3)));
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.write_until_purged(1, "prod/key").await;
+    eventually("node 2 has purged that write too", async || {
+        world.metric(2, "symbolon_purged_index").await >= world.metric(1, "symbolon_purged_index").await
+    })
+    .await;
+
+    world.cluster.kill(3).unwrap();
+    let restore = "restore --from backups/node-3-*.tar --fragments-from old-disk";
+    std::fs::remove_dir_all(world.cluster.paths().data(3)).unwrap();
+    world.expect_output(0, &world.node_line(3, restore), "with 1 fragments");
+    world.cluster.start(3).unwrap();
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    let drill = format!(
+        "{} 2>/dev/null | {}",
+        world.node_line(3, "backup --to -"),
+        world.node_line(3, "drill --from -")
+    );
+    eventually("each fragment of node 3 opens", async || {
+        let report = text(&world.line(&drill).output().unwrap().stdout);
+        report.contains("opened with this node's token\n") && !report.contains("fragments  1 ")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recover_names_the_suspensions_of_a_rekeyed_agent_and_ignores_an_earlier_loss() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.add_bots(&["limited", "stopped", "reused"]);
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.expect_exit(
+        0,
+        "symbolon agent suspend limited prod/finance; symbolon agent suspend stopped",
+    );
+    ["limited", "stopped"]
+        .into_iter()
+        .for_each(|agent| world.rekey_bot(agent));
+    (0..40).for_each(|_| world.put("prod/lost", b"value"));
+    world.ok(&["agent", "remove", "reused"]);
+    world.export_after("removeAgent", "first").await;
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    for recover in ["symbolon recover --from first --yes"; 2] {
+        let output = world.expect_exit(0, recover);
+        assert!(output.contains("again suspend from prod/finance"), "{output}");
+        assert!(!output.contains("resume spiffe://acme/stopped"), "{output}");
+    }
+    world.expect_exit(0, "symbolon recover --done; rm reused*");
+
+    world.wait_until_log_time_catches_up().await;
+    world.add_bots(&["reused"]);
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.expect_output(0, "symbolon recover --from first --yes", "an earlier restore has lost");
+    assert!(world.can_read(&world.path("reused"), "prod/key"));
+}
