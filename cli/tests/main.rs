@@ -22,6 +22,7 @@ mod company_ca;
 mod console;
 mod every_step;
 mod followed_messages;
+mod import_guards;
 mod imports;
 mod lease_crashes;
 mod leases;

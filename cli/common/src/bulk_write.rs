@@ -10,7 +10,6 @@ use zeroize::Zeroizing;
 use crate::failure::{Error, usage};
 use crate::limits::IMPORT_BYTES_MAX;
 use crate::progress::while_waiting;
-use crate::times::now_ms;
 
 /// The number of secrets whose metadata is read or written at a time.
 const CONCURRENT_REQUESTS: usize = 16;
@@ -180,7 +179,9 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
     let planned: Vec<(&ImportItem, &Change)> = items.iter().zip(changes).collect();
     let mut failures: Vec<(&str, Error)> = Vec::new();
     for batch in planned.chunks(WRITE_BATCH_SIZE) {
-        let now = now_ms()?;
+        // The nodes add the lifetime to their own time, which this machine's clock may not show.
+        let has_expiry = batch.iter().any(|(item, _)| item.expires_ms != 0);
+        let now = if has_expiry { client.ask_the_time().await } else { 0 };
         let writes: Vec<_> = batch
             .iter()
             .filter_map(|(item, change)| write_request(item, change, now))
@@ -227,12 +228,17 @@ async fn write_metadata<'a>(client: &Client, item: &'a ImportItem, change: &Chan
         return Ok(());
     };
     // Policies may depend on the entries, and only a limit on versions needs permission to destroy.
-    let has_entries = *metadata != entries_only && client.set_metadata(path, &entries_only).await.is_ok();
-    let missing = if has_entries { "settings were" } else { "metadata was" };
-    Err((
-        path,
-        error.because(format!("its value was written, but its {missing} not")),
-    ))
+    let without_limit = MetadataChange {
+        max_versions: None,
+        ..metadata.clone()
+    };
+    let missing = match metadata.max_versions {
+        Some(limit) if client.set_metadata(path, &without_limit).await.is_ok() => format!(
+            "its limit on versions was not; no import repeats that: symbolon metadata set {path} --max-versions {limit}"
+        ),
+        _ => "its metadata was not".to_owned(),
+    };
+    Err((path, error.because(format!("its value was written, but {missing}"))))
 }
 
 /// Returns the path, value and options with which to write an imported secret. Returns `None` if `change` says that the

@@ -219,12 +219,19 @@ impl AgentComparison<'_, '_> {
                 let text = format!("{name} was removed in the other cluster: symbolon agent remove {name} --save FILE");
                 self.shared.differences.conflict(text);
             }
-            Some(false) => self.shared.differences.note(format!("{name} exists only in this cluster")),
-            None if self.shared.last_import.has_any(&Part::Keys.subject(agent)) => {
+            // A restore of the other cluster may have lost both its registration and its removal.
+            _ if self.shared.last_import.has_any(&Part::Keys.subject(agent)) => {
                 self.suspend(agent, &v1::Suspension::default());
-                let text = format!("{name} was imported, and the other cluster no longer has it: symbolon agent remove {name}");
-                self.shared.differences.conflict(text);
+                self.shared.differences.conflict(format!(
+                    "{name} was imported, and the other cluster no longer has it: symbolon agent remove {name}; if it is \
+                     still needed, register it again there"
+                ));
             }
+            Some(false) if self.shared.may_have_forgotten => self.shared.differences.conflict(format!(
+                "{name} exists only in this cluster, and the other one may have lost its removal in a restore; remove the \
+                 agent if it was imported"
+            )),
+            Some(false) => self.shared.differences.note(format!("{name} exists only in this cluster")),
             None => self.shared.differences.conflict(format!(
                 "{name} exists only in this cluster, and the other one's build cannot tell whether it was removed there; \
                  upgrade its nodes, or remove the agent if it was imported"

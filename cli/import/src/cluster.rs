@@ -11,6 +11,7 @@ use symbolon_cli_common::session::secret_path;
 use symbolon_client::{Client, MetadataChange, Opened, v1};
 use symbolon_data::erase::{is_erased, values_folder_of_key};
 use symbolon_recovery::revocation::Revocation;
+use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::Code;
 use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use symbolon_wire::path::Path;
@@ -28,32 +29,44 @@ pub(super) struct SourceSecret {
     /// Its path in this cluster.
     pub(super) target: Path,
     pub(super) metadata: v1::MetadataReply,
-    /// Its latest version, unless that is deleted, destroyed or expired.
+    /// Its latest version, unless that is deleted, destroyed or expired, or cannot be read.
     pub(super) latest: Option<Opened>,
+    /// Why its latest version cannot be read, although it has not been revoked.
+    pub(super) read_error: Option<Error>,
+}
+
+/// The secrets of the other cluster.
+pub(super) struct Source {
+    /// The beginning of its id, as [`Origin`] records it.
+    pub(super) cluster: String,
+    pub(super) secrets: Vec<SourceSecret>,
+    /// The paths in this cluster of all its secrets, including those whose metadata cannot be read.
+    pub(super) targets: BTreeSet<Path>,
+    /// Why some cannot be read. No value is written then, but the revocations still apply.
+    pub(super) error: Option<Error>,
 }
 
 /// Reads all secrets below `folder` from the cluster to import from. If `to` is given, it replaces `folder` in their
 /// paths.
-pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Result<Vec<SourceSecret>, Error> {
+pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Result<Source, Error> {
     let paths = while_waiting("listing", client.secrets_below(folder)).await?;
     let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
     let results = while_waiting("reading", client.get_many(&names, READ_PURPOSE)).await;
     let metadata = while_waiting("reading", bulk_write::fetch_metadata(client, &names)).await;
-    let mut secrets = Vec::new();
-    let mut failures = Vec::new();
+    let (mut secrets, mut targets, mut failures) = (Vec::new(), BTreeSet::new(), Vec::new());
     for ((path, mut result), metadata) in paths.iter().zip(results).zip(metadata) {
         // The latest version of a person's key may not be the one that counts.
         if values_folder_of_key(path.as_str()).is_some() && result.as_ref().is_ok_and(|key| key.version != 1) {
             result = symbolon_data::read_key(client, path.as_str(), READ_PURPOSE).await;
         }
-        let latest = match result {
-            Ok(secret) => Some(secret),
-            Err(error) if error.code == Code::NotFound => None,
-            Err(error) => {
-                failures.push((path, error));
-                continue;
-            }
-        };
+        let read_error = result
+            .as_ref()
+            .err()
+            .filter(|error| error.code != Code::NotFound)
+            .cloned();
+        // Nobody can ever read a value whose fragments are lost, so it must not keep the others from being imported.
+        let failure = read_error.clone().filter(|error| !error.are_fragments_lost());
+        failures.extend(failure.or(metadata.as_ref().err().cloned()).map(|error| (path, error)));
         let target = match to {
             Some(to) => {
                 let relative = path.as_str().strip_prefix(folder).unwrap_or(path.as_str());
@@ -61,13 +74,20 @@ pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Res
             }
             None => path.clone(),
         };
-        secrets.push(SourceSecret {
+        targets.insert(target.clone());
+        secrets.extend(metadata.map(|metadata| SourceSecret {
             target,
-            metadata: metadata.map_err(|error| error.because(format!("the metadata of {path} cannot be read")))?,
-            latest,
-        });
+            metadata,
+            latest: result.ok(),
+            read_error,
+        }));
     }
-    combine_failures(failures, paths.len()).map_or(Ok(secrets), Err)
+    Ok(Source {
+        cluster: hex::encode(&client.roster().cluster.bytes()[..4]),
+        secrets,
+        targets,
+        error: combine_failures(failures, paths.len()),
+    })
 }
 
 /// What is known about a secret that may have to be written.
@@ -90,27 +110,30 @@ pub(super) struct Writes {
     pub(super) replacements: Vec<Path>,
 }
 
-/// Returns the secrets to import into `folder`, and adds everything else to `differences`. `client` is `None` if this
+/// Returns the secrets to import, and adds everything else to `differences`. `client` is `None` if this
 /// cluster has no policies yet, so that it can neither have nor show a secret.
 pub(super) async fn compare(
     client: Option<&Client>,
-    folder: &str,
-    secrets: Vec<SourceSecret>,
+    source: Source,
     differences: &mut Differences,
 ) -> Result<Writes, Error> {
+    let Source { cluster, secrets, .. } = source;
     let stored = match client {
-        Some(client) => {
-            note_own_secrets(client, folder, &secrets, differences).await?;
-            stored_metadata(client, &secrets).await
-        }
+        Some(client) => stored_metadata(client, &secrets).await,
         None => vec![Ok(None); secrets.len()],
     };
-    let mut selection = Selection::default();
+    let mut selection = Selection {
+        cluster,
+        ..Selection::default()
+    };
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
     for (secret, stored) in secrets.into_iter().zip(stored) {
         match stored {
             Ok(stored) => selection.add(&secret, stored, differences),
-            Err(error) if error.code == Code::Denied => report_hidden(&secret, differences),
+            Err(error) if error.code == Code::Denied => {
+                selection.skip_rule_set_of(secret.target.as_str());
+                report_hidden(&secret, differences);
+            }
             Err(error) => return Err(error.because(format!("{} cannot be compared", secret.target))),
         }
     }
@@ -123,25 +146,36 @@ pub(super) async fn compare(
     }
 
     let Selection {
-        mut items, candidates, ..
+        items,
+        candidates,
+        mut skipped_rule_sets,
+        ..
     } = selection;
     if !items.is_empty() {
         bulk_write::check(&items)?;
     }
-    let mut changes = match client {
+    let changes = match client {
         Some(client) => while_waiting("comparing", bulk_write::compare(client, &items)).await?,
         None => vec![Change::New; items.len()],
     };
-    let mut replacements = Vec::new();
-    for ((item, change), candidate) in items.iter_mut().zip(&mut changes).zip(candidates) {
-        replacements.extend(candidate.is_latest_revoked.then(|| item.path.clone()));
-        decide_write((item, change), candidate, differences);
+    let mut writes = Writes::default();
+    // The keys come first among the secrets of a rule set.
+    for ((mut item, mut change), candidate) in items.into_iter().zip(changes).zip(candidates) {
+        skipped_rule_sets.extend(report_own_rule_set((&item, &change), &candidate, differences));
+        if skipped_rule_sets
+            .iter()
+            .any(|folder| item.path.as_str().starts_with(folder))
+        {
+            continue;
+        }
+        writes
+            .replacements
+            .extend(candidate.is_latest_revoked.then(|| item.path.clone()));
+        decide_write((&mut item, &mut change), candidate, differences);
+        writes.items.push(item);
+        writes.changes.push(change);
     }
-    Ok(Writes {
-        items,
-        changes,
-        replacements,
-    })
+    Ok(writes)
 }
 
 /// Handles a secret whose metadata the user may not see in this cluster.
@@ -156,9 +190,29 @@ fn report_hidden(secret: &SourceSecret, differences: &mut Differences) {
     }
 }
 
+/// Handles a secret whose latest version has too few fragments in the other cluster.
+fn report_lost_value(path: &str, has_copy: bool, differences: &mut Differences) {
+    let text = format!("{path} is skipped, because a restore has lost its fragments");
+    match path.split('/').collect::<Vec<_>>()[..] {
+        _ if has_copy => {
+            differences.note(text + "; this cluster has the only copy, so do not delete or destroy it there")
+        }
+        // These cannot be stored again by hand.
+        ["data", _, "people" | "values", ..] => differences.note(text),
+        ["data", _, "keys"] => differences.conflict(text + ", and so is the rest of its rule set"),
+        _ => {
+            differences.conflict(text + "; store it again in the other cluster, or delete it, which the import repeats")
+        }
+    }
+}
+
 /// The secrets that may have to be written, as far as their metadata shows.
 #[derive(Default)]
 struct Selection {
+    /// See [`Source::cluster`].
+    cluster: String,
+    /// The folders of the rule sets whose keys are not imported. Their other secrets are of no use without those.
+    skipped_rule_sets: Vec<String>,
     items: Vec<ImportItem>,
     /// One for each item.
     candidates: Vec<Candidate>,
@@ -175,11 +229,12 @@ impl Selection {
             return;
         }
         let mut origin = Origin::of(stored.as_ref(), &secret.metadata);
+        origin.cluster = Some(self.cluster.clone());
         let is_latest_revoked = stored
             .as_ref()
             .is_some_and(|stored| carry_revocations(secret, stored, &origin, differences));
         let Some(latest) = &secret.latest else {
-            return self.unreadable_paths.push(path.to_owned());
+            return self.add_unreadable(secret, stored.as_ref(), &origin, differences);
         };
         if let Some(stored) = &stored
             && (is_copy_of(stored, (&secret.metadata, latest.version), path, differences)
@@ -203,6 +258,37 @@ impl Selection {
             stored,
             is_latest_revoked,
         });
+    }
+
+    fn add_unreadable(
+        &mut self,
+        secret: &SourceSecret,
+        stored: Option<&v1::MetadataReply>,
+        origin: &Origin,
+        differences: &mut Differences,
+    ) {
+        let path = secret.target.as_str();
+        match &secret.read_error {
+            None => self.unreadable_paths.push(path.to_owned()),
+            Some(error) if error.are_fragments_lost() => {
+                let is_copy = |version: &v1::VersionInfo| {
+                    !version.deleted && origin.source_versions.get(&version.version) == Some(&secret.metadata.latest)
+                };
+                let has_copy = stored.is_some_and(|stored| stored.versions.iter().any(is_copy));
+                if !has_copy {
+                    self.skip_rule_set_of(path);
+                }
+                report_lost_value(path, has_copy, differences);
+            }
+            // The import fails with this error.
+            Some(_) => {}
+        }
+    }
+
+    /// Leaves out the rule set whose keys are at `path`, if there is one.
+    fn skip_rule_set_of(&mut self, path: &str) {
+        let folder = rule_set_of_keys(path).map(|name| format!("data/{name}/"));
+        self.skipped_rule_sets.extend(folder);
     }
 
     /// Returns whether `secret` is the key of a person whom either cluster has erased.
@@ -229,6 +315,28 @@ impl Selection {
         }
         true
     }
+}
+
+/// Returns the folder of a rule set if `item` would replace keys that were created in this cluster. People would get other
+/// tokens then, so those who were erased would return.
+fn report_own_rule_set(
+    (item, change): (&ImportItem, &Change),
+    candidate: &Candidate,
+    differences: &mut Differences,
+) -> Option<String> {
+    let (path, stored) = (item.path.as_str(), candidate.stored.as_ref()?);
+    let name = rule_set_of_keys(path).filter(|_| matches!(change, Change::Changed { .. }))?;
+    if !candidate.origin.source_versions.is_empty() || origin::checked_version(stored) >= stored.latest {
+        return None;
+    }
+    differences.conflict(format!(
+        "the rule set {name} is skipped, because it has other keys in this cluster, so erase people in both clusters. \
+         Replacing the keys would change all tokens here, and bring erased people back; if they are only an older copy: \
+         symbolon metadata set {path} {}={}",
+        origin::CHECKED_KEY,
+        stored.latest
+    ));
+    Some(format!("data/{name}/"))
 }
 
 /// Corrects `change`, which so far compares only the latest values, and completes the metadata of `item`.
@@ -263,28 +371,6 @@ async fn stored_metadata(client: &Client, secrets: &[SourceSecret]) -> Vec<Resul
         result => result.map(Some),
     };
     results.into_iter().map(if_exists).collect()
-}
-
-/// Names the secrets below `folder` that only this cluster has.
-async fn note_own_secrets(
-    client: &Client,
-    folder: &str,
-    secrets: &[SourceSecret],
-    differences: &mut Differences,
-) -> Result<(), Error> {
-    let imported: BTreeSet<&Path> = secrets.iter().map(|secret| &secret.target).collect();
-    match while_waiting("listing", client.secrets_below(folder)).await {
-        Ok(paths) => {
-            for path in paths.iter().filter(|path| !imported.contains(path)) {
-                differences.note(format!("{path} exists only in this cluster"));
-            }
-        }
-        Err(error) if error.code == Code::Denied => {
-            differences.note("you may not list the secrets that exist only in this cluster");
-        }
-        Err(error) => return Err(error),
-    }
-    Ok(())
 }
 
 fn import_item(

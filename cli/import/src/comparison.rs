@@ -21,6 +21,9 @@ pub(super) struct Comparison<'a> {
     /// Whether permissions are in conflict. Every change that could grant something then waits, because what limits it in
     /// `old` may be missing in `new`.
     pub(super) is_held_back: bool,
+    /// Whether `old` was restored and there is no record of earlier imports, so that any agent or issuer of `new` may be
+    /// one that it has removed and forgotten.
+    pub(super) may_have_forgotten: bool,
     pub(super) now_ms: u64,
     pub(super) last_import: LastImport,
     pub(super) differences: Differences,

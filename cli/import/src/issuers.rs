@@ -96,11 +96,15 @@ fn stays(issuer: &v1::SetIssuer, is_removed_there: Option<bool>, comparison: &mu
                 .revocations
                 .push(Revocation::command(&name, "remove", payload));
         }
-        Some(false) => differences.note(format!("{name} exists only in this cluster")),
-        None if comparison.last_import.has_any(&subject(issuer)) => differences.permission_conflict(format!(
+        _ if comparison.last_import.has_any(&subject(issuer)) => differences.permission_conflict(format!(
             "{name} was imported, and the other cluster no longer has it: symbolon issuer remove {}",
             issuer.name
         )),
+        Some(false) if comparison.may_have_forgotten => differences.conflict(format!(
+            "{name} exists only in this cluster, and the other one may have lost its removal in a restore; remove the \
+             issuer if it was imported"
+        )),
+        Some(false) => differences.note(format!("{name} exists only in this cluster")),
         None => differences.conflict(format!(
             "{name} exists only in this cluster, and the other one's build cannot tell whether it was removed there; \
              upgrade its nodes, or remove the issuer if it was imported"

@@ -14,6 +14,7 @@ mod json;
 mod last_import;
 mod loaders;
 mod metadata;
+mod missing_originals;
 mod move_secrets;
 mod origin;
 mod other_files;
@@ -32,7 +33,7 @@ use symbolon_cli_common::output::{Record, format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{now_ms, timestamp_json};
+use symbolon_cli_common::times::timestamp_json;
 use symbolon_client::{Client, Code};
 use symbolon_monitor::restore::ClusterRestore;
 use symbolon_recovery::revocation::{self, Revocation};
@@ -128,11 +129,30 @@ struct Plan {
     /// The differences in policies, issuers and agents.
     access_differences: Differences,
     secret_differences: Differences,
-    /// Why the secrets could not be compared. That keeps no agent from being revoked, and new policies may remove the cause.
+    /// Why the secrets could not be read or compared. That holds back no revocation, and new policies may remove the cause.
     secrets_error: Option<Error>,
 }
 
 impl Plan {
+    /// Adds the secrets to write, unless permissions are in conflict or some secret could not be read.
+    fn add_writes(&mut self, writes: Result<cluster::Writes, Error>, read_error: Option<Error>) -> Result<(), Error> {
+        let read_result = read_error.map_or(Ok(()), Err);
+        let writes = match writes {
+            Ok(writes) => writes,
+            Err(error) => return first_error(Err(error), read_result),
+        };
+        if read_result.is_ok() && !self.access_differences.has_outdated_permissions {
+            (self.items, self.changes) = (writes.items, writes.changes);
+            return Ok(());
+        }
+        for path in writes.replacements {
+            self.secret_differences.note(format!(
+                "{path} will have no readable value here until an import succeeds, because the imported one was revoked"
+            ));
+        }
+        read_result
+    }
+
     fn show(&self, settings: &Settings) -> Result<(), Error> {
         print_changes(&self.items, &self.changes, settings)?;
         if let Some(access) = &self.access {
@@ -169,21 +189,23 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
                 "import the folder with --secrets-only, and apply policies for its new paths: symbolon policy apply",
             ));
     }
-    require_finished_restore(&old).await?;
+    let restored_ms = require_finished_restore(&old).await?;
     visibility::warn_of_hidden_secrets(&old, folder).await?;
     let mut plan = Plan::default();
     let mut is_first = false;
     if !import.secrets_only && (import.access || old.roster().cluster != client.roster().cluster) {
         let last_import = LastImport::read(&old, client, old_settings)?;
         // Even without --access, no new value may reach an imported agent that has been revoked since.
-        if import.access || last_import.has_any("") || access::was_imported(&old, client).await? {
+        let has_record = last_import.has_any("");
+        if import.access || has_record || access::was_imported(&old, client).await? {
             is_first = client.policies().await?.version == 0;
             let (access, differences) = AccessImport::compare(Comparison {
                 old: &old,
                 new: client,
                 may_add: import.access,
                 is_held_back: false,
-                now_ms: now_ms()?,
+                may_have_forgotten: restored_ms.is_some() && !has_record && !is_first,
+                now_ms: revocation::cluster_time_ms(client).await?,
                 last_import,
                 differences: Differences::default(),
             })
@@ -191,43 +213,39 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
             (plan.access, plan.access_differences) = (Some(access), differences);
         }
     }
+    let mut read_error = None;
     let compare_secrets = async {
-        let secrets = cluster::read(&old, folder, to).await?;
-        match (secrets.is_empty(), import.access) {
+        let mut source = cluster::read(&old, folder, to).await?;
+        read_error = source.error.take();
+        match (source.secrets.is_empty() && read_error.is_none(), import.access) {
             (true, false) => return Err(usage("there is nothing to import")),
             (true, true) if !folder.is_empty() => say("warning: the other cluster has no secret in this folder"),
             _ => {}
         }
+        let (folder, differences) = (to.unwrap_or(folder), &mut plan.secret_differences);
         let readable_client = (!is_first).then_some(client);
-        cluster::compare(
-            readable_client,
-            to.unwrap_or(folder),
-            secrets,
-            &mut plan.secret_differences,
-        )
-        .await
-    };
-    match compare_secrets.await {
-        Ok(writes) if plan.access_differences.has_outdated_permissions => {
-            for path in writes.replacements {
-                plan.secret_differences.note(format!(
-                    "{path} will have no readable value here until the conflicts are resolved, because the imported one \
-                     was revoked"
-                ));
-            }
+        if let Some(client) = readable_client {
+            missing_originals::report(client, folder, (&source, restored_ms), differences).await?;
         }
-        Ok(writes) => (plan.items, plan.changes) = (writes.items, writes.changes),
-        Err(error) if plan.access.is_none() || is_first => return Err(error),
-        Err(error) => plan.secrets_error = Some(error),
+        cluster::compare(readable_client, source, differences).await
+    };
+    let writes = compare_secrets.await;
+    match plan.add_writes(writes, read_error) {
+        Err(error) if is_first || plan.access.is_none() && plan.secret_differences.revocations.is_empty() => {
+            return Err(error);
+        }
+        result => plan.secrets_error = result.err(),
     }
     Ok(plan)
 }
 
 /// Fails if the cluster to import from was restored, and operators have not repeated its lost revocations yet.
-async fn require_finished_restore(old: &Client) -> Result<(), Error> {
+/// Otherwise, returns the time of its restore, if there was one.
+async fn require_finished_restore(old: &Client) -> Result<Option<u64>, Error> {
     let statuses = while_waiting("querying every node", old.status()).await;
-    let Some(restore) = ClusterRestore::of(&statuses).filter(|restore| !restore.is_confirmed) else {
-        return Ok(());
+    let restore = match ClusterRestore::of(&statuses) {
+        Some(restore) if !restore.is_confirmed => restore,
+        restore => return Ok(restore.map(|restore| restore.time_ms)),
     };
     let error = Error::new(
         Code::Conflict,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use symbolon_cli_common::marks::{LEAKED_BEFORE_KEY, LEAKED_KEY};
 use symbolon_client::{MetadataChange, v1};
 use symbolon_crypto::enc::sha256;
+use symbolon_recovery::secrets::is_rotation_record;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
@@ -54,6 +55,10 @@ pub(super) fn merge(
     let imported_hash = origin.entries_hash.replace(hash(&theirs));
     let Some(stored) = stored else { return change };
     compare_settings(path, source, stored, differences);
+    // Each cluster's gateway derives these entries from the value, and notices if they are outdated.
+    if is_rotation_record(path.as_str()) {
+        return MetadataChange::default();
+    }
     for entry in &stored.custom {
         if !origin::is_local_key(&entry.key) && !change.set.contains_key(&entry.key) {
             differences.note(format!(
@@ -208,6 +213,20 @@ mod tests {
                 "the next import must see the conflict too"
             );
         }
+    }
+
+    #[test]
+    fn the_summary_of_a_rotation_is_never_a_conflict() {
+        let path = symbolon_cli_common::session::secret_path("rotation/secrets/prod/key").unwrap();
+        let (mut origin, mut differences) = (Origin::of(None, &secret("")), Differences::default());
+        merge(&path, (&secret("due=1"), None), &mut origin, &mut differences);
+        let change = merge(
+            &path,
+            (&secret("due=2"), Some(&secret("due=3"))),
+            &mut origin,
+            &mut differences,
+        );
+        assert!(change.set.is_empty() && differences.is_empty());
     }
 
     #[test]

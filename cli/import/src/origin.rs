@@ -7,8 +7,9 @@ use symbolon_cli_common::marks::IMPORTED_FROM_KEY;
 use symbolon_client::v1;
 use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
 
-/// The key of the metadata entry. Its text is the other secret's id, `entries=HASH`, and pairs such as `7.CREATED=2`. A
-/// restored cluster reuses version numbers, so each one comes with its time of creation, in hexadecimal milliseconds.
+/// The key of the metadata entry. Its text is the other secret's id, `cluster=ID`, `entries=HASH`, and pairs such as
+/// `7.CREATED=2`. A restored cluster reuses version numbers, so each one comes with its time of creation, in hexadecimal
+/// milliseconds.
 pub(super) const METADATA_KEY: &str = IMPORTED_FROM_KEY;
 
 /// The key of the metadata entry with which an operator declares that, up to the version in its text, only the recorded
@@ -22,6 +23,8 @@ pub(super) const VERSIONS_RECORDED_MIN: usize = 16;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Origin {
     secret_id: String,
+    /// The beginning of the other cluster's id.
+    pub(super) cluster: Option<String>,
     /// The hash of the other secret's metadata entries when they were last imported.
     pub(super) entries_hash: Option<String>,
     /// The version in the other cluster, by the version in this one.
@@ -47,8 +50,41 @@ pub(super) fn is_local_key(key: &str) -> bool {
     [METADATA_KEY, CHECKED_KEY].contains(&key)
 }
 
-fn entries_hash(pairs: &str) -> Option<&str> {
-    pairs.split(' ').find_map(|pair| pair.strip_prefix("entries="))
+fn field<'a>(pairs: &'a str, name: &str) -> Option<&'a str> {
+    pairs
+        .split(' ')
+        .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// One imported version.
+pub(super) struct ImportedVersion {
+    /// Its number in this cluster.
+    pub(super) version: u64,
+    pub(super) source_version: u64,
+    /// When its original was created, or 0 if a restore has lost that.
+    pub(super) source_created_ms: u64,
+}
+
+fn parse_pair(pair: &str) -> Option<ImportedVersion> {
+    let (source, version) = pair.split_once('=')?;
+    let (source_version, time) = source.split_once('.')?;
+    Some(ImportedVersion {
+        version: version.parse().ok()?,
+        source_version: source_version.parse().ok()?,
+        source_created_ms: u64::from_str_radix(time, 16).ok()?,
+    })
+}
+
+/// Returns the id of the secret from which `stored` was imported, and the imported versions. Returns `None` if it was not
+/// imported, or from another cluster than `cluster`.
+pub(super) fn imported_from<'a>(
+    stored: &'a v1::MetadataReply,
+    cluster: &str,
+) -> Option<(&'a str, Vec<ImportedVersion>)> {
+    let entry = stored.custom.iter().find(|entry| entry.key == METADATA_KEY)?;
+    let (secret_id, pairs) = entry.text.split_once(' ')?;
+    let is_from_cluster = field(pairs, "cluster").is_none_or(|recorded| recorded == cluster);
+    is_from_cluster.then(|| (secret_id, pairs.split(' ').filter_map(parse_pair).collect()))
 }
 
 impl Origin {
@@ -60,19 +96,17 @@ impl Origin {
             .unwrap_or_default();
         let versions = source.versions.iter();
         let created_ms: BTreeMap<u64, u64> = versions.map(|version| (version.version, version.created_ms)).collect();
-        let parse = |pair: &str| {
-            let (source_version, version) = pair.split_once('=')?;
-            let (source_version, time) = source_version.split_once('.')?;
-            let (source_version, time_ms) = (source_version.parse().ok()?, u64::from_str_radix(time, 16).ok()?);
+        let with_original = |imported: ImportedVersion| {
             let is_same = created_ms
-                .get(&source_version)
-                .is_none_or(|created_ms| *created_ms == time_ms);
+                .get(&imported.source_version)
+                .is_none_or(|created_ms| *created_ms == imported.source_created_ms);
             // No version has the number 0, which marks the copy of a version that a restore has replaced.
-            Some((version.parse().ok()?, if is_same { source_version } else { 0 }))
+            (imported.version, if is_same { imported.source_version } else { 0 })
         };
         Self {
-            source_versions: pairs.split(' ').filter_map(parse).collect(),
-            entries_hash: entries_hash(pairs).map(str::to_owned),
+            source_versions: pairs.split(' ').filter_map(parse_pair).map(with_original).collect(),
+            entries_hash: field(pairs, "entries").map(str::to_owned),
+            cluster: field(pairs, "cluster").map(str::to_owned),
             created_ms,
             secret_id,
         }
@@ -85,12 +119,14 @@ impl Origin {
 
     /// Returns whether `stored` already records this origin's hash of the metadata entries.
     pub(super) fn has_same_entries_hash_as(&self, stored: &v1::MetadataReply) -> bool {
-        recorded_pairs(stored, &self.secret_id).and_then(entries_hash) == self.entries_hash.as_deref()
+        let pairs = recorded_pairs(stored, &self.secret_id).unwrap_or_default();
+        field(pairs, "entries") == self.entries_hash.as_deref()
     }
 
     /// Returns the text of the metadata entry. It leaves out the oldest versions if they do not fit.
     pub(super) fn to_text(&self) -> String {
         let mut text = self.secret_id.clone();
+        text.extend(self.cluster.iter().map(|cluster| format!(" cluster={cluster}")));
         text.extend(self.entries_hash.iter().map(|hash| format!(" entries={hash}")));
         for (version, source_version) in self.source_versions.iter().rev() {
             let created_ms = self.created_ms(*source_version);

@@ -183,7 +183,7 @@ async fn fetch_related_histories(
     let old_history = PolicyHistory::fetch(comparison.old, old_policies).await?;
     let new_history = PolicyHistory::fetch(comparison.new, new_policies).await?;
     let is_related = comparison.last_import.has_any(SUBJECT_PREFIX) || new_history.shares_a_file_with(&old_history);
-    if comparison.may_add && !is_related {
+    if comparison.may_add && !is_related && !permits_only_operators(&new_history.current) {
         return Err(
             usage("this cluster has policies of its own, which differ from the other cluster's")
                 .because("if they were imported, the other cluster's nodes run a build that cannot show earlier policies")
@@ -191,6 +191,12 @@ async fn fetch_related_histories(
         );
     }
     Ok([old_history, new_history])
+}
+
+/// Returns whether these files certainly give imported agents nothing, like the first policy of the installation guide.
+fn permits_only_operators(files: &Files) -> bool {
+    let text: String = files.values().flat_map(|text| text.split_whitespace()).collect();
+    text.matches("permit").count() == text.matches(r#"permit(principalinGroup::"operators","#).count()
 }
 
 /// Returns the files that `new` should have.

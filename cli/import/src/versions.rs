@@ -34,12 +34,16 @@ pub(super) fn carry_revocations(
         match source_versions.iter().find(|source| source.version == *source_number) {
             Some(source) if source.destroyed => to_destroy.push(version.version),
             Some(source) if source.deleted && !version.deleted => to_delete.push(version.version),
+            None if is_displaced(*source_number, &secret.metadata) => to_destroy.push(version.version),
             // The other cluster has replaced this value, and no longer serves any.
-            _ if secret.latest.is_none() && version.version == stored.latest && !version.deleted => {
+            _ if secret.latest.is_none()
+                && secret.read_error.is_none()
+                && version.version == stored.latest
+                && !version.deleted =>
+            {
                 let has_expired_too = *source_number == secret.metadata.latest;
                 to_delete.extend((!has_expired_too).then_some(version.version));
             }
-            // A version that the other cluster no longer lists was displaced by newer ones, not revoked.
             _ => {}
         }
     }
@@ -48,6 +52,12 @@ pub(super) fn carry_revocations(
     differences.revocations.extend(Revocation::delete(path, to_delete));
     report_possible_copies(secret, stored, (origin, &unknown), differences);
     is_latest_revoked
+}
+
+/// Returns whether a version was destroyed and forgotten, because `secret` had reached the maximum number of versions.
+pub(super) fn is_displaced(version: u64, secret: &v1::MetadataReply) -> bool {
+    let oldest = secret.versions.first().map_or(0, |oldest| oldest.version);
+    (1..oldest).contains(&version)
 }
 
 /// Reports the versions that may be copies of revoked ones. `unknown` are the readable versions that `origin` does not name.
@@ -86,7 +96,13 @@ fn report_possible_copies(
     let last_imported = origin.source_versions.values().max().copied().unwrap_or_default();
     let is_unrecorded = |source: &v1::VersionInfo| source.deleted && source.version > last_imported;
     let may_be_interrupted = source_versions.iter().any(is_unrecorded);
-    if may_have_revoked_copy && (origin.source_versions.is_empty() || may_be_interrupted) {
+    let mut unknown_versions = stored
+        .versions
+        .iter()
+        .filter(|version| unknown.contains(&version.version));
+    if may_have_revoked_copy && (origin.source_versions.is_empty() || may_be_interrupted)
+        || unknown_versions.any(|version| may_be_unrecorded_copy(version, source_versions, origin))
+    {
         // An earlier build, or an interrupted import, has not recorded what it imported.
         differences.conflict(format!(
             "versions of {path} were deleted or destroyed in the other cluster, but this one has {versions} of unknown \
@@ -99,6 +115,23 @@ fn report_possible_copies(
             "versions of {path} were deleted or destroyed in the other cluster; this one keeps its own {versions}"
         ));
     }
+}
+
+/// Returns whether `version` may be the copy of a revoked one, which was not recorded, although later ones were.
+fn may_be_unrecorded_copy(version: &v1::VersionInfo, source_versions: &[v1::VersionInfo], origin: &Origin) -> bool {
+    // Imports only move forward, so the recorded copies before and after it limit what it can be a copy of.
+    let recorded = &origin.source_versions;
+    let after = recorded
+        .range(..version.version)
+        .next_back()
+        .map_or(0, |(_, source)| *source);
+    let Some((_, before)) = recorded.range(version.version..).next() else {
+        return false;
+    };
+    source_versions.iter().any(|source| {
+        let existed = source.created_ms <= version.created_ms + CLOCK_TOLERANCE_MS;
+        source.deleted && existed && after < source.version && source.version < *before
+    })
 }
 
 /// Returns whether `version` of `source` was itself imported from `stored`. That is a conflict if it is outdated there.
@@ -210,12 +243,31 @@ pub(super) fn describe_harm(
         ));
     }
     let limit = stored.settings?.max_versions;
-    let is_displaced = |number: &u64| limit != 0 && number + limit <= stored.latest + 1;
+    let is_excess = |number: &u64| limit != 0 && number + limit <= stored.latest + 1;
     let versions = stored.versions.iter().filter(|version| !version.destroyed);
-    let mut displaced = versions.map(|version| version.version).filter(is_displaced);
+    let mut displaced = versions.map(|version| version.version).filter(is_excess);
     let version = displaced.find(|number| !origin.source_versions.contains_key(number))?;
     Some(format!(
         "{path} is skipped, because importing it would destroy this cluster's version {version}; keep more: symbolon \
          metadata set {path} --max-versions N"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_versions_before_the_oldest_listed_one_are_displaced() {
+        let version = |version| v1::VersionInfo {
+            version,
+            ..v1::VersionInfo::default()
+        };
+        let secret = v1::MetadataReply {
+            versions: vec![version(3), version(4)],
+            ..v1::MetadataReply::default()
+        };
+        let displaced: Vec<u64> = (0..7).filter(|number| is_displaced(*number, &secret)).collect();
+        assert_eq!(displaced, [1, 2]);
+    }
 }

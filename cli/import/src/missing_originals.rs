@@ -1,0 +1,100 @@
+//! Reports the secrets that only this cluster has, and the imported versions whose originals a restore has lost.
+
+use std::collections::BTreeMap;
+
+use symbolon_cli_common::bulk_write::fetch_metadata;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_client::{Client, v1};
+use symbolon_recovery::revocation::describe_versions;
+use symbolon_wire::Code;
+use symbolon_wire::path::Path;
+
+use crate::cluster::Source;
+use crate::differences::Differences;
+use crate::origin::{self, CHECKED_KEY, ImportedVersion};
+use crate::versions::is_displaced;
+
+/// Names what this cluster has below `folder`, and `source` lacks. If that was restored at `restored_ms`, it may have
+/// forgotten a version that was imported and then destroyed.
+pub(super) async fn report(
+    client: &Client,
+    folder: &str,
+    (source, restored_ms): (&Source, Option<u64>),
+    differences: &mut Differences,
+) -> Result<(), Error> {
+    let listed = match while_waiting("listing", client.secrets_below(folder)).await {
+        Err(error) if error.code == Code::Denied => {
+            let text = "you may not list the secrets that exist only in this cluster";
+            match restored_ms {
+                Some(_) => differences.conflict(format!("{text}, and the other one may have lost some in its restore")),
+                None => differences.note(text),
+            }
+            return Ok(());
+        }
+        result => result?,
+    };
+    for path in listed.iter().filter(|path| !source.targets.contains(path)) {
+        differences.note(format!("{path} exists only in this cluster"));
+    }
+    // A secret whose metadata cannot be read would seem lost.
+    let Some(restored_ms) = restored_ms.filter(|_| source.secrets.len() == source.targets.len()) else {
+        return Ok(());
+    };
+    let originals = source.secrets.iter().map(|secret| &secret.metadata);
+    let originals = originals
+        .map(|metadata| (hex::encode(&metadata.secret), metadata))
+        .collect();
+    let paths: Vec<&str> = listed.iter().map(Path::as_str).collect();
+    let metadata = while_waiting("comparing", fetch_metadata(client, &paths)).await;
+    for (path, stored) in listed.iter().zip(metadata) {
+        let stored = match stored {
+            Err(error) if error.code == Code::Denied && source.targets.contains(path) => continue,
+            Err(error) if error.code == Code::Denied => {
+                differences.conflict(format!(
+                    "you may not see whether {path} is a copy of a secret that the other cluster has lost in its restore"
+                ));
+                continue;
+            }
+            result => result?,
+        };
+        let lost = lost_versions(&stored, (&source.cluster, restored_ms), &originals);
+        if let (Some(versions), Some(last)) = (describe_versions(&lost), lost.last()) {
+            let numbers: Vec<String> = lost.iter().map(u64::to_string).collect();
+            differences.conflict(format!(
+                "the other cluster has lost the original of {versions} of {path} in a restore, perhaps after a \
+                 revocation: symbolon destroy {path} --versions {}; or to keep this copy: symbolon metadata set {path} \
+                 {CHECKED_KEY}={last}",
+                numbers.join(",")
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the readable versions of `stored` that were imported from `cluster` before its restore, and that none of
+/// `originals`, which are keyed by their ids, still has.
+fn lost_versions(
+    stored: &v1::MetadataReply,
+    (cluster, restored_ms): (&str, u64),
+    originals: &BTreeMap<String, &v1::MetadataReply>,
+) -> Vec<u64> {
+    let Some((secret_id, imported)) = origin::imported_from(stored, cluster) else {
+        return Vec::new();
+    };
+    let is_lost = |copy: &ImportedVersion| {
+        let is_original = |source: &v1::VersionInfo| {
+            (source.version, source.created_ms) == (copy.source_version, copy.source_created_ms)
+        };
+        let is_known = originals.get(secret_id).is_some_and(|original| {
+            original.versions.iter().any(is_original) || is_displaced(copy.source_version, original)
+        });
+        !is_known && copy.source_created_ms < restored_ms
+    };
+    let lost: Vec<u64> = imported.into_iter().filter(is_lost).map(|copy| copy.version).collect();
+    let readable = stored.versions.iter().filter(|version| !version.deleted);
+    let numbers = readable.map(|version| version.version);
+    numbers
+        .filter(|number| lost.contains(number) && *number > origin::checked_version(stored))
+        .collect()
+}
