@@ -291,10 +291,17 @@ async fn neither_an_empty_database_nor_a_wrong_clock_displaces_a_good_backup() {
     world.expect_exit(0, &format!("{unpack}; {}", drill("copy")));
 
     world.cluster.kill(2).unwrap();
-    fs::remove_dir_all(world.cluster.paths().data(2).join("db")).unwrap();
+    let data = world.cluster.paths().data(2);
+    fs::remove_dir_all(data.join("db")).unwrap();
     world.cluster.start(2).unwrap();
     eventually("the node gives up", async || !world.cluster.is_running(2).unwrap()).await;
     world.expect_output(1, &backup, "this database is empty");
-    world.expect_exit(0, &world.node_line(2, "restore --from copy --replace"));
+    let restore = world.node_line(2, "restore --from copy --replace");
+    // Root's command runs the restore in a child process, which must not continue without it.
+    world.expect_exit(
+        0,
+        &format!("SYMBOLON_NODE_PARENT=1 {restore} || test $? = 143; test ! -e {data:?}/replaced-1"),
+    );
+    world.expect_exit(0, &restore);
     world.expect_output(0, &world.node_line(2, "check-config"), "replaced-1 holds data");
 }

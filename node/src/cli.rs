@@ -163,6 +163,7 @@ pub fn main() -> ExitCode {
 const SHUTDOWN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
+    crate::service::end_with_parent()?;
     match command {
         Command::Run { config } => {
             let config = Config::read(&config)?;

@@ -16,7 +16,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use symbolon_consensus::{Storage, WriteKind};
 use symbolon_crypto::enc::sha256;
-use symbolon_node_core::Member;
+use symbolon_node_core::{Member, ServingState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
@@ -138,6 +138,10 @@ async fn serve_copy(
     {
         let reply =
             "its file `keys` has changed since it started; copy that file back from a backup, before any restart";
+        return stream.write_all(reply.as_bytes()).await;
+    }
+    if matches!(member.serving_state(), ServingState::Frozen(_)) {
+        let reply = "it is frozen, and new backups would displace those from which it must be restored";
         return stream.write_all(reply.as_bytes()).await;
     }
     let store = Arc::clone(&member.store);

@@ -5,7 +5,9 @@ use crate::backup::Source;
 use crate::config::{Config, TokenConfig};
 use crate::key_file::KeyFile;
 use crate::temporary::RemovedOnSignal;
-use nix::unistd::{Gid, Uid, User, chown, geteuid};
+use nix::sys::prctl;
+use nix::sys::signal::{Signal, raise};
+use nix::unistd::{Gid, Uid, User, chown, geteuid, getppid};
 use std::ffi::OsStr;
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
@@ -17,6 +19,8 @@ use zeroize::Zeroizing;
 
 /// The path of the encrypted credential from which the systemd unit gets the PIN (node/deploy/symbolon-node.service).
 pub(crate) const CREDENTIAL: &str = "/etc/credstore.encrypted/symbolon-node.pin";
+/// The environment variable in which root's command gives its process id to the one that it runs as the node's user.
+const PARENT_VARIABLE: &str = "SYMBOLON_NODE_PARENT";
 /// The user that the systemd unit runs as.
 pub(crate) const USER: &str = "symbolon";
 /// The directory for the decrypted PIN. It is in memory, so it is empty after a reboot, however this process exits.
@@ -122,6 +126,7 @@ fn command(config: &Config, path: &Path) -> Result<(Command, CredentialsDirector
     let mut command = Command::new(std::env::current_exe().map_err(spawn_error)?);
     command
         .env("CREDENTIALS_DIRECTORY", &credentials.path)
+        .env(PARENT_VARIABLE, std::process::id().to_string())
         .uid(user.into())
         .gid(group.into());
     let softhsm = path.with_file_name("softhsm2.conf");
@@ -129,6 +134,18 @@ fn command(config: &Config, path: &Path) -> Result<(Command, CredentialsDirector
         command.env(CONFIGURATION_VARIABLE, softhsm);
     }
     Ok((command, credentials))
+}
+
+/// Makes a process that [`command`] has started end with its parent, so that killing a restore stops it.
+pub(crate) fn end_with_parent() -> nix::Result<()> {
+    let Ok(parent) = std::env::var(PARENT_VARIABLE) else {
+        return Ok(());
+    };
+    prctl::set_pdeathsig(Signal::SIGTERM)?;
+    match getppid().to_string() == parent {
+        true => Ok(()),
+        false => raise(Signal::SIGTERM),
+    }
 }
 
 fn spawn_error(reason: std::io::Error) -> ServiceError {

@@ -258,7 +258,7 @@ fn unpack_entries(archive: &mut tar::Archive<impl Read>, to: &Path, room: &Room)
     let not_a_backup = |reason: &str| BackupCommandError::NotABackup {
         reason: reason.to_owned(),
     };
-    let mut directories = BTreeSet::new();
+    let (mut directories, mut unpacked) = (BTreeSet::new(), BTreeSet::new());
     for (position, entry) in archive.entries().map_err(file_error(to))?.enumerate() {
         let mut entry = match entry {
             Err(_) if position == 0 => return Err(not_a_backup("it does not begin like a tar archive")),
@@ -271,12 +271,26 @@ fn unpack_entries(archive: &mut tar::Archive<impl Read>, to: &Path, room: &Room)
         }
         room.require(entry.size())?;
         let path = to.join(entry.path().map_err(file_error(to))?);
-        if !path.starts_with(to) || !entry.unpack_in(to).map_err(file_error(&path))? {
+        let link_target = entry.link_name().map_err(file_error(to))?.map(|name| to.join(name));
+        let unpacked_target = link_target.filter(|target| unpacked.contains(target));
+        let is_inside = path.starts_with(to)
+            && match (entry.unpack_in(to), unpacked_target) {
+                // Some file systems, such as exFAT, have no hard links.
+                (Err(_), Some(target)) if !path.exists() => {
+                    room.require(target.metadata().map_err(file_error(&target))?.len())?;
+                    let mut copy = File::create_new(&path).map_err(file_error(&path))?;
+                    io::copy(&mut open(&target)?, &mut copy).map_err(file_error(&path))?;
+                    true
+                }
+                (result, _) => result.map_err(file_error(&path))?,
+            };
+        if !is_inside {
             return Err(not_a_backup("it names a file outside its directory"));
         }
         sync(&path)?;
         let parents = path.ancestors().skip(1).take_while(|parent| parent.starts_with(to));
         directories.extend(parents.map(Path::to_owned));
+        unpacked.insert(path);
     }
     directories.iter().try_for_each(|directory| sync(directory))
 }

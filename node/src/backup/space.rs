@@ -2,6 +2,7 @@
 
 use super::{BackupCommandError, file_error};
 use crate::config::Config;
+use nix::sys::statfs::{EXT4_SUPER_MAGIC, TMPFS_MAGIC, statfs};
 use nix::sys::statvfs::statvfs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -12,15 +13,34 @@ pub(crate) struct Room {
     reserve_bytes: u64,
 }
 
+/// How much the free space of one disk may change between two consecutive measurements.
+const FREE_SPACE_DRIFT_BYTES: u64 = 8 << 20;
+
+/// Returns whether writing to one path takes space from the other. The subvolumes of a btrfs and the datasets of a ZFS pool
+/// have different device numbers, but the same free space.
+fn share_free_space(first: &Path, second: &Path) -> std::io::Result<bool> {
+    let describe = |path: &Path| -> std::io::Result<_> {
+        let disk = statvfs(path)?;
+        let free_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());
+        Ok((path.metadata()?.dev(), statfs(path)?.filesystem_type(), free_bytes))
+    };
+    let ((device, kind, free_bytes), (other_device, other_kind, other_free_bytes)) =
+        (describe(first)?, describe(second)?);
+    let may_have_subvolumes = kind == other_kind && ![EXT4_SUPER_MAGIC, TMPFS_MAGIC].contains(&kind);
+    Ok(
+        device == other_device
+            || may_have_subvolumes && free_bytes.abs_diff(other_free_bytes) <= FREE_SPACE_DRIFT_BYTES,
+    )
+}
+
 impl Room {
     /// Describes the disk of `path`, which need not exist yet. If the node's database is on the same disk, the node's
     /// reserve must stay free.
     pub(crate) fn at(path: &Path, config: &Config) -> Result<Self, BackupCommandError> {
         let path = std::path::absolute(path).map_err(file_error(path))?;
         let directory = path.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(&path);
-        let device = directory.metadata().map_err(file_error(directory))?.dev();
-        let database = config.data.join(super::STORE_DIR).metadata();
-        let shares_disk = database.is_ok_and(|database| database.dev() == device);
+        let database = config.data.join(super::STORE_DIR);
+        let shares_disk = database.exists() && share_free_space(directory, &database).map_err(file_error(directory))?;
         Ok(Self {
             directory: directory.to_owned(),
             reserve_bytes: if shares_disk { config.reserve_mib << 20 } else { 0 },
