@@ -78,7 +78,7 @@ pub async fn create(client: &Client, report: &Path, options: &Options<'_>) -> Re
     ));
     // A missing log has been noted with its cause already.
     let mut subjects = std::collections::BTreeSet::new();
-    gaps.retain(|gap| subjects.insert(gap.description.split(':').next().map(str::to_owned)));
+    gaps.retain(|gap| subjects.insert(gap.description.split(": ").next().map(str::to_owned)));
     let policy_history = changes.policy_history(threshold);
     let mut review = UsageReview::new(&policies, principals.clone())?;
     let mut detector = Detector::new(threshold, options.network_names.clone());

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Subcommand;
 use symbolon_audit::gap::describe_loss;
-use symbolon_audit::scan::replaced_nodes;
+use symbolon_audit::scan::{CLOCK_SKEW_MAX_MS, replaced_nodes};
 use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -115,7 +115,19 @@ async fn unrecorded_gap(client: &Client, node: u16) -> Result<v1::AuditGap, Erro
         return Err(usage(format!("the cluster has no node {node}")).next("symbolon status"));
     }
     let status = while_waiting("querying the node", client.node_status(node)).await?;
+    // The node corrects the date of a restore that it has a record of, once its clock is right.
+    let is_misdated = |gap: &v1::AuditGap| {
+        let is_correctable = status
+            .restore
+            .is_some_and(|restore| restore.restored_ms == gap.until_ms);
+        is_correctable && gap.until_ms > status.clocks_ms.saturating_add(CLOCK_SKEW_MAX_MS)
+    };
     let (code, problem, next) = match status.unrecorded_gap {
+        Some(gap) if is_misdated(&gap) => (
+            Code::Conflict,
+            "dates its restore in the future",
+            "set its clock if that is wrong, and try again in a few seconds",
+        ),
         Some(gap) if gap.node == u32::from(node) => return Ok(gap),
         Some(_) => (
             Code::NodeAtFault,

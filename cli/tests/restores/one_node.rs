@@ -250,3 +250,53 @@ async fn a_restore_replaces_data_only_with_a_verified_backup_and_keeps_its_fragm
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_gap_counts_no_replaced_entry_as_surviving_and_the_report_names_both() {
+    let mut world = World::with_a_bot().await;
+    world.wait_for_replication();
+    world.back_up(3);
+    world.expect_exit(0, "mv backups/node-3-*.tar older.tar");
+    (0..5).for_each(|_| world.put("prod/key", b"value"));
+    world.wait_for_replication();
+    world.back_up(3);
+    world.expect_exit(0, "cp backups/node-3-*.tar newer.tar");
+    for backup in ["older.tar", "newer.tar"] {
+        world.expect_exit(0, &format!("cp {backup} backups/node-3-*.tar"));
+        world.restore_and_start(3).await;
+        world.wait_for_warning("symbolon audit gap record 3").await;
+        world.expect_exit(0, "symbolon audit gap record 3");
+        world.wait_for_replication();
+    }
+    let gaps = world.records(&["audit", "gap", "list"]);
+    assert!(
+        gaps[1]["surviving"].as_u64() <= gaps[0]["surviving"].as_u64(),
+        "{gaps:?}"
+    );
+    let report = world.expect_exit(9, "symbolon audit report --to report");
+    assert_eq!(report.matches("node 3 was restored at").count(), 2, "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_that_is_ahead_during_a_restore_dates_no_gap_in_the_future() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(3);
+    world.restore(3);
+    let clock = symbolon_fault_injection::ClockShim::new(&world.path("clock"));
+    clock.set_offset_ms(9 * 3_600_000).unwrap();
+    world.cluster.start_with(3, clock.variables()).unwrap();
+    let record = "symbolon audit gap record 3";
+    world.wait_for_warning(record).await;
+    world.expect_output(8, record, "in the future");
+    clock.set_offset_ms(0).unwrap();
+    eventually("the gap can be recorded", async || {
+        world.line(record).output().unwrap().status.success()
+    })
+    .await;
+    let now = humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string();
+    let gaps = world.records(&["audit", "gap", "list"]);
+    assert!(
+        gaps.len() == 1 && gaps[0]["until"].as_str().unwrap() < now.as_str(),
+        "{gaps:?}"
+    );
+}

@@ -51,7 +51,9 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
     // A backup from before an earlier restore lacks the history that has continued after that gap.
     for gap in recorded.iter().rev() {
         let continued = Hash::try_from(&gap.root[..]).map(|root| TreeHead { size: gap.size, root });
-        if continued.map_or(Ok(false), |head| member.audit.has_prefix(head))? {
+        // A log that had not grown when its gap was recorded is a prefix of both histories.
+        let is_from_before = entry(member, gap.size)?.is_some_and(|next| next.boot_counter < gap.boot_counter);
+        if !is_from_before && continued.map_or(Ok(false), |head| member.audit.has_prefix(head))? {
             break;
         }
         surviving_size = surviving_size.min(gap.surviving_size);

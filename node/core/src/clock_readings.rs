@@ -38,6 +38,9 @@ pub(crate) async fn work(member: Arc<Member>) {
                 None => tracing::warn!("this node's clock agrees with the others again"),
             }
         }
+        if !was_skewed && member.is_log_advancing() {
+            member.correct_restore_time().await;
+        }
         let sequence = member.reading_sequence.fetch_add(1, Ordering::Relaxed) + 1;
         let Ok(signature) = member.boot.signing.sign(&signer.tick(sequence, time_ms)) else {
             tracing::error!("cannot sign a clock reading");

@@ -1,12 +1,14 @@
 //! What a restored node finds out while it rejoins: whether it was restored alone or with the whole cluster, and how far
 //! the replicated log has survived. No decision depends on it, but `symbolon status` and `symbolon recover` use it.
 
+use crate::audit_gap;
 use crate::machine::ViewAdapter;
 use crate::member::Member;
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::BTreeSet;
 use symbolon_consensus::{Durability, StoreFault};
+use symbolon_custody::gate::describe_clock_skew;
 use symbolon_store::{LocalOp, LocalRecords, Store};
 use symbolon_wire::v1;
 
@@ -183,11 +185,26 @@ impl Member {
             .await;
     }
 
+    /// Dates the restore again if this node's clock was ahead when it rejoined, unless the gap is recorded with that date.
+    /// Call this while the clock agrees with those of the other nodes.
+    pub(crate) async fn correct_restore_time(&self) {
+        let restored_ms = self.restore.time_ms();
+        let now_ms = self.host.wall_ms().max(self.published.load().clocks_ms);
+        let is_unrecorded = |gaps: Vec<v1::AuditGap>| gaps.iter().all(|gap| gap.until_ms != restored_ms);
+        let is_in_future = restored_ms > now_ms && describe_clock_skew(restored_ms, now_ms).is_some();
+        if is_in_future && audit_gap::recorded(self).is_ok_and(is_unrecorded) {
+            self.store_restore(|status, _| status.restored_ms = now_ms).await;
+        }
+    }
+
     /// Changes and stores the record of the restore, but only while this node is rejoining.
     async fn update_restore(&self, change: impl FnOnce(&mut v1::RestoreStatus, &mut BTreeSet<u16>)) {
-        if !self.is_rejoining() {
-            return;
+        if self.is_rejoining() {
+            self.store_restore(change).await;
         }
+    }
+
+    async fn store_restore(&self, change: impl FnOnce(&mut v1::RestoreStatus, &mut BTreeSet<u16>)) {
         let mut peers = self.restore.rejoining_peers.lock().await;
         let Some(before) = self.restore.status() else { return };
         let mut status = before;
