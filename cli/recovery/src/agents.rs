@@ -152,9 +152,17 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
 
     // This comes before any suspension, because it names the agent's current revision.
     let is_earlier = |expires_ms: &u64| *expires_ms < agent.expires_ms / 1000 * 1000;
-    let expiry = lost.change.expires_ms.filter(|_| later.change.expires_ms.is_none());
+    let (expiry, is_expiry_set_since) = (lost.change.expires_ms, later.change.expires_ms.is_some());
     let mut needs_full_suspension = false;
     match expiry.filter(is_earlier) {
+        Some(expires_ms) if is_expiry_set_since => {
+            let time = format_timestamp(expires_ms);
+            plan.advise(
+                name,
+                format!("its registration was to end at {time}; check that its later extension is wanted"),
+            );
+        }
+        None if is_expiry_set_since => {}
         Some(expires_ms) if expires_ms > context.now_ms && context.may_change => {
             let change = v1::ChangePrincipal {
                 id: agent.id.clone(),
@@ -214,9 +222,8 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
         plan.advise(name, format!("it had been resumed: symbolon agent resume {name}"));
     }
 
-    if later.change.groups.is_none() && !later.change.has_unknown_groups {
-        advise_on_groups(agent, &lost.change, plan);
-    }
+    let is_changed_since = later.change.groups.is_some() || later.change.has_unknown_groups;
+    advise_on_groups(agent, &lost.change, is_changed_since, plan);
 }
 
 /// Says how to lift the suspension with which `recover` protects an agent. That lifts all others too.
@@ -243,7 +250,7 @@ fn describe_resumption(agent: &v1::Principal, (lost, later): (&History<'_>, &His
 }
 
 /// Even leaving a group can grant access, if a `forbid` names that group, so changes of groups are left to the operators.
-fn advise_on_groups(agent: &v1::Principal, lost: &AgentChange, plan: &mut Plan) {
+fn advise_on_groups(agent: &v1::Principal, lost: &AgentChange, is_changed_since: bool, plan: &mut Plan) {
     let name = &agent.name;
     if lost.has_unknown_groups {
         let advice = format!(
@@ -259,9 +266,13 @@ fn advise_on_groups(agent: &v1::Principal, lost: &AgentChange, plan: &mut Plan) 
     };
     let options = option("--leave", &agent.groups, groups) + &option("--join", groups, &agent.groups);
     if !options.is_empty() {
+        let caveat = match is_changed_since {
+            true => ", and again since, so leave out what would undo that",
+            false => "",
+        };
         plan.advise(
             name,
-            format!("its groups were changed: symbolon agent change {name}{options}"),
+            format!("its groups were changed{caveat}: symbolon agent change {name}{options}"),
         );
     }
 }

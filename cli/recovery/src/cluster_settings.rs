@@ -29,10 +29,12 @@ pub(crate) async fn plan(
     for change in &lost {
         // If its subject was set up again since, that was a decision of the operators.
         let may_remove = may_change && later.iter().all(|later| later.subject != change.subject);
-        let count_in = |changes: &[&Change]| changes.iter().filter(|other| is_same(change, other)).count();
         match change.effect() {
-            // The operators have repeated it. Entries do not show keys, so equal changes are counted.
-            Effect::OperatorsSet(_) if count_in(&later) >= count_in(&lost) => {}
+            // Entries do not show keys, so an equal change may have replaced another operator's.
+            Effect::OperatorsSet(_) if later.iter().any(|other| is_same(change, other)) => plan.report(
+                change,
+                "check that the later change was the same, and replaced the same operator's key",
+            ),
             Effect::PoliciesApplied => plan.report(
                 change,
                 "permissions that it removed are back until you apply your current policies: symbolon policy apply",
@@ -48,15 +50,17 @@ pub(crate) async fn plan(
             }
             Effect::CertificateRevoked(serial) => serials.push((*change, serial)),
             _ if change.action == "writeMetadata" => {
-                // One step is enough for each secret, and none once its metadata was set again.
+                // One step is enough for each secret. Entries do not show what was set, so a later change may be unrelated.
                 let is_like = |other: &&Change| (&other.action, &other.subject) == (&change.action, &change.subject);
                 let is_last = lost.iter().rfind(|other| is_like(other)) == Some(change);
-                if is_last && !later.iter().any(is_like) && !secrets::is_rotation_record(&change.subject) {
-                    plan.report(
-                        change,
-                        "repeat it, because policies may depend on metadata, and versions that a lower --max-versions \
-                         destroyed are back: symbolon metadata set",
-                    );
+                if is_last && !secrets::is_rotation_record(&change.subject) {
+                    let step = match later.iter().any(is_like) {
+                        true => "unless the later change of its metadata has repeated it, do so",
+                        false => "repeat it",
+                    };
+                    let reason =
+                        "policies may depend on metadata, and versions that a lower --max-versions destroyed are back";
+                    plan.report(change, &format!("{step}, because {reason}: symbolon metadata set"));
                 }
             }
             _ if ["withdraw", "refuse"].contains(&change.action.as_str()) => plan.report(

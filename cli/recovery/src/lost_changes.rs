@@ -13,6 +13,8 @@ use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Client, Code};
 use symbolon_wire::v1::AuditGap;
 
+use crate::secrets::is_about_secret;
+
 /// How far back from its last change a frozen node's log is compared with the others by default, in milliseconds.
 const FROZEN_HISTORY_MS: u64 = 7 * 24 * 3_600_000;
 
@@ -110,6 +112,7 @@ fn read_exports(client: &Client, directories: &[PathBuf], is_wanted: impl Fn(&Ch
     let mut tally = Tally::default();
     let mut ends: Vec<(u64, u16)> = Vec::new();
     let mut first_damage: Option<Error> = None;
+    let mut has_secret_change = false;
     for directory in directories {
         let exports = if directory.is_file() {
             Vec::new()
@@ -125,6 +128,7 @@ fn read_exports(client: &Client, directories: &[PathBuf], is_wanted: impl Fn(&Ch
             let mut end_ms = 0;
             let scanned = scan_export(&export, client.endpoint().genesis(), from_time(0), |entry| {
                 end_ms = end_ms.max(entry.leaf.log_time_ms);
+                has_secret_change = has_secret_change || Change::of(&entry.leaf).as_ref().is_some_and(is_about_secret);
                 tally.add(&entry, &is_wanted);
                 Ok(())
             });
@@ -140,6 +144,13 @@ fn read_exports(client: &Client, directories: &[PathBuf], is_wanted: impl Fn(&Ch
             warn_of_missing_entries(&export.display().to_string(), &counts);
             ends.push((end_ms, node));
         }
+    }
+
+    if !has_secret_change && !ends.is_empty() {
+        say(
+            "warning: these logs have no change of any secret, which earlier builds did not log; repeat deletions, \
+             destructions and erasures from your own records",
+        );
     }
 
     // Only the longest log of each node counts.
@@ -300,15 +311,16 @@ fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
     let common = compared.iter().filter(|compared| is_common(compared));
     let common: BTreeSet<Change> = common.map(|compared| compared.change.clone()).collect();
     let mut changes = LostChanges::default();
+    let mut only_in_cluster = Vec::new();
     for (position, compared) in compared.into_iter().enumerate() {
         // A node that catches up from a snapshot logs none of its changes. But a false leader can also append its own
         // history to the true one, so a later change that all have does not prove that an earlier one has survived.
         let may_have_survived =
             (Some(position) < last_common || compared.is_only_missing_in_gaps) && compared.holder_count > 0;
-        if compared.holder_count >= threshold {
-            changes
-                .later
-                .extend((!changes.lost.is_empty()).then_some(compared.change));
+        if compared.holder_count >= threshold && changes.lost.is_empty() {
+            only_in_cluster.extend((!compared.is_exported).then_some(compared.change));
+        } else if compared.holder_count >= threshold {
+            changes.later.push(compared.change);
         } else if compared.is_exported && !may_have_survived {
             // What both have applied before this change cannot have superseded it.
             let is_earlier = |other: &Change| other.subject == compared.change.subject && common.contains(other);
@@ -318,6 +330,21 @@ fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
             changes.unconfirmed.push(compared.change);
         }
     }
+    // Log time lags after an outage, so a change can be dated before the loss that it follows. The others are those that
+    // the frozen node has skipped with a snapshot.
+    let written = |change: &Change| match change.effect() {
+        Effect::Written(version) => Some((change.subject.clone(), version)),
+        _ => None,
+    };
+    let lost_versions: BTreeSet<_> = changes.lost.iter().filter_map(written).collect();
+    only_in_cluster.retain(|change| {
+        let has_later_index = changes
+            .lost
+            .first()
+            .is_some_and(|first| change.log_index >= first.log_index);
+        has_later_index || written(change).is_some_and(|version| lost_versions.contains(&version))
+    });
+    changes.later.splice(..0, only_in_cluster);
     changes
 }
 
@@ -348,8 +375,31 @@ mod tests {
 
     #[test]
     fn a_change_that_only_a_restored_log_lacks_is_not_lost() {
-        let changes = [("write", 2), ("removeAgent", 1), ("registerAgent", 1), ("delete", 0)];
+        let changes = [("write", 2), ("delete", 1), ("write", 1), ("delete", 0)];
         assert_eq!(sorted_indices(&changes, true), [vec![4], vec![2], vec![]]);
+    }
+
+    #[test]
+    fn a_version_that_both_histories_have_written_is_later_whatever_its_date() {
+        let write = |(state_index, version, is_exported): (u64, u64, bool)| {
+            let leaf = AuditLeaf {
+                state_index,
+                version,
+                action: "write".to_owned(),
+                allowed: true,
+                request_hash: vec![1].into(),
+                ..AuditLeaf::default()
+            };
+            ComparedChange {
+                change: Change::of(&leaf).unwrap(),
+                is_exported,
+                holder_count: if is_exported { 0 } else { 2 },
+                is_only_missing_in_gaps: false,
+            }
+        };
+        let changes = sort_out([(1, 1, false), (2, 2, false), (3, 2, true)].map(write).into(), 2);
+        let later: Vec<Effect<'_>> = changes.later.iter().map(Change::effect).collect();
+        assert_eq!(later, [Effect::Written(2)]);
     }
 
     /// Takes actions with the numbers of their holders, and returns the positions of the lost, unconfirmed and later ones.

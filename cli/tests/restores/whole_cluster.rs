@@ -335,19 +335,32 @@ async fn recover_names_the_suspensions_of_a_rekeyed_agent_and_ignores_an_earlier
     ["limited", "stopped"]
         .into_iter()
         .for_each(|agent| world.rekey_bot(agent));
+    world.expect_exit(
+        0,
+        "symbolon agent change limited --leave bots; symbolon metadata set prod/key data=clinic",
+    );
     (0..40).for_each(|_| world.put("prod/lost", b"value"));
     world.ok(&["agent", "remove", "reused"]);
     world.export_after("removeAgent", "first").await;
     NODES.into_iter().for_each(|node| world.restore(node));
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.wait_until_log_time_catches_up().await;
+    // Neither of these repeats the lost change.
+    world.expect_exit(
+        0,
+        "symbolon agent change limited --join others; symbolon metadata set prod/key team=shop",
+    );
     for recover in ["symbolon recover --from first --yes"; 2] {
         let output = world.expect_exit(0, recover);
+        assert!(
+            output.contains("--leave bots") && output.contains("prod/key: writeMetadata"),
+            "{output}"
+        );
         assert!(output.contains("again suspend from prod/finance"), "{output}");
         assert!(!output.contains("resume spiffe://acme/stopped"), "{output}");
     }
     world.expect_exit(0, "symbolon recover --done; rm reused*");
 
-    world.wait_until_log_time_catches_up().await;
     world.add_bots(&["reused"]);
     world.wait_for_replication();
     NODES.into_iter().for_each(|node| world.back_up(node));

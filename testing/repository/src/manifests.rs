@@ -73,6 +73,18 @@ pub fn check_test_file_is_run(file: &str, text: impl Fn(&str) -> Option<String>)
         .collect()
 }
 
+/// Checks that a source file with unit tests is not in a library whose manifest turns them off. `text` returns the content
+/// of a file, if it exists.
+#[must_use]
+pub fn check_unit_tests_are_run(file: &str, text: impl Fn(&str) -> Option<String>) -> Option<Finding> {
+    let (member, _) = file.strip_suffix(".rs")?.split_once("/src/")?;
+    let manifest = text(&format!("{member}/Cargo.toml"))?;
+    let library = manifest.split("\n[").find(|section| section.starts_with("lib]"))?;
+    let is_off = library.lines().any(|line| line == "test = false");
+    (is_off && text(file)?.contains("#[cfg(test)]"))
+        .then(|| Finding::new(file, format!("has tests, but {member}/Cargo.toml says `test = false`")))
+}
+
 fn count_opening_brackets(line: &str) -> usize {
     line.matches(['[', '{']).count()
 }
@@ -84,6 +96,26 @@ fn count_closing_brackets(line: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unit_tests_that_a_manifest_turns_off_are_found() {
+        for (manifest, is_found) in [
+            ("\n[lib]\ntest = false", true),
+            ("\n[lib]\n[[bin]]\ntest = false", false),
+        ] {
+            let text = |file: &str| {
+                Some(
+                    if file == "a/Cargo.toml" {
+                        manifest
+                    } else {
+                        "#[cfg(test)]"
+                    }
+                    .to_owned(),
+                )
+            };
+            assert_eq!(check_unit_tests_are_run("a/src/lib.rs", text).is_some(), is_found);
+        }
+    }
 
     #[test]
     fn a_crate_that_does_not_inherit_lints_is_found() {

@@ -132,6 +132,11 @@ fn every_file_of_tests_is_run() {
             .iter()
             .flat_map(|file| manifests::check_test_file_is_run(file, read_file)),
     );
+    assert_none(
+        files
+            .iter()
+            .filter_map(|file| manifests::check_unit_tests_are_run(file, read_file)),
+    );
 }
 
 #[test]
