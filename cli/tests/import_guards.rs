@@ -29,7 +29,12 @@ async fn a_first_policy_is_no_obstacle_but_a_rule_set_keeps_its_own_keys() {
     };
     apply("permit(principal, action, resource);");
     new.expect_output(2, IMPORT, "policies of its own");
-    apply(r#"permit(principal in Group::"operators", action, resource);"#);
+    let operators = r#"@id("first") permit(principal in Group::"operators", action, resource);"#;
+    fs::write(old.path("policies/same-id.cedar"), operators).unwrap();
+    old.ok(&["policy", "apply", "policies"]);
+    apply(operators);
+    new.expect_output(8, "symbolon import --from old --access --dry-run", "cannot be combined");
+    apply(&operators.replace("first", "own"));
     new.add_patient();
     new.expect_exit(0, "symbolon data erase clinic 1002 --yes");
     new.expect_output(8, IMPORT, "the rule set clinic is skipped");
@@ -110,7 +115,8 @@ async fn what_a_restored_cluster_has_forgotten_is_a_conflict() {
 async fn the_importer_s_clock_changes_no_expiry_and_ends_no_suspension() {
     let (old, new) = old_and_new().await;
     old.add_bots(&["paused"]);
-    new.expect_exit(0, IMPORT);
+    let listed = new.expect_exit(0, &format!("{IMPORT} -o json 2>/dev/null"));
+    serde_json::from_str::<serde_json::Value>(&listed).expect("one document");
     old.expect_exit(
         0,
         "printf value | symbolon put prod/key - --ttl 1h; symbolon agent suspend paused --for 1h",
@@ -125,4 +131,100 @@ async fn the_importer_s_clock_changes_no_expiry_and_ends_no_suspension() {
         metadata.unwrap().versions[0].expires_ms
     };
     assert!(expiry_ms(&old).await.abs_diff(expiry_ms(&new).await) < 600_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_of_the_other_cluster_takes_nothing_back_here() {
+    let (mut old, new) = old_and_new().await;
+    old.add_bots(&["demoted"]);
+    old.put("prod/key", b"leaked");
+    old.ok(&["metadata", "set", "prod/key", "hosts=sold.example"]);
+    old.wait_for_replication();
+    (1..=3).for_each(|node| old.back_up(node));
+    old.put("prod/key", b"fresh");
+    old.expect_exit(
+        0,
+        "symbolon agent change demoted --leave bots; symbolon metadata set prod/key hosts=own.example",
+    );
+    new.expect_exit(0, IMPORT);
+    (1..=3).for_each(|node| old.restore(node));
+    old.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    old.expect_exit(0, "symbolon recover --done");
+    for _ in 0..2 {
+        new.expect_output(8, IMPORT, "may have lost a change in its restore");
+        assert!(!new.can_read(&old.path("demoted"), "prod/key"));
+    }
+    old.ok(&["agent", "change", "demoted", "--leave", "bots"]);
+    new.expect_output(8, IMPORT, "the metadata key hosts of prod/key differs");
+    old.ok(&["metadata", "set", "prod/key", "hosts=own.example"]);
+    new.ok(&["metadata", "set", "prod/key", "import-checked=1"]);
+    new.expect_exit(0, IMPORT);
+    assert_eq!(new.ok(&["get", "prod/key"]), "fresh");
+
+    // From now on, the import follows the other cluster again.
+    old.wait_until_log_time_catches_up().await;
+    old.put("prod/key", b"rotated");
+    old.expect_exit(
+        0,
+        "echo '// changed' >>policies/all.cedar; symbolon policy apply policies",
+    );
+    old.ok(&["metadata", "set", "prod/key", "hosts=next.example"]);
+    new.expect_output(0, IMPORT, "will be changed");
+    assert_eq!(new.ok(&["get", "prod/key"]), "rotated");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_in_this_cluster_hides_no_restriction_in_the_other() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["promoted"]);
+    old.ok(&["agent", "change", "promoted", "--leave", "bots"]);
+    old.put("prod/key", b"value");
+    new.expect_exit(0, IMPORT);
+    new.put("prod/key", b"own value");
+    old.ok(&["metadata", "set", "prod/key", "data=clinic"]);
+    let listed = new.expect_exit(0, &format!("{IMPORT} -o json 2>/dev/null"));
+    assert_eq!(
+        serde_json::from_str::<serde_json::Value>(&listed).unwrap()[0]["path"],
+        "prod/key"
+    );
+    assert!(new.ok(&["metadata", "get", "prod/key"]).contains("clinic"));
+    assert_eq!(new.ok(&["get", "prod/key"]), "own value");
+    new.expect_output(0, IMPORT, "nothing to write");
+
+    old.put("prod/shared", b"first");
+    old.ok(&["metadata", "set", "prod/shared", "approved=yes"]);
+    new.expect_exit(0, IMPORT);
+    old.ok(&["metadata", "set", "prod/shared", "--remove", "approved"]);
+    old.put("prod/shared", b"second");
+    new.expect_output(8, IMPORT, "the other cluster has removed it");
+    assert_eq!(new.ok(&["get", "prod/shared"]), "first");
+    new.ok(&["metadata", "set", "prod/shared", "--remove", "approved"]);
+    new.expect_exit(0, IMPORT);
+    assert_eq!(new.ok(&["get", "prod/shared"]), "second");
+
+    for world in [&old, &new] {
+        world.ok(&["agent", "change", "promoted", "--join", "bots"]);
+    }
+    old.ok(&["agent", "change", "promoted", "--leave", "bots"]);
+    new.expect_output(8, &format!("{IMPORT} --field path"), "differs in its groups");
+    assert!(!new.can_read(&old.path("promoted"), "prod/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_keeps_no_new_group_whose_policies_are_rejected() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["joiner"]);
+    old.ok(&["agent", "change", "joiner", "--leave", "bots"]);
+    old.put("prod/key", b"value");
+    new.expect_exit(0, IMPORT);
+    old.expect_exit(
+        0,
+        "echo '// changed' >>policies/all.cedar; symbolon policy apply policies; symbolon agent change joiner --join bots",
+    );
+    // Another operator changes the policies while the import waits for its confirmation.
+    let answer = "timeout 120 sh -c 'until grep -qs \"Write \" screen; do sleep 0.1; done'; \
+                  echo '// own' >>policies/all.cedar; symbolon policy apply policies >&2; echo yes";
+    let import = "script -qefc 'symbolon import --from old --access' screen";
+    new.expect_output(8, &format!("{{ {answer}; }} | {import}"), "is suspended");
+    assert!(!new.can_read(&old.path("joiner"), "prod/key"));
 }

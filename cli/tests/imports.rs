@@ -281,6 +281,16 @@ async fn an_import_warns_of_hidden_secrets_renumbers_leaks_and_rejects_its_own_c
     assert!(!new.ok(&["metadata", "get", "prod/key"]).contains("leaked"));
     new.expect_output(0, import, "nothing to write");
 
+    let permit = r#"permit(principal in Group::"operators", action, resource) unless { resource in Folder::"prod/hr" };
+        permit(principal in Group::"operators", action, resource in Folder::"prod/shop");"#;
+    old.put("prod/shop/db/key", b"value");
+    fs::write(old.path("limited.cedar"), permit).unwrap();
+    old.ok(&["policy", "apply", "limited.cedar"]);
+    for (folder, is_warned) in [("prod", true), ("prod/shop/db", false)] {
+        let output = new.expect_exit(0, &format!("symbolon import --from old {folder} --secrets-only --yes"));
+        assert_eq!(output.contains("lets you list everything"), is_warned, "{output}");
+    }
+
     old.add_old_context(&old, &operator);
     old.expect_output(2, import, "this cluster itself");
 }

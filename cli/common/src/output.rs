@@ -55,6 +55,11 @@ impl Record {
         self.get(name).and_then(Value::as_str).unwrap_or_default()
     }
 
+    /// Returns whether the record has this field.
+    pub fn has(&self, name: &str) -> bool {
+        self.get(name).is_some()
+    }
+
     fn get(&self, name: &str) -> Option<&Value> {
         self.0.iter().find(|(field, _)| *field == name).map(|(_, value)| value)
     }

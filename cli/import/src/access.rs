@@ -7,8 +7,8 @@ use bytes::Bytes;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{Record, format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, v1};
+use symbolon_recovery::revocation;
 use symbolon_wire::Code;
 
 use crate::comparison::{Comparison, revoked};
@@ -63,16 +63,11 @@ impl AccessImport {
         Ok((access, comparison.differences))
     }
 
-    /// Records what the import is about to write, in case it is interrupted. Call this before any revocation.
-    pub(super) fn begin(&self) {
-        self.last_import.save();
-    }
-
     pub(super) fn count(&self) -> usize {
         self.agents.len() + self.issuers.len() + usize::from(self.policies.is_some())
     }
 
-    pub(super) fn show(&self, settings: &Settings) -> Result<(), Error> {
+    pub(super) fn records(&self) -> Vec<Record> {
         let policies = self.policies.as_ref().map(|policies| {
             let files = format_count(policies.sources.len(), "file", "files");
             Record::new().with("access", "policies").with("name", files)
@@ -85,35 +80,22 @@ impl AccessImport {
             let record = Record::new().with("access", "issuer");
             record.with("name", issuer.name.as_str())
         });
-        let records: Vec<Record> = policies.into_iter().chain(issuers).chain(agents).collect();
-        match records.is_empty() {
-            true => Ok(()),
-            false => settings.output.list(&records, ""),
-        }
+        policies.into_iter().chain(issuers).chain(agents).collect()
     }
 
-    /// Writes the policies, issuers and agents, and records the import. Call this after the revocations have succeeded.
-    pub(super) async fn write(self, client: &Client) -> Result<(), Error> {
-        let with_signature_advice = |error: Error| {
-            match error.code {
-            Code::TooFewSignatures => error.next(
-                "an import has only one signature: create the new cluster with one operator, and add the others afterwards: \
-                 symbolon operator add FILE.pub --signatures 2",
-            ),
-            _ => error,
-        }
+    /// Applies the revocations in `differences`, writes the policies, issuers and agents, and records the import.
+    pub(super) async fn write(self, client: &Client, differences: &Differences) -> Result<(), Error> {
+        // This records the plan, in case the import is interrupted.
+        self.last_import.save();
+        // Agents are revoked first, so that a stolen key never meets new policies.
+        let writing = async {
+            revocation::apply_all(client, &differences.revocations).await?;
+            write_permissions(client, self.issuers, self.policies).await
         };
-        for issuer in self.issuers {
-            let name = printable(&issuer.name);
-            let result = while_waiting("adding issuers", client.set_issuer(issuer)).await;
-            result.map_err(|error| with_signature_advice(error).because(format!("the issuer {name} was not added")))?;
-            say(&format!(
-                "added the issuer {name}; if its jobs use the cluster as their token audience, change it to this one"
-            ));
-        }
-        if let Some(v1::SetPolicies { previous, sources }) = self.policies {
-            let result = while_waiting("writing the policies", client.set_policies(Some(previous), sources)).await;
-            result.map_err(with_signature_advice)?;
+        if let Err(error) = writing.await {
+            // An agent may still be in a group, or have joined one that only the new policies restrict.
+            suspend_changed_agents(client, differences).await;
+            return Err(error);
         }
         let agent_count = self.agents.len();
         for agent in self.agents {
@@ -129,6 +111,49 @@ impl AccessImport {
         }
         self.last_import.finish();
         Ok(())
+    }
+}
+
+async fn suspend_changed_agents(client: &Client, differences: &Differences) {
+    for suspension in &differences.suspensions_after_failure {
+        let outcome = match revocation::apply_all(client, std::slice::from_ref(suspension)).await {
+            Ok(()) => "it is suspended; once an import has succeeded, resume it, and then import again".to_owned(),
+            Err(error) => format!("suspend it, which has failed here: {}", error.message),
+        };
+        let name = &suspension.subject;
+        say(&format!(
+            "warning: the import has failed while it was changing {name}, so {outcome}"
+        ));
+    }
+}
+
+async fn write_permissions(
+    client: &Client,
+    issuers: Vec<v1::SetIssuer>,
+    policies: Option<v1::SetPolicies>,
+) -> Result<(), Error> {
+    for issuer in issuers {
+        let name = printable(&issuer.name);
+        let result = while_waiting("adding issuers", client.set_issuer(issuer)).await;
+        result.map_err(|error| with_signature_advice(error).because(format!("the issuer {name} was not added")))?;
+        say(&format!(
+            "added the issuer {name}; if its jobs use the cluster as their token audience, change it to this one"
+        ));
+    }
+    if let Some(v1::SetPolicies { previous, sources }) = policies {
+        let result = while_waiting("writing the policies", client.set_policies(Some(previous), sources)).await;
+        result.map_err(with_signature_advice)?;
+    }
+    Ok(())
+}
+
+fn with_signature_advice(error: Error) -> Error {
+    match error.code {
+        Code::TooFewSignatures => error.next(
+            "an import has only one signature: create the new cluster with one operator, and add the others afterwards: \
+             symbolon operator add FILE.pub --signatures 2",
+        ),
+        _ => error,
     }
 }
 

@@ -136,6 +136,7 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
         } else if shared.may_add(&agent.name) {
             for part in [Part::Groups, Part::Expiry, Part::Description, Part::Keys] {
                 shared.last_import.plan(&part.subject(&agent), &part.value(&agent));
+                shared.last_import.note_revision(&part.subject(&agent), agent.revision);
             }
             result.registrations.push(registration(agent, new));
         }
@@ -246,11 +247,16 @@ impl AgentComparison<'_, '_> {
     }
 
     fn compare_part(&mut self, part: Part, agent: &v1::Principal, original: &v1::Principal) -> Changed {
-        let changed = self
-            .shared
-            .last_import
-            .compare(&part.subject(agent), &part.value(agent), &part.value(original));
-        changed.refined_by(agent.revision, original.revision)
+        let (subject, last_import) = (part.subject(agent), &mut self.shared.last_import);
+        let changed = last_import.compare(&subject, &part.value(agent), &part.value(original));
+        let changed = changed.refined_by(agent.revision, original.revision);
+        // Both clusters may have granted the same, and only the other one has taken it back. Keys never return.
+        let may_be_undone = part != Part::Keys && last_import.may_have_changed_back(&subject, original.revision);
+        if changed == Changed::Here && may_be_undone && self.may_restrict(part, agent, original) {
+            return Changed::Both;
+        }
+        self.shared.last_import.note_revision(&subject, original.revision);
+        changed
     }
 
     /// Returns whether `agent` may get a part of `original` now. Even leaving a group can grant access, if a `forbid` names
@@ -315,11 +321,12 @@ impl AgentComparison<'_, '_> {
                 }
                 Changed::There if self.may_take(part, agent, original) => parts.push(part),
                 Changed::There => needs_full_suspension |= self.may_restrict(part, agent, original),
-                _ => {
+                changed => {
                     needs_full_suspension |= self.may_restrict(part, agent, original);
-                    self.shared.differences.permission_conflict(
-                        text + ", and both clusters may have changed it; make it the same in both: symbolon agent change",
-                    );
+                    self.shared.differences.permission_conflict(format!(
+                        "{text}, and {}; make it the same in both: symbolon agent change",
+                        changed.describe_conflict()
+                    ));
                 }
             }
         }
@@ -343,6 +350,10 @@ impl AgentComparison<'_, '_> {
                 self.shared
                     .last_import
                     .plan(&part.subject(agent), &part.value(original));
+            }
+            if parts.contains(&Part::Groups) || parts.contains(&Part::Description) {
+                let suspension = Revocation::suspend(agent, &v1::Suspension::default(), self.shared.now_ms);
+                self.shared.differences.suspensions_after_failure.extend(suspension);
             }
             let change = change_command(target, &parts);
             // This comes before any suspension, because it names the agent's current revision.
@@ -402,10 +413,11 @@ impl AgentComparison<'_, '_> {
         let text = format!("{} has other keys in this cluster, and keeps them", agent.name);
         match changed {
             Changed::Nowhere => {}
-            Changed::Both if lacks_keys || self.revoked_there.is_none() => self
-                .shared
-                .differences
-                .conflict(text + "; both clusters may have replaced them, so give it the same: symbolon agent rekey"),
+            Changed::Both | Changed::MaybeRestored if lacks_keys || self.revoked_there.is_none() => {
+                let reason = changed.describe_conflict();
+                let text = format!("{text}; {reason}, so give it the same new key in both: symbolon agent rekey");
+                self.shared.differences.conflict(text);
+            }
             _ => self.shared.differences.note(text),
         }
         None

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use symbolon_cli_common::bulk_write::{self, Change, ImportItem, combine_failures};
+use symbolon_cli_common::bulk_write::{self, Change, ImportItem};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::secret_path;
 use symbolon_client::{Client, MetadataChange, Opened, v1};
 use symbolon_data::erase::{is_erased, values_folder_of_key};
 use symbolon_recovery::revocation::Revocation;
@@ -20,75 +19,8 @@ use zeroize::Zeroizing;
 use crate::differences::Differences;
 use crate::metadata::{self, renumber_leak_marks};
 use crate::origin::{self, Origin};
+use crate::source_cluster::{Source, SourceSecret};
 use crate::versions::{carry_revocations, describe_harm, is_copy_of, is_superseded};
-
-const READ_PURPOSE: &str = "import into another cluster";
-
-/// A secret of the other cluster.
-pub(super) struct SourceSecret {
-    /// Its path in this cluster.
-    pub(super) target: Path,
-    pub(super) metadata: v1::MetadataReply,
-    /// Its latest version, unless that is deleted, destroyed or expired, or cannot be read.
-    pub(super) latest: Option<Opened>,
-    /// Why its latest version cannot be read, although it has not been revoked.
-    pub(super) read_error: Option<Error>,
-}
-
-/// The secrets of the other cluster.
-pub(super) struct Source {
-    /// The beginning of its id, as [`Origin`] records it.
-    pub(super) cluster: String,
-    pub(super) secrets: Vec<SourceSecret>,
-    /// The paths in this cluster of all its secrets, including those whose metadata cannot be read.
-    pub(super) targets: BTreeSet<Path>,
-    /// Why some cannot be read. No value is written then, but the revocations still apply.
-    pub(super) error: Option<Error>,
-}
-
-/// Reads all secrets below `folder` from the cluster to import from. If `to` is given, it replaces `folder` in their
-/// paths.
-pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Result<Source, Error> {
-    let paths = while_waiting("listing", client.secrets_below(folder)).await?;
-    let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
-    let results = while_waiting("reading", client.get_many(&names, READ_PURPOSE)).await;
-    let metadata = while_waiting("reading", bulk_write::fetch_metadata(client, &names)).await;
-    let (mut secrets, mut targets, mut failures) = (Vec::new(), BTreeSet::new(), Vec::new());
-    for ((path, mut result), metadata) in paths.iter().zip(results).zip(metadata) {
-        // The latest version of a person's key may not be the one that counts.
-        if values_folder_of_key(path.as_str()).is_some() && result.as_ref().is_ok_and(|key| key.version != 1) {
-            result = symbolon_data::read_key(client, path.as_str(), READ_PURPOSE).await;
-        }
-        let read_error = result
-            .as_ref()
-            .err()
-            .filter(|error| error.code != Code::NotFound)
-            .cloned();
-        // Nobody can ever read a value whose fragments are lost, so it must not keep the others from being imported.
-        let failure = read_error.clone().filter(|error| !error.are_fragments_lost());
-        failures.extend(failure.or(metadata.as_ref().err().cloned()).map(|error| (path, error)));
-        let target = match to {
-            Some(to) => {
-                let relative = path.as_str().strip_prefix(folder).unwrap_or(path.as_str());
-                secret_path(&format!("{to}/{}", relative.trim_start_matches('/')))?
-            }
-            None => path.clone(),
-        };
-        targets.insert(target.clone());
-        secrets.extend(metadata.map(|metadata| SourceSecret {
-            target,
-            metadata,
-            latest: result.ok(),
-            read_error,
-        }));
-    }
-    Ok(Source {
-        cluster: hex::encode(&client.roster().cluster.bytes()[..4]),
-        secrets,
-        targets,
-        error: combine_failures(failures, paths.len()),
-    })
-}
 
 /// What is known about a secret that may have to be written.
 struct Candidate {
@@ -117,13 +49,19 @@ pub(super) async fn compare(
     source: Source,
     differences: &mut Differences,
 ) -> Result<Writes, Error> {
-    let Source { cluster, secrets, .. } = source;
+    let Source {
+        cluster,
+        restored_ms,
+        secrets,
+        ..
+    } = source;
     let stored = match client {
         Some(client) => stored_metadata(client, &secrets).await,
         None => vec![Ok(None); secrets.len()],
     };
     let mut selection = Selection {
         cluster,
+        restored_ms,
         ..Selection::default()
     };
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
@@ -148,6 +86,7 @@ pub(super) async fn compare(
     let Selection {
         items,
         candidates,
+        metadata_items,
         mut skipped_rule_sets,
         ..
     } = selection;
@@ -158,7 +97,11 @@ pub(super) async fn compare(
         Some(client) => while_waiting("comparing", bulk_write::compare(client, &items)).await?,
         None => vec![Change::New; items.len()],
     };
-    let mut writes = Writes::default();
+    let mut writes = Writes {
+        changes: vec![Change::Metadata; metadata_items.len()],
+        items: metadata_items,
+        ..Writes::default()
+    };
     // The keys come first among the secrets of a rule set.
     for ((mut item, mut change), candidate) in items.into_iter().zip(changes).zip(candidates) {
         skipped_rule_sets.extend(report_own_rule_set((&item, &change), &candidate, differences));
@@ -211,11 +154,15 @@ fn report_lost_value(path: &str, has_copy: bool, differences: &mut Differences) 
 struct Selection {
     /// See [`Source::cluster`].
     cluster: String,
+    /// See [`Source::restored_ms`].
+    restored_ms: Option<u64>,
     /// The folders of the rule sets whose keys are not imported. Their other secrets are of no use without those.
     skipped_rule_sets: Vec<String>,
     items: Vec<ImportItem>,
     /// One for each item.
     candidates: Vec<Candidate>,
+    /// The secrets that keep their value, and get only metadata.
+    metadata_items: Vec<ImportItem>,
     /// The folders with the stored values of people who were erased only in this cluster.
     erased_folders: BTreeSet<String>,
     /// The secrets that have no readable value in the other cluster.
@@ -236,21 +183,29 @@ impl Selection {
         let Some(latest) = &secret.latest else {
             return self.add_unreadable(secret, stored.as_ref(), &origin, differences);
         };
+        let is_own_copy = |stored| is_copy_of(stored, (&secret.metadata, latest.version), path, differences);
+        if stored.as_ref().is_some_and(is_own_copy) || self.erased_folders.contains(secret.target.split().0) {
+            return;
+        }
+        let versions = (&secret.metadata, stored.as_ref());
+        let merged = metadata::merge(&secret.target, versions, (&mut origin, self.restored_ms), differences);
+        let mut metadata = merged.change;
         if let Some(stored) = &stored
-            && (is_copy_of(stored, (&secret.metadata, latest.version), path, differences)
-                || is_superseded((path, latest), stored, &origin, differences))
+            && (is_superseded((path, latest), stored, (&origin, self.restored_ms), differences) || merged.has_conflict)
         {
+            if merged.has_conflict {
+                differences.note(format!("{path} gets no new value while its metadata is in conflict"));
+            }
+            // The metadata may restrict how this cluster's own value is used.
+            renumber_leak_marks(&mut metadata, &origin, stored);
+            let is_current = origin.has_same_entries_hash_as(stored) && metadata::is_applied(&metadata, stored);
+            if !is_current && stored.versions.iter().any(|version| !version.deleted) {
+                metadata.set.insert(origin::METADATA_KEY.to_owned(), origin.to_text());
+                self.metadata_items
+                    .push(import_item(secret, latest, Some(stored), metadata));
+            }
             return;
         }
-        if self.erased_folders.contains(secret.target.split().0) {
-            return;
-        }
-        let metadata = metadata::merge(
-            &secret.target,
-            (&secret.metadata, stored.as_ref()),
-            &mut origin,
-            differences,
-        );
         self.items.push(import_item(secret, latest, stored.as_ref(), metadata));
         self.candidates.push(Candidate {
             origin,
@@ -410,11 +365,7 @@ fn record_origin((item, change): (&mut ImportItem, &mut Change), candidate: Cand
     let Some(metadata) = &mut item.metadata else { return };
     let is_recorded = origin.source_versions.insert(version, source_version) == Some(source_version);
     renumber_leak_marks(metadata, &origin, &stored);
-    let is_stored = |(key, text): (&String, &String)| {
-        let mut entries = stored.custom.iter();
-        entries.any(|entry| entry.key == *key && entry.text == *text)
-    };
-    if *change == Change::Metadata && metadata.set.iter().all(is_stored) {
+    if *change == Change::Metadata && metadata::is_applied(metadata, &stored) {
         *change = Change::None;
     }
     let stored_keys = stored.custom.iter().map(|entry| &entry.key);
@@ -425,7 +376,7 @@ fn record_origin((item, change): (&mut ImportItem, &mut Change), candidate: Cand
             item.path
         ));
     }
-    let is_current = is_recorded && origin.has_same_entries_hash_as(&stored) && metadata.set.iter().all(is_stored);
+    let is_current = is_recorded && origin.has_same_entries_hash_as(&stored) && metadata::is_applied(metadata, &stored);
     if *change == Change::None && !is_current {
         *change = Change::Metadata;
     }

@@ -2,7 +2,6 @@
 
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{Record, format_count, printable, say};
-use symbolon_cli_common::settings::Settings;
 use symbolon_recovery::revocation::Revocation;
 use symbolon_wire::Code;
 
@@ -11,6 +10,8 @@ use symbolon_wire::Code;
 pub(super) struct Differences {
     /// The revocations of the other cluster that apply to what was imported before.
     pub(super) revocations: Vec<Revocation>,
+    /// The suspensions of the agents whose changes are safe only if all of them and the policies are written.
+    pub(super) suspensions_after_failure: Vec<Revocation>,
     /// The differences that are left alone, because they were made in this cluster.
     notes: Vec<String>,
     /// The differences that may be changes of the other cluster, and that the import cannot carry over.
@@ -42,21 +43,20 @@ impl Differences {
         self.revocations.is_empty() && self.notes.is_empty() && self.conflicts.is_empty()
     }
 
-    pub(super) fn show(&self, settings: &Settings) -> Result<(), Error> {
+    pub(super) fn records(&self) -> Vec<Record> {
         let record = |revocation: &Revocation| {
             let record = Record::new().with("revoke", revocation.subject.as_str());
             record.with("action", revocation.action.as_str())
         };
-        if !self.revocations.is_empty() {
-            let records: Vec<Record> = self.revocations.iter().map(record).collect();
-            settings.output.list(&records, "")?;
-        }
+        self.revocations.iter().map(record).collect()
+    }
+
+    pub(super) fn print_notes(&self) {
         for (label, lines) in [("note", &self.notes), ("warning", &self.conflicts)] {
             lines
                 .iter()
                 .for_each(|line| say(&format!("{label}: {}", printable(line))));
         }
-        Ok(())
     }
 
     /// Fails if a possible change was not carried over, so that no script takes the import for complete.

@@ -79,6 +79,9 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
             comparison
                 .last_import
                 .plan(&subject(&original), &original.encode_to_vec());
+            comparison
+                .last_import
+                .note_revision(&subject(&original), original_revision);
             to_write.push(v1::SetIssuer { previous, ..original });
         }
     }
@@ -123,7 +126,18 @@ fn should_follow(
     let changed = comparison
         .last_import
         .compare(&subject(issuer), &issuer.encode_to_vec(), &original.encode_to_vec());
-    match changed.refined_by(revision, original_revision) {
+    let mut changed = changed.refined_by(revision, original_revision);
+    let last_import = &mut comparison.last_import;
+    // Both clusters may have added the same key, and only the other one has withdrawn it.
+    if changed == Changed::Here
+        && issuer.keys != original.keys
+        && last_import.may_have_changed_back(&subject(issuer), original_revision)
+    {
+        changed = Changed::Both;
+    } else {
+        last_import.note_revision(&subject(issuer), original_revision);
+    }
+    match changed {
         Changed::Nowhere => {}
         Changed::There => {
             // The jobs of an issuer keep their permissions if only its keys change, and the old keys may have leaked.
@@ -137,7 +151,8 @@ fn should_follow(
             .differences
             .note(format!("{name} has this cluster's own settings, and keeps them")),
         _ => comparison.differences.permission_conflict(format!(
-            "{name} differs, and both clusters may have changed it; make it the same in both: symbolon issuer add"
+            "{name} differs, and {}; make it the same in both: symbolon issuer add",
+            changed.describe_conflict()
         )),
     }
     false

@@ -2,7 +2,7 @@
 //! operator's. The record is a file of the importing operator, which no agent can change. Without it, an import follows
 //! only what the two clusters' histories prove, and reports the rest as conflicts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
@@ -25,17 +25,27 @@ pub(super) enum Changed {
     Here,
     /// Only in this cluster, but back to the value of an earlier import, as a restore would do.
     BackHere,
+    /// In the cluster to import from, whose restore may have taken a revocation back.
+    MaybeRestored,
     Both,
     /// No import has recorded it.
     Unknown,
 }
 
 impl Changed {
+    /// Says why a difference is a conflict.
+    pub(super) fn describe_conflict(self) -> &'static str {
+        match self {
+            Self::MaybeRestored => "the other cluster may have lost a change in its restore",
+            _ => "both clusters may have changed it",
+        }
+    }
+
     /// Adds what the revisions of an agent or issuer show. The registration is the first revision, and a cluster that
     /// does not count them reports 0. What remains uncertain becomes [`Self::Both`].
     pub(super) fn refined_by(self, revision_here: u64, revision_there: u64) -> Self {
         match self {
-            Self::Nowhere => self,
+            Self::Nowhere | Self::MaybeRestored => self,
             _ if revision_here == 1 => Self::There,
             Self::Unknown if revision_there == 1 => Self::Here,
             Self::Unknown | Self::BackHere => Self::Both,
@@ -51,6 +61,15 @@ struct Record {
     shared: BTreeMap<String, Vec<String>>,
     /// The values that an import is about to write.
     planned: BTreeMap<String, String>,
+    /// The revision of each subject's agent or issuer in the other cluster.
+    #[serde(default)]
+    revisions: BTreeMap<String, u64>,
+    /// When the other cluster was last restored, in Unix milliseconds.
+    #[serde(default)]
+    restored_ms: u64,
+    /// The subjects that have not been the same in both clusters since that restore.
+    #[serde(default)]
+    unchecked: BTreeSet<String>,
 }
 
 /// The values that were the same in both clusters after the last import.
@@ -84,6 +103,26 @@ impl LastImport {
         })
     }
 
+    /// Notes that the other cluster was restored at this time.
+    pub(super) fn note_restore(&mut self, restored_ms: u64) {
+        if restored_ms > self.record.restored_ms {
+            self.record.unchecked = self.subjects("").cloned().collect();
+            self.record.restored_ms = restored_ms;
+        }
+    }
+
+    /// Returns whether the other cluster has changed the agent or issuer of `subject` often enough since the last import
+    /// to have made a change and undone it.
+    pub(super) fn may_have_changed_back(&self, subject: &str, revision: u64) -> bool {
+        let recorded = self.record.revisions.get(subject);
+        recorded.is_some_and(|recorded| revision >= recorded + 2)
+    }
+
+    /// Notes the revision in the other cluster up to which the changes of `subject` are dealt with.
+    pub(super) fn note_revision(&mut self, subject: &str, revision: u64) {
+        self.record.revisions.insert(subject.to_owned(), revision);
+    }
+
     /// Returns the subjects that an import has recorded and that begin with `prefix`.
     pub(super) fn subjects<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a String> {
         let subjects = self.record.shared.keys().chain(self.unfinished.keys());
@@ -101,9 +140,13 @@ impl LastImport {
         if ours == theirs || self.unfinished.get(subject) == Some(&ours) {
             self.note_shared(subject, ours.clone());
         }
+        if ours == theirs {
+            self.record.unchecked.remove(subject);
+        }
         match self.record.shared.get(subject).and_then(|values| values.split_last()) {
             None => Changed::Unknown,
             Some(_) if ours == theirs => Changed::Nowhere,
+            Some((last, _)) if *last != theirs && self.record.unchecked.contains(subject) => Changed::MaybeRestored,
             Some((last, _)) if *last == ours => Changed::There,
             Some((last, earlier)) if *last == theirs && earlier.contains(&ours) => Changed::BackHere,
             Some((last, _)) if *last == theirs => Changed::Here,
@@ -161,5 +204,19 @@ mod tests {
         assert_eq!(last_import.compare("groups", b"b", b"a"), Changed::There);
         assert_eq!(last_import.compare("groups", b"a", b"b"), Changed::BackHere);
         assert_eq!(last_import.compare("groups", b"c", b"d"), Changed::Both);
+    }
+
+    #[test]
+    fn after_a_restore_of_the_other_cluster_nothing_follows_it_until_both_agree_again() {
+        let mut last_import = LastImport::default();
+        last_import.compare("groups", b"a", b"a");
+        last_import.note_restore(1_000);
+        assert_eq!(
+            last_import.compare("groups", b"a", b"b").refined_by(1, 1),
+            Changed::MaybeRestored
+        );
+        last_import.compare("groups", b"a", b"a");
+        last_import.note_restore(1_000);
+        assert_eq!(last_import.compare("groups", b"a", b"b"), Changed::There);
     }
 }

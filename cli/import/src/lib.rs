@@ -20,6 +20,7 @@ mod origin;
 mod other_files;
 mod policies;
 mod source;
+mod source_cluster;
 mod versions;
 mod visibility;
 
@@ -154,12 +155,26 @@ impl Plan {
     }
 
     fn show(&self, settings: &Settings) -> Result<(), Error> {
-        print_changes(&self.items, &self.changes, settings)?;
-        if let Some(access) = &self.access {
-            access.show(settings)?;
+        let differences = [&self.access_differences, &self.secret_differences];
+        let mut tables = vec![
+            change_records(&self.items, &self.changes),
+            self.access.iter().flat_map(AccessImport::records).collect(),
+        ];
+        tables.extend(differences.map(Differences::records));
+        if settings.output.is_human_readable() {
+            tables.retain(|table| !table.is_empty());
+        } else {
+            // `--field path` must not fail because a revocation has other fields.
+            let is_wanted = |record: &Record| settings.output.field.as_ref().is_none_or(|field| record.has(field));
+            let mut records = tables.concat();
+            if self.items.is_empty() || records.iter().any(is_wanted) {
+                records.retain(is_wanted);
+            }
+            tables = vec![records];
         }
-        self.access_differences.show(settings)?;
-        self.secret_differences.show(settings)
+        tables.iter().try_for_each(|table| settings.output.list(table, ""))?;
+        differences.into_iter().for_each(Differences::print_notes);
+        Ok(())
     }
 }
 
@@ -194,7 +209,8 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
     let mut plan = Plan::default();
     let mut is_first = false;
     if !import.secrets_only && (import.access || old.roster().cluster != client.roster().cluster) {
-        let last_import = LastImport::read(&old, client, old_settings)?;
+        let mut last_import = LastImport::read(&old, client, old_settings)?;
+        last_import.note_restore(restored_ms.unwrap_or_default());
         // Even without --access, no new value may reach an imported agent that has been revoked since.
         let has_record = last_import.has_any("");
         if import.access || has_record || access::was_imported(&old, client).await? {
@@ -215,7 +231,7 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
     }
     let mut read_error = None;
     let compare_secrets = async {
-        let mut source = cluster::read(&old, folder, to).await?;
+        let mut source = source_cluster::read(&old, (folder, to), restored_ms).await?;
         read_error = source.error.take();
         match (source.secrets.is_empty() && read_error.is_none(), import.access) {
             (true, false) => return Err(usage("there is nothing to import")),
@@ -225,7 +241,7 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
         let (folder, differences) = (to.unwrap_or(folder), &mut plan.secret_differences);
         let readable_client = (!is_first).then_some(client);
         if let Some(client) = readable_client {
-            missing_originals::report(client, folder, (&source, restored_ms), differences).await?;
+            missing_originals::report(client, folder, &source, differences).await?;
         }
         cluster::compare(readable_client, source, differences).await
     };
@@ -279,7 +295,7 @@ async fn execute(plan: Plan, client: &Client, is_confirmed: bool) -> Result<(), 
         .sum();
     if write_count + access_count + revocation_count == 0 {
         if let Some(access) = plan.access {
-            access.write(client).await?;
+            access.write(client, &plan.access_differences).await?;
         }
         require_no_conflicts()?;
         say(match differences.into_iter().all(Differences::is_empty) {
@@ -302,13 +318,11 @@ async fn execute(plan: Plan, client: &Client, is_confirmed: bool) -> Result<(), 
         })?;
     }
 
-    // Agents are revoked first, so that a stolen key never meets new policies or secrets. Policies come before secrets,
-    // because they decide who may write.
-    plan.access.iter().for_each(AccessImport::begin);
-    let mut access_result = revocation::apply_all(client, &plan.access_differences.revocations).await;
-    if let (Some(access), Ok(())) = (plan.access, &access_result) {
-        access_result = access.write(client).await;
-    }
+    // Agents and policies come before secrets, because they decide who may read and write.
+    let access_result = match plan.access {
+        Some(access) => access.write(client, &plan.access_differences).await,
+        None => Ok(()),
+    };
     // No failure may keep a secret from being revoked, and no such revocation keeps other secrets from being imported.
     let secret_revocations = plan.secret_differences.revocations.iter().cloned();
     let (erasures, others): (Vec<_>, Vec<_>) = secret_revocations.partition(Revocation::is_erasure);
@@ -343,8 +357,8 @@ fn first_error(first: Result<(), Error>, second: Result<(), Error>) -> Result<()
     first.and(second)
 }
 
-fn print_changes(items: &[ImportItem], changes: &[Change], settings: &Settings) -> Result<(), Error> {
-    let records: Vec<Record> = items
+fn change_records(items: &[ImportItem], changes: &[Change]) -> Vec<Record> {
+    items
         .iter()
         .zip(changes)
         .map(|(item, change)| {
@@ -354,6 +368,5 @@ fn print_changes(items: &[ImportItem], changes: &[Change], settings: &Settings) 
                 .with("bytes", item.value.len())
                 .with("expires", timestamp_json(item.expires_ms))
         })
-        .collect();
-    settings.output.list(&records, "")
+        .collect()
 }

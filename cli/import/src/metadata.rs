@@ -11,6 +11,9 @@ use symbolon_wire::path::Path;
 use crate::differences::Differences;
 use crate::origin::{self, Origin};
 
+/// Of the keys that only one cluster has, so many are tried in all combinations to find those of the last import.
+const UNCERTAIN_KEYS_MAX: usize = 8;
+
 /// Metadata entries, by key.
 type Entries<'a> = BTreeMap<&'a str, &'a str>;
 
@@ -43,41 +46,63 @@ fn hash(entries: &Entries<'_>) -> String {
     format!("{:.16}", hex::encode(hash))
 }
 
+/// The outcome of [`merge`].
+#[derive(Default)]
+pub(super) struct Merged {
+    pub(super) change: MetadataChange,
+    /// Whether an entry is in conflict. Policies may depend on it, so the secret must get no new value.
+    pub(super) has_conflict: bool,
+}
+
 /// Returns the change that gives the secret at `path` the metadata of `source`, and notes that in `origin`. An existing
-/// secret, `stored`, keeps its settings and the entries that were changed in this cluster.
+/// secret, `stored`, keeps its settings and the entries that were changed in this cluster. `restored_ms` is the time of
+/// the other cluster's restore.
 pub(super) fn merge(
     path: &Path,
     (source, stored): (&v1::MetadataReply, Option<&v1::MetadataReply>),
-    origin: &mut Origin,
+    (origin, restored_ms): (&mut Origin, Option<u64>),
     differences: &mut Differences,
-) -> MetadataChange {
+) -> Merged {
     let (mut change, theirs) = (copy_of(source), comparable_entries(source));
     let imported_hash = origin.entries_hash.replace(hash(&theirs));
-    let Some(stored) = stored else { return change };
+    let checked_restore = origin.restored_ms;
+    origin.restored_ms = checked_restore.max(restored_ms);
+    let Some(stored) = stored else {
+        return Merged {
+            change,
+            has_conflict: false,
+        };
+    };
     compare_settings(path, source, stored, differences);
     // Each cluster's gateway derives these entries from the value, and notices if they are outdated.
     if is_rotation_record(path.as_str()) {
-        return MetadataChange::default();
+        return Merged::default();
     }
-    for entry in &stored.custom {
-        if !origin::is_local_key(&entry.key) && !change.set.contains_key(&entry.key) {
-            differences.note(format!(
-                "{path} has the metadata key {} only in this cluster",
-                entry.key
-            ));
+    let ours = comparable_entries(stored);
+    let is_unchanged_there = imported_hash == origin.entries_hash;
+    let imported = imported_hash
+        .as_ref()
+        .and_then(|imported| find_imported(&ours, &theirs, imported));
+    let was_imported = |key: &str| imported.as_ref().is_some_and(|imported| imported.contains_key(key));
+    let restore_reason =
+        (restored_ms > checked_restore).then_some("the other cluster may have lost a change in its restore");
+    let is_untraceable = imported_hash.is_some() && imported.is_none() && !is_unchanged_there;
+    let needs_check = is_untraceable && origin::checked_version(stored) < stored.latest;
+    let (mut conflicts, mut suspects) = (Vec::new(), Vec::new());
+    for key in stored.custom.iter().map(|entry| entry.key.as_str()) {
+        if origin::is_local_key(key) || change.set.contains_key(key) {
+            continue;
+        }
+        // An entry can grant access as well as restrict it, so it is never removed.
+        match was_imported(key) {
+            true => conflicts.push((key, restore_reason.unwrap_or("the other cluster has removed it"))),
+            false if needs_check && ours.contains_key(key) => suspects.push(key),
+            false => differences.note(format!("{path} has the metadata key {key} only in this cluster")),
         }
     }
-
-    let all_ours = comparable_entries(stored);
-    let mut ours = all_ours.clone();
-    ours.retain(|key, _| theirs.contains_key(key));
-    let is_unchanged_there = imported_hash == origin.entries_hash;
-    let is_unchanged_here = imported_hash
-        .as_ref()
-        .is_none_or(|imported| [hash(&all_ours), hash(&ours)].contains(imported));
     for (key, text) in theirs.iter().filter(|(key, text)| ours.get(*key) != Some(text)) {
         match ours.get(key) {
-            _ if is_unchanged_there => {
+            own if is_unchanged_there || own.is_none() && was_imported(key) => {
                 change.set.remove(*key);
                 differences.note(format!(
                     "the metadata key {key} of {path} was changed in this cluster, and stays so"
@@ -88,21 +113,68 @@ pub(super) fn merge(
                     "the metadata key {key} of {path} changes from {own:?} to {text:?}"
                 ));
             }
-            Some(_) if !is_unchanged_here => {
-                change.set.remove(*key);
-                origin.entries_hash.clone_from(&imported_hash);
-                differences.conflict(format!(
-                    "the metadata key {key} of {path} differs, and both clusters have changed its metadata; make it the \
-                     same in both: symbolon metadata set"
-                ));
-            }
+            _ if imported_hash.is_none() => {}
+            _ if restore_reason.is_some() => conflicts.extend(restore_reason.map(|reason| (*key, reason))),
+            _ if imported.is_none() => conflicts.push((key, "both clusters have changed its metadata")),
             _ => {}
         }
     }
-    MetadataChange {
+    for key in &suspects {
+        differences.conflict(format!(
+            "the other cluster may have removed the metadata key {key} of {path}; remove it here, or to keep it: symbolon \
+             metadata set {path} {}={}",
+            origin::CHECKED_KEY,
+            stored.latest
+        ));
+    }
+    for (key, reason) in &conflicts {
+        change.set.remove(*key);
+        differences.conflict(format!(
+            "the metadata key {key} of {path} differs, and {reason}; make it the same in both: symbolon metadata set"
+        ));
+    }
+    let has_conflict = !conflicts.is_empty() || !suspects.is_empty();
+    if has_conflict {
+        // The next import must find the same conflicts, although the other entries are written.
+        let with_written = imported.map(|mut entries| {
+            entries.extend(theirs.iter().filter(|(key, _)| change.set.contains_key(**key)));
+            hash(&entries)
+        });
+        (origin.entries_hash, origin.restored_ms) = (with_written.or(imported_hash), checked_restore);
+    }
+    let change = MetadataChange {
         set: change.set,
         ..MetadataChange::default()
-    }
+    };
+    Merged { change, has_conflict }
+}
+
+/// Returns the entries of the last import, which has recorded only their hash. Returns `None` if this cluster has changed
+/// the text of one since.
+fn find_imported<'a>(ours: &Entries<'a>, theirs: &Entries<'a>, imported_hash: &str) -> Option<Entries<'a>> {
+    let mut all = theirs.clone();
+    all.extend(ours);
+    let is_shared = |key: &str| ours.contains_key(key) && theirs.contains_key(key);
+    let uncertain: Vec<&str> = all.keys().copied().filter(|key| !is_shared(key)).collect();
+    let with_only = |is_kept: &dyn Fn(usize) -> bool| {
+        let mut entries = all.clone();
+        entries.retain(|key, _| uncertain.iter().position(|other| other == key).is_none_or(is_kept));
+        entries
+    };
+    let subset_count = 1_u32 << uncertain.len().min(UNCERTAIN_KEYS_MAX);
+    let subsets =
+        (0..subset_count).map(|bits| with_only(&|position| position < UNCERTAIN_KEYS_MAX && bits >> position & 1 == 1));
+    let mut candidates = [ours.clone()].into_iter().chain(subsets);
+    candidates.find(|entries| hash(entries) == imported_hash)
+}
+
+/// Returns whether `stored` already has the entries that `change` sets.
+pub(super) fn is_applied(change: &MetadataChange, stored: &v1::MetadataReply) -> bool {
+    let is_stored = |(key, text): (&String, &String)| {
+        let mut entries = stored.custom.iter();
+        entries.any(|entry| entry.key == *key && entry.text == *text)
+    };
+    change.set.iter().all(is_stored)
 }
 
 /// Names the settings that differ, which an import does not overwrite. An interrupted import leaves such differences too.
@@ -177,6 +249,7 @@ mod tests {
             }
         };
         v1::MetadataReply {
+            latest: 1,
             custom: entries.split_whitespace().map(entry).collect(),
             ..v1::MetadataReply::default()
         }
@@ -192,15 +265,20 @@ mod tests {
             ("a=1", "", None, false),
             ("a=2", "a=2", Some("2"), false),
             ("a=2", "a=own", None, true),
+            ("", "a=1", None, true),
+            ("b=1", "a=1 c=1", None, true),
+            ("", "c=1", None, true),
+            ("", "c=1 import-checked=1", None, false),
+            ("a=2", "", None, true),
+            ("a=1 b=1", "", None, false),
         ] {
             let (imported, mut differences) = (secret("a=1"), Differences::default());
             let mut origin = Origin::of(None, &imported);
-            merge(&path, (&imported, None), &mut origin, &mut differences);
-            let first_hash = origin.entries_hash.clone();
-            let change = merge(
+            merge(&path, (&imported, None), (&mut origin, None), &mut differences);
+            let Merged { change, .. } = merge(
                 &path,
                 (&secret(theirs), Some(&secret(ours))),
-                &mut origin,
+                (&mut origin, None),
                 &mut differences,
             );
             let found = (
@@ -208,10 +286,46 @@ mod tests {
                 differences.require_no_conflicts().is_err(),
             );
             assert_eq!(found, (expected, has_conflict), "{theirs} into {ours}");
-            assert!(
-                !has_conflict || origin.entries_hash == first_hash,
-                "the next import must see the conflict too"
+            let mut written = secret(ours);
+            written.custom.retain(|entry| !change.set.contains_key(&entry.key));
+            written.custom.extend(
+                change
+                    .set
+                    .into_iter()
+                    .map(|(key, text)| v1::MetadataEntry { key, text }),
             );
+            let mut next = Differences::default();
+            merge(&path, (&secret(theirs), Some(&written)), (&mut origin, None), &mut next);
+            assert_eq!(
+                next.has_conflicts(),
+                has_conflict,
+                "the next import of {theirs} into {ours}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_conflict_outlasts_the_import_of_other_entries_and_values() {
+        let path = symbolon_cli_common::session::secret_path("prod/key").unwrap();
+        for (theirs, written, restored_ms) in [("b=2", "a=1 b=2", None), ("a=0 b=1", "a=1 b=1", Some(1_000))] {
+            let imported = secret("a=1 b=1");
+            let mut origin = Origin::of(None, &imported);
+            merge(
+                &path,
+                (&imported, None),
+                (&mut origin, None),
+                &mut Differences::default(),
+            );
+            for ours in [imported, secret(written)] {
+                let mut differences = Differences::default();
+                let Merged { change, .. } = merge(
+                    &path,
+                    (&secret(theirs), Some(&ours)),
+                    (&mut origin, restored_ms),
+                    &mut differences,
+                );
+                assert!(differences.has_conflicts() && !change.set.contains_key("a"), "{theirs}");
+            }
         }
     }
 
@@ -219,11 +333,11 @@ mod tests {
     fn the_summary_of_a_rotation_is_never_a_conflict() {
         let path = symbolon_cli_common::session::secret_path("rotation/secrets/prod/key").unwrap();
         let (mut origin, mut differences) = (Origin::of(None, &secret("")), Differences::default());
-        merge(&path, (&secret("due=1"), None), &mut origin, &mut differences);
-        let change = merge(
+        merge(&path, (&secret("due=1"), None), (&mut origin, None), &mut differences);
+        let Merged { change, .. } = merge(
             &path,
             (&secret("due=2"), Some(&secret("due=3"))),
-            &mut origin,
+            (&mut origin, None),
             &mut differences,
         );
         assert!(change.set.is_empty() && differences.is_empty());

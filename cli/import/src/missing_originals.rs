@@ -10,23 +10,23 @@ use symbolon_recovery::revocation::describe_versions;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
-use crate::cluster::Source;
 use crate::differences::Differences;
 use crate::origin::{self, CHECKED_KEY, ImportedVersion};
+use crate::source_cluster::Source;
 use crate::versions::is_displaced;
 
-/// Names what this cluster has below `folder`, and `source` lacks. If that was restored at `restored_ms`, it may have
+/// Names what this cluster has below `folder`, and `source` lacks. If that was restored, it may have
 /// forgotten a version that was imported and then destroyed.
 pub(super) async fn report(
     client: &Client,
     folder: &str,
-    (source, restored_ms): (&Source, Option<u64>),
+    source: &Source,
     differences: &mut Differences,
 ) -> Result<(), Error> {
     let listed = match while_waiting("listing", client.secrets_below(folder)).await {
         Err(error) if error.code == Code::Denied => {
             let text = "you may not list the secrets that exist only in this cluster";
-            match restored_ms {
+            match source.restored_ms {
                 Some(_) => differences.conflict(format!("{text}, and the other one may have lost some in its restore")),
                 None => differences.note(text),
             }
@@ -38,7 +38,10 @@ pub(super) async fn report(
         differences.note(format!("{path} exists only in this cluster"));
     }
     // A secret whose metadata cannot be read would seem lost.
-    let Some(restored_ms) = restored_ms.filter(|_| source.secrets.len() == source.targets.len()) else {
+    let Some(restored_ms) = source
+        .restored_ms
+        .filter(|_| source.secrets.len() == source.targets.len())
+    else {
         return Ok(());
     };
     let originals = source.secrets.iter().map(|secret| &secret.metadata);

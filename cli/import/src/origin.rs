@@ -7,7 +7,7 @@ use symbolon_cli_common::marks::IMPORTED_FROM_KEY;
 use symbolon_client::v1;
 use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
 
-/// The key of the metadata entry. Its text is the other secret's id, `cluster=ID`, `entries=HASH`, and pairs such as
+/// The key of the metadata entry. Its text is the other secret's id, `cluster=ID`, `entries=HASH`, `restored=TIME`, and pairs such as
 /// `7.CREATED=2`. A restored cluster reuses version numbers, so each one comes with its time of creation, in hexadecimal
 /// milliseconds.
 pub(super) const METADATA_KEY: &str = IMPORTED_FROM_KEY;
@@ -27,6 +27,8 @@ pub(super) struct Origin {
     pub(super) cluster: Option<String>,
     /// The hash of the other secret's metadata entries when they were last imported.
     pub(super) entries_hash: Option<String>,
+    /// The time of the other cluster's last restore after which the entries were compared without a conflict.
+    pub(super) restored_ms: Option<u64>,
     /// The version in the other cluster, by the version in this one.
     pub(super) source_versions: BTreeMap<u64, u64>,
     /// The time at which each version was created in the other cluster, by its number there.
@@ -54,6 +56,10 @@ fn field<'a>(pairs: &'a str, name: &str) -> Option<&'a str> {
     pairs
         .split(' ')
         .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+}
+
+fn restore_time(pairs: &str) -> Option<u64> {
+    u64::from_str_radix(field(pairs, "restored")?, 16).ok()
 }
 
 /// One imported version.
@@ -106,6 +112,7 @@ impl Origin {
         Self {
             source_versions: pairs.split(' ').filter_map(parse_pair).map(with_original).collect(),
             entries_hash: field(pairs, "entries").map(str::to_owned),
+            restored_ms: restore_time(pairs),
             cluster: field(pairs, "cluster").map(str::to_owned),
             created_ms,
             secret_id,
@@ -117,10 +124,10 @@ impl Origin {
         self.created_ms.get(&source_version).copied().unwrap_or_default()
     }
 
-    /// Returns whether `stored` already records this origin's hash of the metadata entries.
+    /// Returns whether `stored` already records what this origin knows about the metadata entries.
     pub(super) fn has_same_entries_hash_as(&self, stored: &v1::MetadataReply) -> bool {
         let pairs = recorded_pairs(stored, &self.secret_id).unwrap_or_default();
-        field(pairs, "entries") == self.entries_hash.as_deref()
+        field(pairs, "entries") == self.entries_hash.as_deref() && restore_time(pairs) == self.restored_ms
     }
 
     /// Returns the text of the metadata entry. It leaves out the oldest versions if they do not fit.
@@ -128,6 +135,7 @@ impl Origin {
         let mut text = self.secret_id.clone();
         text.extend(self.cluster.iter().map(|cluster| format!(" cluster={cluster}")));
         text.extend(self.entries_hash.iter().map(|hash| format!(" entries={hash}")));
+        text.extend(self.restored_ms.map(|time_ms| format!(" restored={time_ms:x}")));
         for (version, source_version) in self.source_versions.iter().rev() {
             let created_ms = self.created_ms(*source_version);
             let pair = format!(" {source_version}.{created_ms:x}={version}");

@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::say;
 use symbolon_client::{Client, v1};
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
+use symbolon_policy::{PolicySet, Source};
 
 use crate::comparison::Comparison;
 use crate::differences::Differences;
@@ -67,6 +69,18 @@ impl PolicyHistory {
         texts
     }
 
+    /// Returns the name of a file that once had the last of `texts`, unless some file still has that text.
+    fn withdrawn_file_with(&self, texts: &[Option<Hash>]) -> Option<&str> {
+        let text = texts.last()?.as_ref()?;
+        let mut names = self
+            .versions
+            .iter()
+            .map(|files| files.iter().find(|(_, hash)| *hash == text));
+        let current = names.next()?;
+        let (name, _) = names.flatten().next().filter(|_| current.is_none())?;
+        Some(name)
+    }
+
     fn shares_a_file_with(&self, other: &Self) -> bool {
         let own_files: BTreeSet<_> = self.versions.iter().flatten().collect();
         other.versions.iter().flatten().any(|file| own_files.contains(&file))
@@ -97,7 +111,10 @@ pub(super) async fn compare(
     record_absent_files(&mut comparison.last_import, [&theirs, &ours]);
     let merged = if previous == 0 || theirs == ours {
         for (subject, value) in theirs.keys().map(|name| recorded(name, &theirs)) {
-            comparison.last_import.plan(&subject, &value);
+            match previous {
+                0 => comparison.last_import.plan(&subject, &value),
+                _ => drop(comparison.last_import.compare(&subject, &value, &value)),
+            }
         }
         theirs
     } else {
@@ -108,6 +125,7 @@ pub(super) async fn compare(
         return Ok(None);
     }
 
+    report_invalid(&merged, &mut comparison.differences);
     report_namesakes((&merged, &ours), namesakes, &mut comparison.differences);
     let needs_signatures = previous != 0 && comparison.new.operators().await?.policy_signatures > 1;
     if !comparison.may_add || needs_signatures {
@@ -139,6 +157,16 @@ pub(super) async fn compare(
         previous,
         sources: sources.collect(),
     }))
+}
+
+/// Reports files that are valid in their own clusters, but not together, for example because two policies have one id.
+fn report_invalid(merged: &Files, differences: &mut Differences) {
+    let sources = merged.clone().into_iter().map(|(name, text)| Source { name, text });
+    if let Err(error) = PolicySet::compile(&sources.collect::<Vec<_>>()) {
+        differences.permission_conflict(format!(
+            "the policies of the two clusters cannot be combined, so change those of this one: {error}"
+        ));
+    }
 }
 
 /// Records that both clusters have removed a file, so that adding it again counts as a change.
@@ -190,6 +218,12 @@ async fn fetch_related_histories(
                 .next("upgrade those nodes; or use --secrets-only, and merge them: symbolon --context OLD policy show --text"),
         );
     }
+    if comparison.may_add && !is_related && !comparison.is_held_back {
+        say(
+            "warning: this cluster keeps its own policies, which may allow operators more than the other one does; \
+             remove them before you add operators: symbolon policy apply",
+        );
+    }
     Ok([old_history, new_history])
 }
 
@@ -216,12 +250,27 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
         let is_own = has_record && changed == Changed::Unknown && !our_texts.is_empty();
         let is_only_here = their_texts.is_empty() && (!old.is_unknown || is_own);
 
+        let is_first_policy = !has_record && permits_only_operators(&new.current);
+        let conflict = format!(
+            "the policy file {name} differs, and {}; make it the same in both (symbolon policy show --text)",
+            changed.describe_conflict()
+        );
         if changed == Changed::Nowhere {
             continue;
+        } else if changed == Changed::MaybeRestored {
+            differences.permission_conflict(conflict);
         } else if changed == Changed::There || may_be_imported && !has_had_theirs && !is_own {
             last_import.plan(&subject, &theirs);
             merged.remove(name);
             merged.extend(old.current.get(name).map(|text| (name.clone(), text.clone())));
+        } else if let Some(original) = old
+            .withdrawn_file_with(&our_texts)
+            .filter(|_| is_only_here && !is_first_policy)
+        {
+            differences.permission_conflict(format!(
+                "the policy file {name} is a copy of {original}, which the other cluster has changed or removed; do the \
+                 same here: symbolon policy apply"
+            ));
         } else if is_only_here {
             differences.note(format!("the policy file {name} exists only in this cluster"));
         } else if has_had_theirs && !may_be_imported && changed != Changed::Both {
@@ -229,10 +278,7 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
                 "the policy file {name} was changed or removed in this cluster, and stays so"
             ));
         } else {
-            differences.permission_conflict(format!(
-                "the policy file {name} differs, and both clusters may have changed it; make it the same in both \
-                 (symbolon policy show --text)"
-            ));
+            differences.permission_conflict(conflict);
         }
     }
     merged
@@ -286,6 +332,24 @@ mod tests {
                 differences.has_outdated_permissions,
             );
             assert_eq!(found, (expected, has_conflict), "{old:?} into {new:?}");
+        }
+    }
+
+    #[test]
+    fn a_renamed_copy_of_a_removed_file_is_a_conflict() {
+        for (old, has_conflict) in [(&["1", ""][..], true), (&["1"], false), (&["2", ""], false)] {
+            let mut renamed = PolicyHistory::default();
+            let file = v1::PolicySource {
+                name: "b.cedar".to_owned(),
+                text: "1".to_owned(),
+            };
+            renamed.add_earlier_version(std::slice::from_ref(&file));
+            renamed.current = files(&[file]);
+            let mut differences = Differences::default();
+            let mut last_import = LastImport::default();
+            last_import.compare("policies/a.cedar", b"text 1", b"text 1");
+            merge(&[history(old), renamed], &mut last_import, &mut differences);
+            assert_eq!(differences.has_outdated_permissions, has_conflict, "{old:?}");
         }
     }
 

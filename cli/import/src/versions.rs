@@ -6,10 +6,10 @@ use symbolon_data::erase::values_folder_of_key;
 use symbolon_recovery::revocation::{Revocation, describe_versions};
 use symbolon_wire::path::Path;
 
-use crate::cluster::SourceSecret;
 use crate::differences::Differences;
 use crate::metadata;
 use crate::origin::{self, CHECKED_KEY, Origin};
+use crate::source_cluster::SourceSecret;
 
 /// How far the dates of a copy and its original may be off, because each cluster has its own log time.
 const CLOCK_TOLERANCE_MS: u64 = 60_000;
@@ -161,13 +161,25 @@ pub(super) fn is_copy_of(
     true
 }
 
-/// Returns whether `latest` was imported before, and must not be imported again. If so, this says why.
+/// Returns whether this cluster has moved on from `latest`, so that it must not be imported. If so, this says why.
 pub(super) fn is_superseded(
     (path, latest): (&str, &Opened),
     stored: &v1::MetadataReply,
-    origin: &Origin,
+    (origin, restored_ms): (&Origin, Option<u64>),
     differences: &mut Differences,
 ) -> bool {
+    let current = stored.versions.last().filter(|current| !current.deleted);
+    if let Some(current) = current
+        && origin.source_versions.get(&current.version) > Some(&latest.version)
+        && Some(origin.created_ms(latest.version)) < restored_ms
+    {
+        differences.note(format!(
+            "{path} keeps its version {}, because the other cluster has an older value since its restore; store the \
+             right one there",
+            current.version
+        ));
+        return true;
+    }
     let Some(copy) = superseded_copy(latest, stored, origin) else {
         return false;
     };

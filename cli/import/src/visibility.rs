@@ -4,12 +4,11 @@
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{printable, say};
 use symbolon_client::{Client, Code};
-use symbolon_policy::{Action, Effect, PolicySet, Principal, PrincipalKind, Source};
+use symbolon_policy::{Action, Effect, PolicySet, Principal, PrincipalKind, Rule, Source};
 
 const ADVICE: &str = "secrets that you may not list are not imported, and nothing names them";
 
-/// Prints a warning unless the policies let the client list everything. If only `folder` is imported, permissions may
-/// well be limited to it, so only `forbid` policies are reported.
+/// Prints a warning unless the policies let the client list everything in `folder`.
 pub(super) async fn warn_of_hidden_secrets(old: &Client, folder: &str) -> Result<(), Error> {
     let (policies, principals) = match (old.policies().await, old.principals().await) {
         (Err(error), _) | (_, Err(error)) if error.code == Code::Denied => {
@@ -50,9 +49,14 @@ pub(super) async fn warn_of_hidden_secrets(old: &Client, folder: &str) -> Result
         )));
     }
     let mut permits = rules.iter().filter(|rule| rule.policy.effect == Effect::Permit);
-    if folder.is_empty() && !permits.any(|rule| !rule.conditional && rule.covers_every_resource) {
+    let covers_folder = |rule: &Rule| {
+        let ancestors = folder.match_indices('/').map(|(end, _)| &folder[..end]);
+        let mut folders = ancestors.chain([folder]);
+        rule.covers_every_resource || folders.any(|folder| rule.resource.ends_with(&format!(" in Folder::{folder:?}")))
+    };
+    if !permits.any(|rule| !rule.conditional && covers_folder(rule)) {
         say(&format!(
-            "warning: no policy of the other cluster lets you list everything; {ADVICE}"
+            "warning: no policy of the other cluster lets you list everything that is to be imported; {ADVICE}"
         ));
     }
     Ok(())

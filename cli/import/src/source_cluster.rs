@@ -1,0 +1,87 @@
+//! Reads the secrets of the cluster to import from.
+
+use std::collections::BTreeSet;
+
+use symbolon_cli_common::bulk_write::{self, combine_failures};
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::secret_path;
+use symbolon_client::{Client, Opened, v1};
+use symbolon_data::erase::values_folder_of_key;
+use symbolon_wire::Code;
+use symbolon_wire::path::Path;
+
+const READ_PURPOSE: &str = "import into another cluster";
+
+/// A secret of the other cluster.
+pub(super) struct SourceSecret {
+    /// Its path in this cluster.
+    pub(super) target: Path,
+    pub(super) metadata: v1::MetadataReply,
+    /// Its latest version, unless that is deleted, destroyed or expired, or cannot be read.
+    pub(super) latest: Option<Opened>,
+    /// Why its latest version cannot be read, although it has not been revoked.
+    pub(super) read_error: Option<Error>,
+}
+
+/// The secrets of the other cluster.
+pub(super) struct Source {
+    /// The beginning of its id, as the origin of a secret records it.
+    pub(super) cluster: String,
+    /// When it was last restored as a whole, in Unix milliseconds.
+    pub(super) restored_ms: Option<u64>,
+    pub(super) secrets: Vec<SourceSecret>,
+    /// The paths in this cluster of all its secrets, including those whose metadata cannot be read.
+    pub(super) targets: BTreeSet<Path>,
+    /// Why some cannot be read. No value is written then, but the revocations still apply.
+    pub(super) error: Option<Error>,
+}
+
+/// Reads all secrets below `folder` from the cluster to import from. If `to` is given, it replaces `folder` in their
+/// paths.
+pub(super) async fn read(
+    client: &Client,
+    (folder, to): (&str, Option<&str>),
+    restored_ms: Option<u64>,
+) -> Result<Source, Error> {
+    let paths = while_waiting("listing", client.secrets_below(folder)).await?;
+    let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
+    let results = while_waiting("reading", client.get_many(&names, READ_PURPOSE)).await;
+    let metadata = while_waiting("reading", bulk_write::fetch_metadata(client, &names)).await;
+    let (mut secrets, mut targets, mut failures) = (Vec::new(), BTreeSet::new(), Vec::new());
+    for ((path, mut result), metadata) in paths.iter().zip(results).zip(metadata) {
+        // The latest version of a person's key may not be the one that counts.
+        if values_folder_of_key(path.as_str()).is_some() && result.as_ref().is_ok_and(|key| key.version != 1) {
+            result = symbolon_data::read_key(client, path.as_str(), READ_PURPOSE).await;
+        }
+        let read_error = result
+            .as_ref()
+            .err()
+            .filter(|error| error.code != Code::NotFound)
+            .cloned();
+        // Nobody can ever read a value whose fragments are lost, so it must not keep the others from being imported.
+        let failure = read_error.clone().filter(|error| !error.are_fragments_lost());
+        failures.extend(failure.or(metadata.as_ref().err().cloned()).map(|error| (path, error)));
+        let target = match to {
+            Some(to) => {
+                let relative = path.as_str().strip_prefix(folder).unwrap_or(path.as_str());
+                secret_path(&format!("{to}/{}", relative.trim_start_matches('/')))?
+            }
+            None => path.clone(),
+        };
+        targets.insert(target.clone());
+        secrets.extend(metadata.map(|metadata| SourceSecret {
+            target,
+            metadata,
+            latest: result.ok(),
+            read_error,
+        }));
+    }
+    Ok(Source {
+        restored_ms,
+        cluster: hex::encode(&client.roster().cluster.bytes()[..4]),
+        secrets,
+        targets,
+        error: combine_failures(failures, paths.len()),
+    })
+}
