@@ -342,6 +342,11 @@ async fn recover_names_the_suspensions_of_a_rekeyed_agent_and_ignores_an_earlier
     (0..40).for_each(|_| world.put("prod/lost", b"value"));
     world.ok(&["agent", "remove", "reused"]);
     world.export_after("removeAgent", "first").await;
+    let log_time_ms = async |world: &World| {
+        let status = world.cluster.operator().await.unwrap().node_status(1).await;
+        status.unwrap().log_time_ms
+    };
+    let exported_ms = log_time_ms(&world).await;
     NODES.into_iter().for_each(|node| world.restore(node));
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
     world.wait_until_log_time_catches_up().await;
@@ -361,6 +366,11 @@ async fn recover_names_the_suspensions_of_a_rekeyed_agent_and_ignores_an_earlier
     }
     world.expect_exit(0, "symbolon recover --done; rm reused*");
 
+    // An earlier loss is recognized by its dates, and a restore has set log time back.
+    eventually("log time has passed the export", async || {
+        log_time_ms(&world).await > exported_ms + 2_000
+    })
+    .await;
     world.add_bots(&["reused"]);
     world.wait_for_replication();
     NODES.into_iter().for_each(|node| world.back_up(node));
