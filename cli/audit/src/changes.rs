@@ -118,6 +118,11 @@ pub enum Effect<'a> {
 }
 
 impl Change {
+    /// Returns whether both changes have applied the same signed request.
+    pub fn is_same_request(&self, other: &Self) -> bool {
+        self.request_hash == other.request_hash
+    }
+
     /// Returns the change that an entry records, or `None` for the entry of a request or of a denied change.
     #[must_use]
     pub fn of(leaf: &AuditLeaf) -> Option<Self> {

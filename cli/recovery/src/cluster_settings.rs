@@ -58,8 +58,7 @@ pub(crate) async fn plan(
                         true => "unless the later change of its metadata has repeated it, do so",
                         false => "repeat it",
                     };
-                    let reason =
-                        "policies may depend on metadata, and versions that a lower --max-versions destroyed are back";
+                    let reason = "metadata may restrict how a key is used, and versions that a lower --max-versions destroyed are back";
                     plan.report(change, &format!("{step}, because {reason}: symbolon metadata set"));
                 }
             }

@@ -226,7 +226,11 @@ enum Fate {
 /// `limit` is the number of versions that the secret keeps, or 0.
 fn fate_of(version: &v1::VersionInfo, limit: u64, lost: &[&Change], later: &[&Change]) -> Fate {
     let number = version.version;
-    if later.iter().any(|change| change.effect() == Effect::Written(number)) {
+    // A false leader can apply the same request in both histories.
+    let is_new_write = |change: &&Change| {
+        change.effect() == Effect::Written(number) && !lost.iter().any(|lost| lost.is_same_request(change))
+    };
+    if later.iter().any(is_new_write) {
         return Fate::Wanted;
     }
     let existed_then =
@@ -314,5 +318,32 @@ fn plan_versions(
              {path} --versions N"
         );
         plan.advise(path, advice);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_that_both_histories_have_hides_no_lost_destruction() {
+        let change = |action: &str, state_index, request| {
+            let leaf = v1::AuditLeaf {
+                state_index,
+                version: 2,
+                action: action.to_owned(),
+                allowed: true,
+                request_hash: vec![request].into(),
+                ..v1::AuditLeaf::default()
+            };
+            Change::of(&leaf).unwrap()
+        };
+        let version = v1::VersionInfo {
+            version: 2,
+            ..v1::VersionInfo::default()
+        };
+        let lost = [&change("write", 5, 1), &change("destroy", 6, 2)];
+        let fate = |request| fate_of(&version, 0, &lost, &[&change("write", 4, request)]);
+        assert!(fate(1) == Fate::Destroyed && fate(3) == Fate::Wanted);
     }
 }
