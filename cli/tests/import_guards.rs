@@ -109,6 +109,7 @@ async fn what_a_restored_cluster_has_forgotten_is_a_conflict() {
     assert!(!new.can_read(&old.path("forgotten"), "prod/key"));
     new.expect_exit(0, "symbolon agent remove forgotten");
     new.expect_exit(0, IMPORT);
+    new.expect_exit(7, "symbolon get prod/rolled-back --reveal");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -190,6 +191,25 @@ async fn a_change_in_this_cluster_hides_no_restriction_in_the_other() {
     assert!(new.ok(&["metadata", "get", "prod/key"]).contains("clinic"));
     assert_eq!(new.ok(&["get", "prod/key"]), "own value");
     new.expect_output(0, IMPORT, "nothing to write");
+
+    // Each cluster has its own value, so only the metadata that restricts follows.
+    old.put("prod/api", b"first");
+    new.expect_exit(0, IMPORT);
+    new.put("prod/api", b"own value");
+    old.put("prod/api", b"other vendor");
+    old.ok(&["metadata", "set", "prod/api", "data=clinic", "hosts=other.example"]);
+    for _ in 0..2 {
+        new.expect_output(8, IMPORT, "the metadata key hosts of prod/api differs");
+        let metadata = new.ok(&["metadata", "get", "prod/api"]);
+        assert!(
+            metadata.contains("clinic") && !metadata.contains("other.example"),
+            "{metadata}"
+        );
+    }
+    old.ok(&["delete", "prod/api", "--versions", "2"]);
+    new.ok(&["metadata", "set", "prod/api", "--remove", "data"]);
+    new.expect_output(8, IMPORT, "symbolon metadata set prod/api data=clinic");
+    new.ok(&["metadata", "set", "prod/api", "data=clinic", "import-checked=2"]);
 
     old.put("prod/shared", b"first");
     old.ok(&["metadata", "set", "prod/shared", "approved=yes"]);

@@ -12,3 +12,9 @@ pub const PROXY_MARK: &str = "run --proxy";
 
 /// The metadata key under which an import records which versions of a secret are copies from another cluster.
 pub const IMPORTED_FROM_KEY: &str = "imported-from";
+
+/// The metadata key that lists the hosts to which a project's files may send a proxied key.
+pub const HOSTS_KEY: &str = "hosts";
+
+/// The metadata key with which a secret names the rule set for the personal data that it gives access to.
+pub const RULE_SET_KEY: &str = "data";

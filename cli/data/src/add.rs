@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use symbolon_cli_common::confirmation::{confirm, read_answer};
 use symbolon_cli_common::failure::{Error, file, usage};
+use symbolon_cli_common::marks::RULE_SET_KEY;
 use symbolon_cli_common::output::{Record, printable, say, say_next};
 use symbolon_cli_common::session::secret_path;
 use symbolon_cli_common::settings::Settings;
@@ -16,7 +17,7 @@ use symbolon_tokenizer::{FHIR_RULES, Lookups, RecordReader, Rule, Rules, Tokeniz
 use symbolon_wire::Code;
 
 use crate::input::Input;
-use crate::rule_set::{METADATA_KEY, StoredKeys, parse_rules};
+use crate::rule_set::{StoredKeys, parse_rules};
 use crate::session::refused;
 use crate::{RuleSet, rule_set_of_secret};
 
@@ -126,7 +127,7 @@ pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), 
     };
     client.put(&rules_path, rules.to_toml().as_bytes(), options).await?;
     let change = MetadataChange {
-        set: [(METADATA_KEY.to_owned(), rule_set.to_string())].into(),
+        set: [(RULE_SET_KEY.to_owned(), rule_set.to_string())].into(),
         ..MetadataChange::default()
     };
     for path in &add.key {

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::marks::RULE_SET_KEY;
 use symbolon_cli_common::output::{printable, say};
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, PutOptions};
@@ -14,9 +15,6 @@ use symbolon_tokenizer::{Keys, PersonToken, Rules};
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
-
-/// The metadata key with which a secret names the rule set for the data that it gives access to.
-pub(crate) const METADATA_KEY: &str = "data";
 
 /// The name of a rule set.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -231,16 +229,16 @@ pub async fn rule_set_of_secret(client: &Client, path: &str) -> Result<Option<Ru
         Err(error) if matches!(error.code, Code::Denied | Code::ApprovalMissing | Code::NotFound) => return Ok(None),
         Err(error) => return Err(error),
     };
-    let Some(entry) = metadata.custom.iter().find(|entry| entry.key == METADATA_KEY) else {
+    let Some(entry) = metadata.custom.iter().find(|entry| entry.key == RULE_SET_KEY) else {
         return Ok(None);
     };
     entry.text.parse().map(Some).map_err(|reason| {
         usage(format!(
-            "the metadata '{METADATA_KEY}' of {path} must name a rule set for personal data"
+            "the metadata '{RULE_SET_KEY}' of {path} must name a rule set for personal data"
         ))
         .because(reason)
         .next(format!(
-            "symbolon metadata set {path} {METADATA_KEY}=NAME, or remove that entry"
+            "symbolon metadata set {path} {RULE_SET_KEY}=NAME, or remove that entry"
         ))
     })
 }

@@ -132,6 +132,17 @@ async fn write_permissions(
     issuers: Vec<v1::SetIssuer>,
     policies: Option<v1::SetPolicies>,
 ) -> Result<(), Error> {
+    // The jobs of a new issuer must not meet the old policies, which may mean another issuer of that name.
+    let (new_issuers, changed_issuers) = issuers.into_iter().partition(|issuer| issuer.previous == 0);
+    write_issuers(client, changed_issuers).await?;
+    if let Some(v1::SetPolicies { previous, sources }) = policies {
+        let result = while_waiting("writing the policies", client.set_policies(Some(previous), sources)).await;
+        result.map_err(with_signature_advice)?;
+    }
+    write_issuers(client, new_issuers).await
+}
+
+async fn write_issuers(client: &Client, issuers: Vec<v1::SetIssuer>) -> Result<(), Error> {
     for issuer in issuers {
         let name = printable(&issuer.name);
         let result = while_waiting("adding issuers", client.set_issuer(issuer)).await;
@@ -139,10 +150,6 @@ async fn write_permissions(
         say(&format!(
             "added the issuer {name}; if its jobs use the cluster as their token audience, change it to this one"
         ));
-    }
-    if let Some(v1::SetPolicies { previous, sources }) = policies {
-        let result = while_waiting("writing the policies", client.set_policies(Some(previous), sources)).await;
-        result.map_err(with_signature_advice)?;
     }
     Ok(())
 }

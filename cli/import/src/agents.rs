@@ -249,13 +249,17 @@ impl AgentComparison<'_, '_> {
     fn compare_part(&mut self, part: Part, agent: &v1::Principal, original: &v1::Principal) -> Changed {
         let (subject, last_import) = (part.subject(agent), &mut self.shared.last_import);
         let changed = last_import.compare(&subject, &part.value(agent), &part.value(original));
-        let changed = changed.refined_by(agent.revision, original.revision);
+        let changed = last_import
+            .allow_for_restore(&subject, changed)
+            .refined_by(agent.revision, original.revision);
         // Both clusters may have granted the same, and only the other one has taken it back. Keys never return.
         let may_be_undone = part != Part::Keys && last_import.may_have_changed_back(&subject, original.revision);
         if changed == Changed::Here && may_be_undone && self.may_restrict(part, agent, original) {
             return Changed::Both;
         }
-        self.shared.last_import.note_revision(&subject, original.revision);
+        if matches!(changed, Changed::Nowhere | Changed::Here) {
+            self.shared.last_import.note_revision(&subject, original.revision);
+        }
         changed
     }
 
@@ -347,9 +351,9 @@ impl AgentComparison<'_, '_> {
         let names = parts.iter().map(|part| part.name()).collect::<Vec<_>>().join(" and ");
         if !parts.is_empty() && self.may_change {
             for part in &parts {
-                self.shared
-                    .last_import
-                    .plan(&part.subject(agent), &part.value(original));
+                let (subject, last_import) = (part.subject(agent), &mut self.shared.last_import);
+                last_import.plan(&subject, &part.value(original));
+                last_import.plan_revision(&subject, original.revision);
             }
             if parts.contains(&Part::Groups) || parts.contains(&Part::Description) {
                 let suspension = Revocation::suspend(agent, &v1::Suspension::default(), self.shared.now_ms);

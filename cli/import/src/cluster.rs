@@ -196,11 +196,7 @@ impl Selection {
             if merged.has_conflict {
                 differences.note(format!("{path} gets no new value while its metadata is in conflict"));
             }
-            // The metadata may restrict how this cluster's own value is used.
-            renumber_leak_marks(&mut metadata, &origin, stored);
-            let is_current = origin.has_same_entries_hash_as(stored) && metadata::is_applied(&metadata, stored);
-            if !is_current && stored.versions.iter().any(|version| !version.deleted) {
-                metadata.set.insert(origin::METADATA_KEY.to_owned(), origin.to_text());
+            if metadata::prepare_without_value((&secret.target, stored), &mut metadata, &origin, differences) {
                 self.metadata_items
                     .push(import_item(secret, latest, Some(stored), metadata));
             }
@@ -223,6 +219,11 @@ impl Selection {
         differences: &mut Differences,
     ) {
         let path = secret.target.as_str();
+        let is_own =
+            |version: &v1::VersionInfo| !version.deleted && !origin.source_versions.contains_key(&version.version);
+        if let Some(stored) = stored.filter(|stored| stored.versions.iter().any(is_own)) {
+            metadata::report_missing_rule_set(path, (&secret.metadata, stored), differences);
+        }
         match &secret.read_error {
             None => self.unreadable_paths.push(path.to_owned()),
             Some(error) if error.are_fragments_lost() => {
@@ -311,7 +312,12 @@ fn decide_write((item, change): (&mut ImportItem, &mut Change), candidate: Candi
             true => differences.note(format!("{} keeps this cluster's own key", item.path)),
             false => differences.conflict(conflict),
         }
-        *change = Change::None;
+        let prepare =
+            |metadata| metadata::prepare_without_value((&item.path, stored), metadata, &candidate.origin, differences);
+        *change = match item.metadata.as_mut().is_some_and(prepare) {
+            true => Change::Metadata,
+            false => Change::None,
+        };
         return;
     }
     record_origin((item, change), candidate, differences);

@@ -81,7 +81,7 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
                 .plan(&subject(&original), &original.encode_to_vec());
             comparison
                 .last_import
-                .note_revision(&subject(&original), original_revision);
+                .plan_revision(&subject(&original), original_revision);
             to_write.push(v1::SetIssuer { previous, ..original });
         }
     }
@@ -123,19 +123,16 @@ fn should_follow(
     comparison: &mut Comparison<'_>,
 ) -> bool {
     let name = format!("issuers/{}", issuer.name);
-    let changed = comparison
-        .last_import
-        .compare(&subject(issuer), &issuer.encode_to_vec(), &original.encode_to_vec());
-    let mut changed = changed.refined_by(revision, original_revision);
-    let last_import = &mut comparison.last_import;
-    // Both clusters may have added the same key, and only the other one has withdrawn it.
-    if changed == Changed::Here
-        && issuer.keys != original.keys
-        && last_import.may_have_changed_back(&subject(issuer), original_revision)
-    {
+    let (subject, last_import) = (subject(issuer), &mut comparison.last_import);
+    let changed = last_import.compare(&subject, &issuer.encode_to_vec(), &original.encode_to_vec());
+    let mut changed = last_import
+        .allow_for_restore(&subject, changed)
+        .refined_by(revision, original_revision);
+    // Both clusters may have made the same change, and only the other one has taken it back.
+    if changed == Changed::Here && last_import.may_have_changed_back(&subject, original_revision) {
         changed = Changed::Both;
-    } else {
-        last_import.note_revision(&subject(issuer), original_revision);
+    } else if matches!(changed, Changed::Nowhere | Changed::Here) {
+        last_import.note_revision(&subject, original_revision);
     }
     match changed {
         Changed::Nowhere => {}

@@ -79,6 +79,10 @@ pub(super) struct LastImport {
     record: Record,
     /// The values that an import which did not finish may have written.
     unfinished: BTreeMap<String, String>,
+    /// The revisions that are dealt with once this import has finished.
+    planned_revisions: BTreeMap<String, u64>,
+    /// Whether the other cluster was restored after an import, and no import has compared the clusters since.
+    is_first_after_restore: bool,
 }
 
 fn hash(value: &[u8]) -> String {
@@ -100,15 +104,28 @@ impl LastImport {
             unfinished: std::mem::take(&mut record.planned),
             record,
             path,
+            ..Self::default()
         })
     }
 
-    /// Notes that the other cluster was restored at this time.
-    pub(super) fn note_restore(&mut self, restored_ms: u64) {
+    /// Notes that the other cluster was restored at this time. `was_imported` says whether this is a repeated import.
+    pub(super) fn note_restore(&mut self, restored_ms: u64, was_imported: bool) {
         if restored_ms > self.record.restored_ms {
-            self.record.unchecked = self.subjects("").cloned().collect();
+            self.record
+                .unchecked
+                .extend(self.subjects("").cloned().collect::<Vec<_>>());
             self.record.restored_ms = restored_ms;
+            self.is_first_after_restore = was_imported;
         }
+    }
+
+    /// Corrects the result of [`Self::compare`] for a subject without a record, which a restore may have brought back.
+    pub(super) fn allow_for_restore(&mut self, subject: &str, changed: Changed) -> Changed {
+        if changed != Changed::Unknown || !self.is_first_after_restore && !self.record.unchecked.contains(subject) {
+            return changed;
+        }
+        self.record.unchecked.insert(subject.to_owned());
+        Changed::MaybeRestored
     }
 
     /// Returns whether the other cluster has changed the agent or issuer of `subject` often enough since the last import
@@ -121,6 +138,11 @@ impl LastImport {
     /// Notes the revision in the other cluster up to which the changes of `subject` are dealt with.
     pub(super) fn note_revision(&mut self, subject: &str, revision: u64) {
         self.record.revisions.insert(subject.to_owned(), revision);
+    }
+
+    /// Notes the revision that is dealt with if this import finishes.
+    pub(super) fn plan_revision(&mut self, subject: &str, revision: u64) {
+        self.planned_revisions.insert(subject.to_owned(), revision);
     }
 
     /// Returns the subjects that an import has recorded and that begin with `prefix`.
@@ -186,6 +208,7 @@ impl LastImport {
         for (subject, hash) in std::mem::take(&mut self.record.planned) {
             self.note_shared(&subject, hash);
         }
+        self.record.revisions.append(&mut self.planned_revisions);
         self.save();
     }
 }
@@ -210,13 +233,27 @@ mod tests {
     fn after_a_restore_of_the_other_cluster_nothing_follows_it_until_both_agree_again() {
         let mut last_import = LastImport::default();
         last_import.compare("groups", b"a", b"a");
-        last_import.note_restore(1_000);
+        last_import.note_restore(1_000, true);
         assert_eq!(
             last_import.compare("groups", b"a", b"b").refined_by(1, 1),
             Changed::MaybeRestored
         );
         last_import.compare("groups", b"a", b"a");
-        last_import.note_restore(1_000);
+        last_import.note_restore(1_000, true);
         assert_eq!(last_import.compare("groups", b"a", b"b"), Changed::There);
+    }
+
+    #[test]
+    fn a_subject_that_a_restore_may_have_brought_back_stays_in_doubt_although_it_has_no_record() {
+        let compare = |last_import: &mut LastImport, subject| {
+            let changed = last_import.compare(subject, b"", b"permit");
+            last_import.allow_for_restore(subject, changed)
+        };
+        let mut last_import = LastImport::default();
+        last_import.note_restore(1_000, true);
+        assert_eq!(compare(&mut last_import, "restored"), Changed::MaybeRestored);
+        last_import.is_first_after_restore = false;
+        assert_eq!(compare(&mut last_import, "restored"), Changed::MaybeRestored);
+        assert_eq!(compare(&mut last_import, "added later"), Changed::Unknown);
     }
 }

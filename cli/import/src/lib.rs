@@ -210,10 +210,12 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
     let mut is_first = false;
     if !import.secrets_only && (import.access || old.roster().cluster != client.roster().cluster) {
         let mut last_import = LastImport::read(&old, client, old_settings)?;
-        last_import.note_restore(restored_ms.unwrap_or_default());
         // Even without --access, no new value may reach an imported agent that has been revoked since.
         let has_record = last_import.has_any("");
-        if import.access || has_record || access::was_imported(&old, client).await? {
+        let was_imported =
+            has_record || (!import.access || restored_ms.is_some()) && access::was_imported(&old, client).await?;
+        last_import.note_restore(restored_ms.unwrap_or_default(), was_imported);
+        if import.access || was_imported {
             is_first = client.policies().await?.version == 0;
             let (access, differences) = AccessImport::compare(Comparison {
                 old: &old,

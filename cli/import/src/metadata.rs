@@ -1,8 +1,8 @@
 //! Decides which of a secret's settings and metadata entries an import copies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_cli_common::marks::{LEAKED_BEFORE_KEY, LEAKED_KEY};
+use symbolon_cli_common::marks::{HOSTS_KEY, LEAKED_BEFORE_KEY, LEAKED_KEY, RULE_SET_KEY};
 use symbolon_client::{MetadataChange, v1};
 use symbolon_crypto::enc::sha256;
 use symbolon_recovery::secrets::is_rotation_record;
@@ -50,7 +50,7 @@ fn hash(entries: &Entries<'_>) -> String {
 #[derive(Default)]
 pub(super) struct Merged {
     pub(super) change: MetadataChange,
-    /// Whether an entry is in conflict. Policies may depend on it, so the secret must get no new value.
+    /// Whether an entry is in conflict. It may restrict how a value is used, so the secret must get no new value.
     pub(super) has_conflict: bool,
 }
 
@@ -166,6 +166,50 @@ fn find_imported<'a>(ours: &Entries<'a>, theirs: &Entries<'a>, imported_hash: &s
         (0..subset_count).map(|bits| with_only(&|position| position < UNCERTAIN_KEYS_MAX && bits >> position & 1 == 1));
     let mut candidates = [ours.clone()].into_iter().chain(subsets);
     candidates.find(|entries| hash(entries) == imported_hash)
+}
+
+/// Completes `change` for a secret that keeps its value in this cluster, because metadata may restrict how that value is
+/// used. Returns whether it must be written.
+pub(super) fn prepare_without_value(
+    (path, stored): (&Path, &v1::MetadataReply),
+    change: &mut MetadataChange,
+    origin: &Origin,
+    differences: &mut Differences,
+) -> bool {
+    if stored.versions.iter().all(|version| version.deleted) {
+        return false;
+    }
+    renumber_leak_marks(change, origin, stored);
+    let hosts_in = |text: &str| -> BTreeSet<String> { text.split([',', ' ']).map(str::to_ascii_lowercase).collect() };
+    let own_hosts = hosts_in(comparable_entries(stored).get(HOSTS_KEY).unwrap_or(&""));
+    if (change.set.get(HOSTS_KEY)).is_some_and(|hosts| !hosts_in(hosts).is_subset(&own_hosts)) {
+        change.set.remove(HOSTS_KEY);
+        differences.conflict(format!(
+            "the metadata key {HOSTS_KEY} of {path} differs, and the new hosts may be meant for another value; make it \
+             the same in both: symbolon metadata set"
+        ));
+        // The origin stays as it is, so that the next import finds this conflict again.
+        return !is_applied(change, stored);
+    }
+    let is_current = origin.has_same_entries_hash_as(stored) && is_applied(change, stored);
+    change.set.insert(origin::METADATA_KEY.to_owned(), origin.to_text());
+    !is_current
+}
+
+/// Reports a rule set that only the other cluster applies to the secret at `path`.
+pub(super) fn report_missing_rule_set(
+    path: &str,
+    (source, stored): (&v1::MetadataReply, &v1::MetadataReply),
+    differences: &mut Differences,
+) {
+    if let Some(name) = comparable_entries(source).get(RULE_SET_KEY)
+        && !comparable_entries(stored).contains_key(RULE_SET_KEY)
+    {
+        differences.conflict(format!(
+            "this cluster's own value of {path} is used without the rule set that the other one names: symbolon metadata \
+             set {path} {RULE_SET_KEY}={name}"
+        ));
+    }
 }
 
 /// Returns whether `stored` already has the entries that `change` sets.

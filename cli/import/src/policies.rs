@@ -245,7 +245,10 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
         let mut remaining = their_texts.iter();
         let may_be_imported = our_texts.iter().all(|text| remaining.any(|other| other == text));
         let has_had_theirs = their_texts.last().is_some_and(|text| our_texts.contains(text));
-        let changed = last_import.compare(&subject, &ours, &theirs);
+        let mut changed = last_import.compare(&subject, &ours, &theirs);
+        if !their_texts.is_empty() {
+            changed = last_import.allow_for_restore(&subject, changed);
+        }
         // If imports have recorded other files, an operator has added this one, whatever its text.
         let is_own = has_record && changed == Changed::Unknown && !our_texts.is_empty();
         let is_only_here = their_texts.is_empty() && (!old.is_unknown || is_own);

@@ -168,15 +168,12 @@ pub(super) fn is_superseded(
     (origin, restored_ms): (&Origin, Option<u64>),
     differences: &mut Differences,
 ) -> bool {
-    let current = stored.versions.last().filter(|current| !current.deleted);
-    if let Some(current) = current
-        && origin.source_versions.get(&current.version) > Some(&latest.version)
+    if origin.source_versions.get(&stored.latest) > Some(&latest.version)
         && Some(origin.created_ms(latest.version)) < restored_ms
     {
         differences.note(format!(
-            "{path} keeps its version {}, because the other cluster has an older value since its restore; store the \
-             right one there",
-            current.version
+            "{path} gets no new value, because the other cluster has an older one since its restore; store the right one \
+             there"
         ));
         return true;
     }

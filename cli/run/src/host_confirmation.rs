@@ -7,6 +7,7 @@ use std::io::{self, IsTerminal};
 use symbolon_cli_common::confirmation::read_answer;
 use symbolon_cli_common::consent::Consents;
 use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::marks::HOSTS_KEY;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::{AGREED_HOSTS, Settings};
 use symbolon_client::Client;
@@ -14,9 +15,6 @@ use symbolon_proxy::apis::Site;
 use symbolon_proxy::host::HTTPS_PORT;
 
 use crate::proxy::Api;
-
-/// The metadata key that lists the hosts to which a secret may be sent.
-const HOSTS_KEY: &str = "hosts";
 
 /// Checks that an API's key may be sent to the API's hosts. This succeeds if the secret's metadata lists all of them,
 /// or if the user confirms them now or did so before.
