@@ -137,10 +137,11 @@ bench-sdk: setup
 	cargo build --release -p symbolon-python -p symbolon-nodejs
 	testing/third-party/sdk/cost target/release
 
-# The speed and the memory of `symbolon data hide`, with files of MB megabytes (1000).
+# The speed and the memory of `symbolon data hide`, with files of MB megabytes (1000) and with records at the limits.
 bench-data: setup
 	cargo build --release -p symbolon-cli -p symbolon-node --bins
 	PATH=$(CURDIR)/target/release:$$PATH testing/third-party/data/files $(MB)
+	PATH=$(CURDIR)/target/release:$$PATH testing/third-party/data/memory
 
 # How quickly the console's pages open, and its memory, with 1,000 agents, 10,000 secrets and busy audit logs.
 bench-console: setup

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Finds people's names with Microsoft's Presidio, for `--finder` (tokenization.md).
+"""Finds people's names with Microsoft's Presidio, for `--finder` (tokenization-reference.md).
 
 Usage: presidio_finder.py [EXCEPTIONS]
 

@@ -58,7 +58,7 @@ async fn the_page_about_tokenization_works_as_printed() {
         .collect();
     for expected in [
         r#""family": "TKN-"#,
-        r#""birthDate": "1974-"#,
+        r#""birthDate": "197"#,
         "Dear John Smith",
         "names",
         "erased TKN-",
@@ -76,6 +76,7 @@ async fn mistakes_are_explained_and_show_no_value() {
     fs::write(world.path("us.csv"), "id,name,dob\n1,John Smith,05/06/1980\n").unwrap();
     fs::write(world.path("us.json"), r#"{"id":1,"dob":"05/06/1980"}"#).unwrap();
     fs::write(world.path("comma.csv"), "id,name,diagnosis\n1,Smith, John,E11\n").unwrap();
+    fs::write(world.path("clerk.csv"), "id,name,user_id\n1,John Smith,7\n").unwrap();
     for (code, command, expected) in [
         (8, "add research patients.csv --yes", "exists already"),
         (2, "add other patients.csv", "add --yes"),
@@ -84,6 +85,11 @@ async fn mistakes_are_explained_and_show_no_value() {
             2,
             "add other patients.csv --rule id=keep --store --yes",
             "would log nobody",
+        ),
+        (
+            2,
+            "add other clerk.csv --yes",
+            "--rule 'user_id=person' or --rule 'id=person'",
         ),
         (2, "add other patients.csv --rule wrad=keep", "no field wrad"),
         (2, "add other patients.csv --rule ward=kept", "unknown kind"),
@@ -120,6 +126,20 @@ async fn mistakes_are_explained_and_show_no_value() {
         .map(|(old, new)| old != new)
         .collect();
     assert_eq!(changed, [false, false, false, true, false, false, false]);
+
+    // A sample undoes no earlier decision, and a set from an earlier release keeps its birthdays.
+    world.expect_exit(
+        0,
+        "symbolon data add research --replace --rule diagnosis=remove --rule seen=date --yes",
+    );
+    world.expect_exit(0, "symbolon data add research patients.csv --replace --yes");
+    assert!(!world.hidden_rows("patients.csv")[0].contains("E11.9"));
+    world.expect_exit(
+        0,
+        r#"symbolon get data/research/keys --reveal | sed 's/,"version":2//' | symbolon put data/research/keys -
+        symbolon data rekey research"#,
+    );
+    world.expect_output(0, "symbolon data hide research patients.csv", "ages are wrong");
 
     world.put("data/research/rules", b"finder = true\n[fields]\nid = 'keep'");
     world.expect_output(2, "symbolon data hide research patients.csv", "add --finder");
@@ -233,6 +253,38 @@ async fn an_erased_person_never_returns_and_a_namesake_is_unaffected() {
     world.expect_output(7, "symbolon data reveal research erased", "was erased");
     world.expect_output(0, "symbolon data reveal research namesake", "John Smith");
     world.expect_output(0, &format!("symbolon data seen research {}", ids[0]), "person erased");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_reaches_every_spelling_of_an_id_and_names_the_other_ids_of_its_records() {
+    let world = World::with_rule_set("--store --rule mrn=person").await;
+    let write = |file: &str, text: &str| fs::write(world.path(file), text).unwrap();
+    write("padded.csv", "id,name\n001,Ada\n002,Bob\nab-3,Cy\n");
+    write("plain.csv", "id,name\n1,Ada\n02,Bob\nAB-3,Cy\n4,Di\n");
+    let rows = world.hidden_rows("padded.csv");
+    write("copy", &rows.concat());
+    for person in ["1", &format!("TKN-{}", person_in(&rows[1])), "Ab-3"] {
+        world.expect_exit(0, &format!("symbolon data erase research {person} --yes"));
+    }
+    assert_eq!(
+        (
+            world.hidden_rows("padded.csv").len(),
+            world.hidden_rows("plain.csv").len()
+        ),
+        (0, 1)
+    );
+    world.expect_output(7, "symbolon data reveal research copy", "2 other people failed too");
+
+    world.expect_exit(0, "symbolon data add research --replace --rule patient=person --yes");
+    write("two.csv", "mrn,patient,name\nM-5,5,Ed\n");
+    assert_eq!(world.hidden_rows("two.csv").len(), 1);
+    world.expect_output(0, "symbolon data erase research 5 --yes", "If that is the same person");
+    assert!(world.hidden_rows("two.csv").is_empty());
+    world.expect_output(
+        7,
+        "symbolon data erase research 6 --proof proof --yes",
+        "no proof was written",
+    );
 }
 
 #[test]

@@ -130,7 +130,9 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
     let proxy = format!("--proxy|clinic=prod/clinic@127.0.0.1:{}", api.port);
     let agent = Agent::start(
         &world,
-        &format!("{proxy}|--allow|clinic=/patient/*|--allow|clinic=/notes/*|--ask-every|1s"),
+        &format!(
+            "{proxy}|--allow|clinic=/patient/*|--allow|clinic=/notes/*|--allow|clinic=/find?name=TKN-*|--ask-every|1s"
+        ),
     );
 
     let head = format!(
@@ -150,7 +152,9 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
     let (name, ssn) = (after(&response, r#""name":""#), after(&response, r#""ssn":""#));
     world.expect_output(0, "symbolon data hide research patients.csv", &format!("12345,{name},"));
     assert!(
-        response.contains("x-ratelimit-remaining: 7") && !response.contains("ward"),
+        response.contains("x-ratelimit-remaining: 7")
+            && response.contains("symbolon-removed-fields: ward ")
+            && !response.contains("\"ward"),
         "{response}"
     );
     assert!(!api.take_requests().contains("range"));
@@ -189,10 +193,22 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
         );
     }
     agent.expect(&format!("$clinic/admin/{name}"), ["403", name]);
+    agent.expect("$clinic/find?dob=1980", ["403", "the parameter 'dob'"]);
+    agent.expect("-X GET --json '{}' $clinic/find", ["403", "the parameter '(body)'"]);
     agent.expect("$clinic/patient/TKN-aaaaaaaaaaaa", ["400", "TKN-aaaaaaaaaaaa"]);
     agent.expect("-F a=b $clinic/notes/1", ["415", "JSON or a form"]);
     agent.expect("-H 'Upgrade: websocket' $clinic/patient/1", ["403", "WebSocket"]);
     assert_eq!(api.take_requests(), "");
+
+    // An API that repeats its input shows no value.
+    api.respond(
+        "200 OK\r\ncontent-type: application/json\r\netag: John Smith",
+        br#"{"diagnosis":"no JOHN+SMITH"}"#,
+    );
+    agent.expect(
+        &format!("$clinic/find?name={name}"),
+        [&format!("etag: {name}"), &format!("no {name}")],
+    );
 
     // Whatever cannot be tokenized is refused.
     let deep = "[".repeat(100) + "\"Smith\"";
@@ -227,11 +243,11 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
         (
             "302 X\r\nlocation: /patient/Smith",
             "see Smith",
-            ["302", "location: /TKN-"],
+            ["302", "location: /patient/TKN-"],
         ),
         (
             "200 OK\r\ncontent-type: text/csv; name=Smith; charset=utf-8",
-            "name,diagnosis\nSmith,the-key-of-the-clinic",
+            "id,name,diagnosis\n1,Smith,the-key-of-the-clinic",
             ["TKN-", ",****"],
         ),
     ] {
@@ -252,6 +268,8 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
         "symbolon data erase research 12345 --yes; symbolon agent suspend billing-bot other",
     );
     gets("was erased").await;
+    api.respond("200 OK\r\ncontent-type: application/json", br#"{"diagnosis":"E11.9"}"#);
+    agent.expect("$clinic/patient/012345?fields=diagnosis", ["403", "was erased"]);
     without_values(fs::read_to_string(world.path("run.log")).unwrap());
     without_values(world.expect_exit(0, "symbolon runs show; symbolon audit search --limit 1000"));
 
@@ -310,6 +328,13 @@ async fn a_model_gets_no_known_name_and_nothing_if_the_finder_fails() {
         request.contains("é😀 TKN-") && request.contains(&format!(" met {name}, {ssn} or {ssn}")),
         "{request}"
     );
+    // The model can search for a person whom only the prompt names.
+    agent.expect(&ask("find ada@example.org"), ["200", "the answer"]);
+    agent.curl(&format!(
+        "$clinic/find?email={}",
+        after(&model.take_requests(), "find ")
+    ));
+    assert!(clinic.take_requests().contains("email=ada%40example.org"));
     agent.expect("--json '{}' $model/embeddings", ["403", "only these paths"]);
     agent.expect(&ask("exit, John Smith"), ["403", "the finder has exited"]);
     agent.expect(&ask("Jane Doe"), ["403", "the finder has failed earlier"]);
@@ -374,7 +399,8 @@ async fn an_mcp_server_returns_only_stand_ins() {
     let rows = r#"[{'id': 1, 'name': 'John Smith', 'dob': datetime.date(1980, 5, 15)}, {'id': 2, 'name': "O'Brien"}]"#;
     let shown = call("query", "", text(rows));
     let (smith, o_brien) = (after(&shown, r#""id":1,"name":""#), after(&shown, r#""id":2,"name":""#));
-    assert!(shown.contains(r#""dob":"1980-"#), "{shown}");
+    assert!(shown.contains(r#""dob":"19"#), "{shown}");
+    assert!(call("query", "", text(r#"[{"id": 1, "ward": 3}]"#)).contains(r#"{"symbolon_removed_fields":["ward"]}"#));
     assert!(call("query", &format!("name = '{o_brien}'"), text("[]")).contains("special characters"));
     assert!(call("list_tables", smith, text("patients")).contains("patients"));
     assert!(!fs::read_to_string(world.path("received")).unwrap().contains("Smith"));
@@ -388,6 +414,7 @@ async fn an_mcp_server_returns_only_stand_ins() {
             json!({"isError": true, "content": [{"text": "no such user John Smith"}]}),
             "no such user TKN-",
         ),
+        (text("Error: no user JOHN SMITH 2"), "Error: no user TKN-"),
         (text("| Smith |"), "withheld its result"),
         (
             json!({"content": [{"type": "image", "data": "Smith"}]}),

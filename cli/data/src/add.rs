@@ -1,22 +1,22 @@
 //! `data add`: proposes rules from samples, and stores them with new keys.
 
 use std::collections::BTreeSet;
-use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use symbolon_cli_common::confirmation::{confirm, read_answer};
+use symbolon_cli_common::confirmation::confirm;
 use symbolon_cli_common::failure::{Error, file, usage};
 use symbolon_cli_common::marks::RULE_SET_KEY;
 use symbolon_cli_common::output::{Record, printable, say, say_next};
 use symbolon_cli_common::session::secret_path;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, MetadataChange, PutOptions};
-use symbolon_tokenizer::proposal::{Guess, Sample, header_score};
+use symbolon_tokenizer::proposal::{Sample, header_score};
 use symbolon_tokenizer::{FHIR_RULES, Lookups, RecordReader, Rule, Rules, Tokenizer};
 use symbolon_wire::Code;
 
 use crate::input::Input;
+use crate::proposed_rules::add_proposed_rules;
 use crate::rule_set::{StoredKeys, parse_rules};
 use crate::session::refused;
 use crate::{RuleSet, rule_set_of_secret};
@@ -49,7 +49,7 @@ pub struct Add {
     /// Apply the rules wherever run --proxy or mcp serve uses this secret (repeatable)
     #[arg(long, value_name = "PATH")]
     key: Vec<String>,
-    /// Change an existing rule set; its keys stay, and its rules too unless you pass others
+    /// Change an existing rule set; its keys and its rules stay, and a sample adds rules for further fields
     #[arg(long)]
     replace: bool,
     /// Do not ask for confirmation
@@ -89,7 +89,7 @@ pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), 
     for path in &add.samples {
         sample_files.push(read_sample(path, &mut sample).await?);
     }
-    let rules = choose_rules(add, &sample, existing.as_ref().map(|secret| secret.value.expose()))?;
+    let rules = choose_rules(add, &mut sample, existing.as_ref().map(|secret| secret.value.expose()))?;
     let (mut keys, is_new) = match rule_set.read_keys(client, &purpose).await {
         Err(error) if error.code == Code::NotFound => (StoredKeys::generate(), true),
         keys => (keys?, false),
@@ -196,58 +196,53 @@ struct SampleFile {
     is_complete: bool,
 }
 
-fn choose_rules(add: &Add, sample: &Sample, existing: Option<&[u8]>) -> Result<Rules, Error> {
+fn choose_rules(add: &Add, sample: &mut Sample, existing: Option<&[u8]>) -> Result<Rules, Error> {
     let parse = |bytes: &[u8]| parse_rules(bytes).map_err(|reason| usage(format!("the rules are not valid: {reason}")));
-    let mut rules = match (&add.rules, existing) {
-        (Some(path), _) => parse(&std::fs::read(path).map_err(|error| file(path, &error))?)?,
-        (None, _) if add.like.is_some() || sample.is_fhir => parse(FHIR_RULES.as_bytes())?,
-        (None, Some(existing)) if add.samples.is_empty() => parse(existing)?,
-        (None, _) => propose(sample, &add.rule)?,
+    // Invalid rules can be replaced with others.
+    let keeps_existing = add.rules.is_none() && add.like.is_none() && add.samples.is_empty();
+    let existing = match existing.map(parse).transpose() {
+        Err(error) if keeps_existing => return Err(error),
+        Err(error) => {
+            say(&format!(
+                "warning: nothing of the stored rules is kept, because {}",
+                error.message
+            ));
+            None
+        }
+        Ok(existing) => existing,
     };
-    // A sample says nothing about these settings, and losing `finder` would weaken the rules.
-    if let Some(existing) = existing
-        .filter(|_| add.rules.is_none())
-        .and_then(|bytes| parse(bytes).ok())
-    {
-        (rules.allow, rules.plain, rules.needs_finder) = (existing.allow, existing.plain, existing.needs_finder);
+    let mut rules = match &add.rules {
+        Some(path) => parse(&std::fs::read(path).map_err(|error| file(path, &error))?)?,
+        // A sample only adds rules, so that it cannot undo an earlier decision.
+        None => existing.clone().unwrap_or_default(),
+    };
+    let starts_fhir = add.like.is_some() || add.rules.is_none() && sample.is_fhir && !rules.writes_fhir();
+    if starts_fhir && !rules.is_fhir {
+        let own_rules = rules.own_rules();
+        let (allow, plain, needs_finder) = (rules.allow, rules.plain, rules.needs_finder);
+        rules = parse(FHIR_RULES.as_bytes())?;
+        (rules.allow, rules.plain, rules.needs_finder) = (allow, plain, needs_finder);
+        own_rules.into_iter().for_each(|rule| drop(rules.set(rule)));
     }
     add.rule.iter().cloned().for_each(|rule| drop(rules.set(rule)));
+    if add.rules.is_none() && add.like.is_none() && !sample.is_fhir {
+        add_proposed_rules(sample, &mut rules)?;
+    }
     if rules.iter().next().is_none() {
         return Err(usage("no field has a rule").next("pass a sample with a header and records, or --rule FIELD=KIND"));
     }
-    Ok(rules)
-}
-
-/// Proposes rules for the fields that none of the user's `own_rules` covers.
-fn propose(sample: &Sample, own_rules: &[Rule]) -> Result<Rules, Error> {
-    let mut rules = Rules::default();
-    own_rules.iter().cloned().for_each(|rule| drop(rules.set(rule)));
-    let mut guesses = sample.guesses();
-    guesses.retain(|(_, field, _)| field.rule(&rules).is_none());
-    // If two fields have the same name, the later guess replaces the earlier one.
-    guesses.sort_by_key(|(_, field, guess)| (*guess == Guess::Kind("person".to_owned()), field.has_values()));
-    for (name, _, guess) in guesses {
-        let kind = match guess {
-            Guess::Unknown => continue,
-            Guess::Kind(kind) => kind,
-            Guess::Ambiguous(kinds) => choose_date_format(&name, kinds)?,
-        };
-        rules.set(Rule::new(&name, &kind).map_err(usage)?);
-    }
-    Ok(rules)
-}
-
-fn choose_date_format(field: &str, [first, second]: [String; 2]) -> Result<String, Error> {
-    let field = printable(field);
-    if std::io::stdin().is_terminal() {
-        match read_answer(&format!("Is {field} a {first} (1), or a {second} (2)?"))?.as_str() {
-            "1" => return Ok(first),
-            "2" => return Ok(second),
-            _ => {}
+    for earlier in existing.iter().flat_map(Rules::iter).filter(|_| add.rules.is_some()) {
+        if let Some(rule) = rules
+            .iter()
+            .find(|rule| rule.field == earlier.field && rule.spelling != earlier.spelling)
+        {
+            say(&printable(&format!(
+                "note: {} changes from {} to {}",
+                rule.field, earlier.spelling, rule.spelling
+            )));
         }
     }
-    Err(usage(format!("the dates in {field} fit two formats"))
-        .next(format!("add --rule '{field}={first}' or --rule '{field}={second}'")))
+    Ok(rules)
 }
 
 /// Lists the sample's fields with their rules, and with examples that are made with throwaway keys.
@@ -279,8 +274,13 @@ fn show_rules(rules: &Rules, sample: &Sample, files: &[SampleFile], settings: &S
         let rule = field.rule(rules);
         let name = rule.map_or(&field.name, |rule| &rule.field);
         if listed.insert(name) {
-            let example = rule.and_then(|_| field.value_in(&examples)).unwrap_or("(removed)");
-            rows.push(row(name, rule.map_or("(no rule)", |rule| &rule.spelling), example));
+            let example = field.value_in(&examples).filter(|_| rule.is_some() || sample.is_fhir);
+            let default_kind = if example.is_some() { "(FHIR)" } else { "(no rule)" };
+            rows.push(row(
+                name,
+                rule.map_or(default_kind, |rule| &rule.spelling),
+                example.unwrap_or("(removed)"),
+            ));
         }
     }
     let mut other_rules: Vec<&Rule> = rules
@@ -335,8 +335,11 @@ fn warn_about_rules(rules: &Rules, stores_people: bool) -> Result<(), Error> {
         .filter(|rule| rule.is_free_text())
         .map(|rule| &*rule.field)
         .collect();
-    if !texts.is_empty() {
-        let fields = printable(&texts.into_iter().collect::<Vec<_>>().join(", "));
+    if !texts.is_empty() || rules.is_fhir {
+        let texts = texts
+            .into_iter()
+            .chain(rules.is_fhir.then_some("the notes and descriptions of FHIR"));
+        let fields = printable(&texts.collect::<Vec<_>>().join(", "));
         say(&format!(
             "note: in free text ({fields}), only the names in the same person's fields are replaced"
         ));

@@ -1,5 +1,6 @@
 //! `data erase`: destroys a person's key, so that their names cannot be revealed and their records are left out.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -12,10 +13,12 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::{Readers, Settings, new_file};
 use symbolon_client::audit::{PROOF_FORMAT, ProofFile, Wanted, prove};
 use symbolon_client::{AuditRange, Client, v1};
+use symbolon_tokenizer::PersonToken;
 use symbolon_wire::Code;
 
 use crate::RuleSet;
 use crate::people::{People, create_key};
+use crate::related_ids::{Relation, with_all_spellings};
 
 /// How far before the last read the audit logs are searched for it. It allows for the nodes' clocks.
 const SEARCHED_MS: u64 = 120_000;
@@ -43,16 +46,31 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
         check_can_prove(client, path).await?;
     }
     rule_set.read_stored_keys(client, &purpose).await?;
-    let person = rule_set.find_person(client, &erase.person, &purpose).await?;
-    let (key_path, values_folder) = (rule_set.person_path(person), rule_set.values_folder(person));
-    if client.secrets_below(&values_folder).await?.is_empty() {
+    let (person, usual_spelling) = rule_set.find_person(client, &erase.person, &purpose).await?;
+    let spellings = with_all_spellings(client, rule_set, [person].into_iter().chain(usual_spelling).collect()).await?;
+    let (mut has_values, mut companions) = (false, BTreeSet::new());
+    for spelling in &spellings {
+        has_values |= !client
+            .secrets_below(&rule_set.values_folder(*spelling))
+            .await?
+            .is_empty();
+        companions.extend(Relation::SharedRecord.find(client, rule_set, *spelling).await?);
+    }
+    if !has_values {
         say("warning: no name is stored for this person. Check the id: it can never be shown again afterwards");
     }
+    say("note: ids that differ only in leading zeros, case or the grouping of digits count as the same person");
     if !erase.yes {
         confirm(&format!("Erase {person} from {rule_set} permanently?"))?;
     }
 
-    erase_key(client, &key_path).await?;
+    // The named person comes last, because a repetition finds the other spellings through that folder.
+    let mut is_unknown = true;
+    for spelling in spellings.iter().rev() {
+        is_unknown &= create_key(client, &rule_set.person_path(*spelling)).await?;
+        destroy_key(client, &rule_set.person_path(*spelling)).await?;
+    }
+    let key_path = rule_set.person_path(person);
     let people = People::new(client.clone(), rule_set.clone(), purpose.clone());
     match people.read(person).await {
         Err(error) if error.code == Code::NotFound => {}
@@ -67,6 +85,18 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
     say(&format!(
         "erased {person}. Running programs leave the person out within five minutes; tokenize existing copies again"
     ));
+    warn_about_companions(&people, rule_set, companions).await?;
+    if is_unknown && erase.proof.is_some() {
+        return Err(Error::new(
+            Code::NotFound,
+            "no proof was written, because no record has ever had this id as its person",
+        )
+        .because("if the rules take another field for the person, this person's records are still shown")
+        .next(format!(
+            "check the person field: symbolon edit {}; then repeat this command",
+            rule_set.path("rules")
+        )));
+    }
     if let Some(path) = &erase.proof {
         let proofs = while_waiting("waiting for the proof", prove_refusals(client, &key_path, &purpose)).await?;
         let json = serde_json::to_vec_pretty(&proofs).map_err(|error| local(error.to_string()))?;
@@ -82,6 +112,25 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
             .output
             .one(&Record::new().with("person", person.to_string()).with("path", key_path)),
     }
+}
+
+/// Names the other ids in the erased person's records. They cannot be erased on a guess, because one may be a doctor's.
+async fn warn_about_companions(
+    people: &People,
+    rule_set: &RuleSet,
+    companions: BTreeSet<PersonToken>,
+) -> Result<(), Error> {
+    for companion in companions {
+        match people.read(companion).await {
+            Err(error) if error.code == Code::NotFound => {}
+            Err(error) if error.code != Code::Denied => return Err(error),
+            _ => say(&format!(
+                "warning: this person's records have another person field, whose id is not erased. If that is the same \
+                 person: symbolon data erase {rule_set} {companion}"
+            )),
+        }
+    }
+    Ok(())
 }
 
 /// Returns the folder with a person's stored values, if `path` is where a rule set keeps that person's key.
@@ -102,6 +151,10 @@ pub fn is_erased(key: &v1::MetadataReply) -> bool {
 pub async fn erase_key(client: &Client, key_path: &str) -> Result<(), Error> {
     // The destroyed secret remains, and keeps a key from being created for this person again.
     create_key(client, key_path).await?;
+    destroy_key(client, key_path).await
+}
+
+async fn destroy_key(client: &Client, key_path: &str) -> Result<(), Error> {
     client.destroy(key_path, &[]).await?;
     if let Some(folder) = values_folder_of_key(key_path) {
         for path in client.secrets_below(&folder).await? {

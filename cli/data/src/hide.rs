@@ -10,11 +10,11 @@ use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
-use symbolon_tokenizer::{Format, RecordReader};
+use symbolon_tokenizer::{FormCounts, Format, RecordReader};
 use symbolon_wire::Code;
 
 use crate::input::Input;
-use crate::session::refused;
+use crate::session::{Origin, refused};
 use crate::{Finder, RuleSet, Session, SessionOptions};
 
 /// The options of `symbolon data hide`.
@@ -56,6 +56,13 @@ pub async fn hide(hide: &Hide, client: &Client) -> Result<(), Error> {
         print: say,
     };
     let session = while_waiting("reading the rules", Session::open(&hide.name, client, options)).await?;
+    if session.has_wrong_ages() {
+        say(&format!(
+            "warning: ages are wrong by up to two years, and can be negative, because {} moves birthdays independently of \
+             other dates. A new rule set keeps them right",
+            hide.name
+        ));
+    }
     let mut tally = Tally::default();
     for path in &hide.files {
         let mut reader = RecordReader::new(None);
@@ -80,7 +87,16 @@ pub async fn hide(hide: &Hide, client: &Client) -> Result<(), Error> {
         Some(denial) if tally.shown_count == 0 => return Err(denial),
         denial => session.report_denials(denial.as_slice()),
     }
-    let unusable = session.unusable_fields();
+    let mut unusable = Vec::new();
+    for (field, FormCounts { fitting, wrong }) in session.fields_with_wrong_forms() {
+        match fitting {
+            0 => unusable.push(field),
+            _ => say(&format!(
+                "warning: {field} has lost {wrong} of {} values, which do not fit its rule",
+                fitting + wrong
+            )),
+        }
+    }
     if !unusable.is_empty() {
         let fields = format_count(unusable.len(), "field is", "fields are");
         let path = hide.name.path("rules");
@@ -114,7 +130,9 @@ async fn copy(
                 usage(format!("{} is a table, which needs its own output", input.name)).next("pass one file at a time")
             );
         }
-        let batch = session.tokenize_records(reader, &input.name, None).await?;
+        let batch = session
+            .tokenize_records(reader, &input.name, &Origin::default())
+            .await?;
         tally.shown_count += batch.shown_count;
         for refusal in batch.refusals {
             match refusal.code {

@@ -6,13 +6,17 @@
 
 pub mod add;
 mod api;
+mod api_response;
 pub mod erase;
 mod finder;
 pub mod hide;
 mod input;
+mod named_people;
 mod people;
 pub mod policies;
 mod prompts;
+mod proposed_rules;
+mod related_ids;
 pub mod reveal;
 mod rule_set;
 pub mod seen;
@@ -23,4 +27,4 @@ pub use finder::Finder;
 pub use people::read_key;
 pub use prompts::PromptFilter;
 pub use rule_set::{RuleSet, rekey, rule_set_of_secret};
-pub use session::{Session, SessionOptions};
+pub use session::{Origin, Session, SessionOptions, SharedStandIns, TokenizedValues};

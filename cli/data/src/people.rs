@@ -16,6 +16,7 @@ use symbolon_tokenizer::{Person, PersonToken, StandIn, StandInKind};
 use symbolon_wire::Code;
 
 use crate::RuleSet;
+use crate::related_ids::Relation;
 
 /// How long the nodes' decision on a person is used.
 pub(crate) const DECISION_LIFETIME: Duration = Duration::from_secs(300);
@@ -35,7 +36,7 @@ pub(crate) type Values = BTreeMap<String, String>;
 struct CachedPerson {
     decision: Decision,
     requested_at: Instant,
-    /// The tokens whose values are stored.
+    /// The tokens whose values are stored, and the names of the stored relations.
     stored_tokens: HashSet<String>,
 }
 
@@ -103,7 +104,7 @@ impl People {
         match self.read(token).await {
             Err(error) if error.code == Code::NotFound => self.create(token).await?,
             Err(error) if error.are_fragments_lost() => {
-                put_random_key(&self.client, &self.rule_set.person_path(token), 2).await?
+                put_random_key(&self.client, &self.rule_set.person_path(token), 2).await?;
             }
             result => return result,
         }
@@ -120,7 +121,9 @@ impl People {
 
     /// Stores a random key for a person, unless they have or have had one.
     pub(crate) async fn create(&self, token: PersonToken) -> Result<(), Error> {
-        create_key(&self.client, &self.rule_set.person_path(token)).await
+        create_key(&self.client, &self.rule_set.person_path(token))
+            .await
+            .map(drop)
     }
 
     /// Reads a person's key.
@@ -161,6 +164,42 @@ impl People {
         Ok(())
     }
 
+    /// Stores that two people have a relation, unless that is stored already.
+    pub(crate) async fn store_relation(
+        &self,
+        relation: Relation,
+        [first, second]: [PersonToken; 2],
+    ) -> Result<(), Error> {
+        let cache = Arc::clone(&self.cache.lock());
+        let name = relation.secret_name(second);
+        if cache
+            .lock()
+            .get(&first)
+            .is_some_and(|cached| cached.stored_tokens.contains(&name))
+        {
+            return Ok(());
+        }
+        if !relation
+            .find(&self.client, &self.rule_set, first)
+            .await?
+            .contains(&second)
+        {
+            // The secret that shows that both exist is written last.
+            for (person, other) in [(second, first), (first, second)] {
+                let path = format!(
+                    "{}/{}",
+                    self.rule_set.values_folder(person),
+                    relation.secret_name(other)
+                );
+                put_once(&self.client, (&path, 1), b"related").await?;
+            }
+        }
+        if let Some(cached) = cache.lock().get_mut(&first) {
+            cached.stored_tokens.insert(name);
+        }
+        Ok(())
+    }
+
     /// Reads all stored values of a person. It leaves out those that do not match their token.
     pub(crate) async fn read_values(&self, person: &Person) -> Result<Values, Error> {
         let mut values = Values::new();
@@ -174,9 +213,8 @@ impl People {
                 secret => secret?,
             };
             let stored = decrypt(person, secret.value.expose()).into_iter().flatten();
-            values.extend(
-                stored.filter(|(token, value)| *token == person.alias(value) || *token == person.token().to_string()),
-            );
+            let for_id = [person.token().to_string(), person.token().integer()];
+            values.extend(stored.filter(|(token, value)| *token == person.alias(value) || for_id.contains(token)));
         }
         Ok(values)
     }
@@ -194,25 +232,25 @@ pub async fn read_key(client: &Client, path: &str, purpose: &str) -> Result<Open
     }
 }
 
-/// Stores a random key for a person at `path`, unless there is or was one.
-pub(crate) async fn create_key(client: &Client, path: &str) -> Result<(), Error> {
+/// Stores a random key for a person at `path`, unless there is or was one. Returns whether it is new.
+pub(crate) async fn create_key(client: &Client, path: &str) -> Result<bool, Error> {
     put_random_key(client, path, 1).await
 }
 
-async fn put_random_key(client: &Client, path: &str, version: u64) -> Result<(), Error> {
+async fn put_random_key(client: &Client, path: &str, version: u64) -> Result<bool, Error> {
     let key = Secret::<32>::random(&mut rand::rng());
     put_once(client, (path, version), key.expose()).await
 }
 
-/// Writes `version` of the secret at `path`, unless another run has.
-async fn put_once(client: &Client, (path, version): (&str, u64), value: &[u8]) -> Result<(), Error> {
+/// Writes `version` of the secret at `path`, unless another run has. Returns whether it is new.
+async fn put_once(client: &Client, (path, version): (&str, u64), value: &[u8]) -> Result<bool, Error> {
     let options = PutOptions {
         cas: Some(version - 1),
         ..PutOptions::default()
     };
     match client.put(path, value, options).await {
-        Err(error) if error.code != Code::Conflict => Err(error),
-        _ => Ok(()),
+        Err(error) if error.code == Code::Conflict => Ok(false),
+        result => result.map(|_| true),
     }
 }
 

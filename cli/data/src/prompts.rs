@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::{Method, StatusCode, header, request, response};
-use symbolon_proxy::data_filter::{BodyFilter, DataFilter, DataRefusal, FilteredRequest};
+use http::{Method, StatusCode, header, request};
+use symbolon_proxy::data_filter::{DataFilter, DataRefusal, FilteredRequest};
 use symbolon_proxy::host::Target;
-use symbolon_tokenizer::prompt;
 
 use crate::Session;
 use crate::api::{refusal, refusal_for};
@@ -42,10 +41,7 @@ impl PromptFilter {
             .filter(|_| !head.headers.contains_key(header::CONTENT_ENCODING));
         let json =
             json.ok_or_else(|| refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, "a prompt must be uncompressed JSON"))?;
-        let result = self
-            .0
-            .tokenize_texts("the prompt", |replace| prompt::rewrite(json, replace))
-            .await;
+        let result = self.0.tokenize_prompt(json).await;
         result
             .map(Bytes::from)
             .map_err(|error| refusal_for(&error, StatusCode::BAD_REQUEST))
@@ -54,7 +50,7 @@ impl PromptFilter {
 
 impl DataFilter for PromptFilter {
     fn filter_request<'a>(
-        &'a self,
+        self: Arc<Self>,
         _: &'a Target,
         head: &'a mut request::Parts,
         body: Bytes,
@@ -63,11 +59,8 @@ impl DataFilter for PromptFilter {
             Ok(FilteredRequest {
                 body: self.tokenize(head, body).await?,
                 follows_link: false,
+                response_filter: None,
             })
         })
-    }
-
-    fn filter_response(self: Arc<Self>, _: &mut response::Parts) -> Result<Option<Box<dyn BodyFilter>>, DataRefusal> {
-        Ok(None)
     }
 }

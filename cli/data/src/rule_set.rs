@@ -11,7 +11,8 @@ use symbolon_client::voucher::marked;
 use symbolon_client::{Client, PutOptions};
 use symbolon_crypto::secret::Secret;
 use symbolon_proxy::rules::AllowRule;
-use symbolon_tokenizer::{Keys, PersonToken, Rules};
+use symbolon_tokenizer::json::Scalar;
+use symbolon_tokenizer::{KeyVersion, Keys, PersonToken, Rules, usual_spelling};
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
@@ -117,7 +118,12 @@ impl RuleSet {
             &identifiers,
             r#"","store":"#,
             store,
-            "}",
+            // Earlier builds reject this member, instead of giving people other birthdays.
+            if keys.key_version == KeyVersion::Two {
+                r#","version":2}"#
+            } else {
+                "}"
+            },
         ];
         let json = Zeroizing::new(parts.concat());
         let options = PutOptions {
@@ -127,15 +133,26 @@ impl RuleSet {
         client.put(&self.path("keys"), json.as_bytes(), options).await.map(drop)
     }
 
-    /// Returns the person whom the user has named, by id or by a data token.
-    pub(crate) async fn find_person(&self, client: &Client, name: &str, purpose: &str) -> Result<PersonToken, Error> {
-        if name.starts_with("TKN-") {
-            return name
-                .parse()
-                .map_err(|()| usage(format!("{} is not a person's token", printable(name))));
+    /// Returns the person whom the user has named, by id or by a data token. For an id that has a more usual spelling,
+    /// it also returns the person with that one.
+    pub(crate) async fn find_person(
+        &self,
+        client: &Client,
+        name: &str,
+        purpose: &str,
+    ) -> Result<(PersonToken, Option<PersonToken>), Error> {
+        let name = name.trim();
+        if name.get(..4).is_some_and(|prefix| prefix.eq_ignore_ascii_case("TKN-")) {
+            let token = format!("TKN-{}", &name[4..]).parse();
+            return Ok((
+                token.map_err(|()| usage(format!("{} is not a person's token", printable(name))))?,
+                None,
+            ));
         }
-        let keys = self.read_stored_keys(client, purpose).await?;
-        Ok(keys.into_keys().person_token(name.trim()))
+        let keys = self.read_stored_keys(client, purpose).await?.into_keys();
+        let id = Scalar::Text(name.to_owned());
+        let usual = usual_spelling(id.canonical()).map(|usual| keys.person_token(&usual));
+        Ok((keys.person_token(id.canonical()), usual))
     }
 
     /// Reads the keys, and fails unless the rule set stores its people.
@@ -167,6 +184,7 @@ pub(crate) struct StoredKeys {
     people: Secret<32>,
     identifiers: Secret<32>,
     pub(crate) stores_people: bool,
+    key_version: KeyVersion,
     /// The version of the secret, or 0 if the keys are new.
     version: u64,
 }
@@ -177,6 +195,7 @@ impl StoredKeys {
             people: Secret::random(&mut rand::rng()),
             identifiers: Secret::random(&mut rand::rng()),
             stores_people: false,
+            key_version: KeyVersion::Two,
             version: 0,
         }
     }
@@ -188,6 +207,7 @@ impl StoredKeys {
             people: &'a str,
             identifiers: &'a str,
             store: bool,
+            version: Option<u8>,
         }
         let fields: Fields<'_> = serde_json::from_slice(json).ok()?;
         let decode = |digits: &str| Secret::try_fill(|bytes| hex::decode_to_slice(digits, bytes)).ok();
@@ -195,12 +215,17 @@ impl StoredKeys {
             people: decode(fields.people)?,
             identifiers: decode(fields.identifiers)?,
             stores_people: fields.store,
+            key_version: match fields.version {
+                None => KeyVersion::One,
+                Some(2) => KeyVersion::Two,
+                Some(_) => return None,
+            },
             version,
         })
     }
 
     pub(crate) fn into_keys(self) -> Keys {
-        Keys::new(self.people, self.identifiers, self.stores_people)
+        Keys::new(self.people, self.identifiers, self.stores_people, self.key_version)
     }
 }
 

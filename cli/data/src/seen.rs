@@ -47,7 +47,7 @@ struct Access<'a> {
 impl PersonHistory {
     /// Prepares to collect the history of the person whom `seen` names.
     pub async fn new(seen: &Seen, client: &Client) -> Result<Self, Error> {
-        let person = seen
+        let (person, _) = seen
             .name
             .find_person(client, &seen.person, &seen.name.purpose("seen"))
             .await?;

@@ -12,13 +12,15 @@ use symbolon_cli_common::output::printable;
 use symbolon_client::{Client, Rights};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    Document, IssuedStandIns, Keys, Lookups, NoticeKind, Outcome, RecordReader, Rules, StandIn, Tokenizer, prompt,
+    Document, FormCounts, IssuedStandIns, KeyVersion, Keys, Lookups, NoticeKind, OpenRequest, Outcome, RecordReader,
+    Rules, StandIn, TEXT_BYTES_MAX, Tokenizer, prompt, unescape,
 };
 use symbolon_wire::Code;
 use symbolon_wire::codes::Exit;
 
 use crate::people::{DECISION_LIFETIME, People};
-use crate::{Finder, RuleSet};
+use crate::related_ids::Ids;
+use crate::{Finder, RuleSet, named_people};
 
 /// The settings of a [`Session`].
 #[derive(Clone)]
@@ -33,6 +35,33 @@ pub struct SessionOptions {
     pub print: fn(&str),
 }
 
+/// The stand-ins that one API or server turns back.
+pub type SharedStandIns = Arc<Mutex<IssuedStandIns>>;
+
+/// What is known about the request that some records answer. Files have none.
+#[derive(Default)]
+pub struct Origin {
+    pub(crate) issued: Option<SharedStandIns>,
+    /// The path that the program has sent.
+    pub(crate) path: String,
+    /// The ids of the people whom the request names.
+    pub(crate) named_people: Vec<String>,
+    /// Whether the request can store its values.
+    may_write: bool,
+    restored_values: Vec<OpenRequest>,
+}
+
+impl Origin {
+    /// Begins a request to the API or server that has given out `issued`.
+    pub fn new(issued: &SharedStandIns, may_write: bool) -> Self {
+        Self {
+            issued: Some(Arc::clone(issued)),
+            may_write,
+            ..Self::default()
+        }
+    }
+}
+
 /// A rule set that is in use.
 pub struct Session {
     rule_set: RuleSet,
@@ -40,6 +69,8 @@ pub struct Session {
     options: SessionOptions,
     tokenizer: Mutex<Tokenizer>,
     people: People,
+    /// The stand-ins of each API and server. They all turn back those of prompts.
+    all_stand_ins: Mutex<Vec<SharedStandIns>>,
     /// The reason why no data may be shown at present.
     blocked: Mutex<Option<Error>>,
     has_reported_denial: AtomicBool,
@@ -49,10 +80,19 @@ pub struct Session {
 #[derive(Default)]
 pub(crate) struct Batch {
     pub(crate) bytes: Vec<u8>,
-    /// The number of people's records that are shown.
+    /// The number of records that are shown.
     pub(crate) shown_count: usize,
-    /// The reason for each person whose records are left out.
+    /// The reasons why records are left out.
     pub(crate) refusals: Vec<Error>,
+    pub(crate) removed_fields: BTreeSet<String>,
+}
+
+/// The output for the results of an MCP tool.
+pub struct TokenizedValues {
+    /// The documents that are shown, as JSON.
+    pub documents: Vec<String>,
+    /// The fields whose values they lack.
+    pub removed_fields: BTreeSet<String>,
 }
 
 /// Converts the tokenizer's reason for refusing `input`.
@@ -82,6 +122,7 @@ impl Session {
         Ok(Self {
             tokenizer: Mutex::new(Tokenizer::new(rules, keys, options.serves_prompts)),
             people: People::new(client.clone(), rule_set.clone(), rule_set.purpose(&options.purpose)),
+            all_stand_ins: Mutex::default(),
             rule_set: rule_set.clone(),
             client: client.clone(),
             options,
@@ -98,6 +139,47 @@ impl Session {
     /// Passes the current rules to `inspect`.
     pub fn with_rules<T>(&self, inspect: impl FnOnce(&Rules) -> T) -> T {
         inspect(self.tokenizer.lock().rules())
+    }
+
+    /// Returns an empty set of stand-ins for one API or server.
+    pub fn new_stand_ins(&self) -> SharedStandIns {
+        let issued = SharedStandIns::default();
+        self.all_stand_ins.lock().push(Arc::clone(&issued));
+        issued
+    }
+
+    /// Lets `restore` turn the stand-ins in a request back, and keeps their values out of the responses.
+    pub(crate) fn restore<T>(
+        &self,
+        origin: &mut Origin,
+        restore: impl FnOnce(&mut IssuedStandIns) -> Result<T, symbolon_tokenizer::Error>,
+    ) -> Result<T, symbolon_tokenizer::Error> {
+        let issued = origin.issued.clone().unwrap_or_default();
+        let mut issued = issued.lock();
+        let (result, restored) = (restore(&mut issued), issued.take_restored());
+        let result = result?;
+        origin
+            .restored_values
+            .push(self.tokenizer.lock().expect_echoes(restored, origin.may_write)?);
+        Ok(result)
+    }
+
+    /// Turns the stand-ins in a request's JSON back, and notes the people whom it names.
+    pub fn restore_json(&self, origin: &mut Origin, json: &str) -> Result<String, symbolon_tokenizer::Error> {
+        let restored = self.restore(origin, |issued| issued.restore_json(json))?;
+        self.with_rules(|rules| named_people::in_json(&restored, rules, &mut origin.named_people));
+        Ok(restored)
+    }
+
+    /// Replaces the values that requests have had in place of stand-ins.
+    pub(crate) fn hide_echoes(&self, text: &str) -> String {
+        self.tokenizer.lock().hide_echoes(text)
+    }
+
+    /// Returns whether birthdays and other dates move independently, so that ages are wrong.
+    pub(crate) fn has_wrong_ages(&self) -> bool {
+        let tokenizer = self.tokenizer.lock();
+        tokenizer.keys().version() == KeyVersion::One && tokenizer.rules().have_ages()
     }
 
     /// Fails while the rules or the keys cannot be read.
@@ -176,16 +258,15 @@ impl Session {
     pub(crate) fn report_denials(&self, refusals: &[Error]) {
         let denial = refusals.iter().find(|refusal| refusal.code != Code::NotFound);
         if let Some(denial) = denial.filter(|_| !self.has_reported_denial.swap(true, Ordering::Relaxed)) {
-            self.print(&format!(
-                "warning: the records of some people are left out: {}",
-                denial.message
-            ));
+            self.print(&format!("warning: some records are left out: {}", denial.message));
         }
     }
 
-    /// Returns the fields of dates or numbers in which no value had the right form.
-    pub(crate) fn unusable_fields(&self) -> Vec<String> {
-        self.tokenizer.lock().unusable_fields().map(printable).collect()
+    /// Returns the fields of dates or numbers in which some values had the wrong form.
+    pub(crate) fn fields_with_wrong_forms(&self) -> Vec<(String, FormCounts)> {
+        let tokenizer = self.tokenizer.lock();
+        let fields = tokenizer.fields_with_wrong_forms();
+        fields.map(|(field, counts)| (printable(field), counts)).collect()
     }
 
     /// Tokenizes the records that have arrived in `reader`. `input` names them in errors.
@@ -193,68 +274,88 @@ impl Session {
         &self,
         reader: &mut RecordReader,
         input: &str,
-        issued: Option<&Mutex<IssuedStandIns>>,
+        origin: &Origin,
     ) -> Result<Batch, Error> {
-        let documents = self.plan(reader).map_err(|error| refused(input, &error))?;
-        let (outcomes, refusals) = self.tokenize(&documents, issued).await?;
-        let (mut output, mut shown_count) = (String::new(), 0);
-        for (document, outcome) in documents.iter().zip(&outcomes) {
-            reader.write(document, outcome, &mut output);
-            shown_count += usize::from(matches!(outcome, Outcome::Shown(_)) && document.people().next().is_some());
+        let mut batch = Batch::default();
+        let documents = self
+            .plan(reader, origin, &mut batch)
+            .map_err(|error| refused(input, &error))?;
+        let outcomes = self.tokenize(&documents, origin, &mut batch).await?;
+        let mut output = String::new();
+        for (document, outcome) in documents.into_iter().zip(outcomes) {
+            batch.shown_count += usize::from(matches!(outcome, Outcome::Shown(_)) && document.has_values());
+            reader.write(&document, &outcome, &mut output);
         }
-        Ok(Batch {
-            bytes: reader.encode(output),
-            shown_count,
-            refusals,
-        })
+        batch.bytes = reader.encode(output);
+        Ok(batch)
     }
 
-    fn plan(&self, reader: &mut RecordReader) -> Result<Vec<Document>, symbolon_tokenizer::Error> {
+    fn plan(
+        &self,
+        reader: &mut RecordReader,
+        origin: &Origin,
+        batch: &mut Batch,
+    ) -> Result<Vec<Document>, symbolon_tokenizer::Error> {
         let mut tokenizer = self.tokenizer.lock();
         let mut documents = Vec::new();
         while let Some(record) = reader.next_record(&|cell| tokenizer.header_score(cell))? {
-            documents.push(tokenizer.plan(record));
+            let mut document = tokenizer.plan(record);
+            document.attribute_to(&origin.named_people, tokenizer.keys());
+            batch.removed_fields.append(&mut tokenizer.take_removed_fields());
+            documents.push(document);
         }
         Ok(documents)
     }
 
-    /// Tokenizes several documents, and returns them as JSON. Fails if all of them are left out.
-    pub async fn tokenize_values(
-        &self,
-        values: Vec<Value>,
-        issued: &Mutex<IssuedStandIns>,
-    ) -> Result<Vec<String>, Error> {
-        let documents: Vec<Document> = values
-            .into_iter()
-            .map(|value| self.tokenizer.lock().plan(value.into()))
-            .collect();
-        let (outcomes, mut refusals) = self.tokenize(&documents, Some(issued)).await?;
+    /// Tokenizes several documents. Fails if all of them are left out.
+    pub async fn tokenize_values(&self, values: Vec<Value>, origin: &Origin) -> Result<TokenizedValues, Error> {
+        let mut batch = Batch::default();
+        let plan = |value: Value| {
+            let mut tokenizer = self.tokenizer.lock();
+            let mut document = tokenizer.plan(value.into());
+            document.attribute_to(&origin.named_people, tokenizer.keys());
+            batch.removed_fields.append(&mut tokenizer.take_removed_fields());
+            document
+        };
+        let documents: Vec<Document> = values.into_iter().map(plan).collect();
+
+        let outcomes = self.tokenize(&documents, origin, &mut batch).await?;
         self.report_notices();
-        self.report_denials(&refusals);
+        self.report_denials(&batch.refusals);
         let shown = outcomes.iter().filter_map(|outcome| match outcome {
             Outcome::Shown(value) => Some(value.to_json()),
             Outcome::LeftOut => None,
         });
-        let shown: Vec<String> = shown.collect();
-        refusals.pop().filter(|_| shown.is_empty()).map_or(Ok(shown), Err)
+        let values = TokenizedValues {
+            documents: shown.collect(),
+            removed_fields: batch.removed_fields,
+        };
+        batch
+            .refusals
+            .pop()
+            .filter(|_| values.documents.is_empty())
+            .map_or(Ok(values), Err)
     }
 
-    /// Returns the outcome for each document, and the reason for each person who is left out.
+    /// Returns the outcome for each document, and adds to `batch` what is left out.
     async fn tokenize(
         &self,
         documents: &[Document],
-        issued: Option<&Mutex<IssuedStandIns>>,
-    ) -> Result<(Vec<Outcome>, Vec<Error>), Error> {
+        origin: &Origin,
+        batch: &mut Batch,
+    ) -> Result<Vec<Outcome>, Error> {
         self.check_open()?;
-        let mut lookups = Lookups::default();
-        let mut refusals = Vec::new();
+        let mut lookups = Lookups {
+            request_path: origin.path.clone(),
+            ..Lookups::default()
+        };
         let stores_people = self.tokenizer.lock().keys().stores_people();
         if stores_people {
-            let tokens: BTreeSet<_> = documents.iter().flat_map(Document::people).collect();
-            for (token, decision) in self.people.decide(tokens).await? {
+            let ids = Ids::in_documents(documents, self.tokenizer.lock().keys());
+            for (token, decision) in ids.decide(&self.people).await? {
                 match decision {
                     Ok(person) => drop(lookups.people.insert(token, person)),
-                    Err(refusal) => refusals.push(refusal),
+                    Err(refusal) => batch.refusals.push(refusal),
                 }
             }
         }
@@ -269,22 +370,29 @@ impl Session {
         }
 
         let tokenize = |document| {
-            let mut stand_ins = Vec::new();
-            let outcome = self.tokenizer.lock().tokenize(document, &lookups, &mut stand_ins);
-            let is_needed = matches!(outcome, Outcome::Shown(_)) && (stores_people || issued.is_some());
+            let (mut tokenizer, mut stand_ins) = (self.tokenizer.lock(), Vec::new());
+            let outcome = tokenizer.tokenize(document, &lookups, &mut stand_ins);
+            batch.removed_fields.append(&mut tokenizer.take_removed_fields());
+            let is_needed = matches!(outcome, Outcome::Shown(_)) && (stores_people || origin.issued.is_some());
             (outcome, if is_needed { stand_ins } else { Vec::new() })
         };
         let (outcomes, stand_ins): (Vec<Outcome>, Vec<Vec<StandIn>>) = documents.iter().map(tokenize).unzip();
-        self.give_out(stand_ins, issued).await?;
-        if refusals.is_empty() && outcomes.iter().any(|outcome| matches!(outcome, Outcome::LeftOut)) {
-            refusals.push(Error::new(Code::Denied, "a record's person cannot be identified"));
-        }
-        Ok((outcomes, refusals))
+        self.give_out(stand_ins, origin.issued.as_slice()).await?;
+        let left_out = documents
+            .iter()
+            .zip(&outcomes)
+            .filter(|(_, outcome)| matches!(outcome, Outcome::LeftOut));
+        let omission = left_out.filter_map(|(document, _)| document.omission()).next();
+        batch
+            .refusals
+            .extend(omission.filter(|_| batch.refusals.is_empty()).map(explain_omission));
+        Ok(outcomes)
     }
 
     async fn find_names(&self, texts: Vec<String>, lookups: &mut Lookups) -> Result<(), Error> {
         if let Some(finder) = &self.options.finder {
-            for text in texts {
+            for text in texts.iter().filter(|text| text.len() <= TEXT_BYTES_MAX) {
+                let text = unescape(text).into_owned();
                 let ranges = finder.find(&text).await?;
                 lookups.names.insert(text, ranges);
             }
@@ -293,42 +401,56 @@ impl Session {
     }
 
     /// Does what must happen before stand-ins are shown.
-    async fn give_out(
-        &self,
-        stand_ins: Vec<Vec<StandIn>>,
-        issued: Option<&Mutex<IssuedStandIns>>,
-    ) -> Result<(), Error> {
+    async fn give_out(&self, stand_ins: Vec<Vec<StandIn>>, receivers: &[SharedStandIns]) -> Result<(), Error> {
         let stores_people = self.tokenizer.lock().keys().stores_people();
         if stores_people {
             self.people.store_values(&stand_ins).await?;
         }
-        if let Some(issued) = issued {
-            stand_ins
-                .into_iter()
-                .for_each(|stand_ins| issued.lock().remember(stand_ins));
+        if let Some((last, others)) = receivers.split_last() {
+            for stand_ins in stand_ins {
+                others
+                    .iter()
+                    .for_each(|issued| issued.lock().remember(stand_ins.clone()));
+                last.lock().remember(stand_ins);
+            }
         }
         self.check_open()
     }
 
     /// Returns the stand-in for a link in a header.
-    pub(crate) fn tokenize_link(&self, link: &str, issued: &Mutex<IssuedStandIns>) -> Result<String, Error> {
+    pub(crate) fn tokenize_link(&self, link: &str, origin: &Origin) -> Result<String, Error> {
         self.check_open()?;
+        let lookups = Lookups {
+            request_path: origin.path.clone(),
+            ..Lookups::default()
+        };
         let mut stand_ins = Vec::new();
-        let shown = self.tokenizer.lock().tokenize_link(link, &mut stand_ins);
-        issued.lock().remember(stand_ins);
+        let shown = self.tokenizer.lock().tokenize_link(link, &lookups, &mut stand_ins);
+        if let Some(issued) = &origin.issued {
+            issued.lock().remember(stand_ins);
+        }
         Ok(shown)
     }
 
-    /// Replaces known names and patterns in a text that belongs to no record.
-    pub async fn tokenize_text(&self, text: &str) -> Result<String, Error> {
-        self.tokenize_texts("the text", |replace| replace(text)).await
+    /// Replaces known names and patterns in a server's text that belongs to no record.
+    pub async fn tokenize_text(&self, text: &str, issued: &SharedStandIns) -> Result<String, Error> {
+        self.tokenize_texts("the text", std::slice::from_ref(issued), |replace| replace(text))
+            .await
+    }
+
+    /// Tokenizes a request to a language model. Its values come from the program, so every API may get them back.
+    pub(crate) async fn tokenize_prompt(&self, json: &str) -> Result<String, Error> {
+        let receivers = self.all_stand_ins.lock().clone();
+        self.tokenize_texts("the prompt", &receivers, |replace| prompt::rewrite(json, replace))
+            .await
     }
 
     /// Tokenizes the texts that `rewrite` passes to its argument, and returns its result. It is called twice, first to
     /// collect the texts for the finder.
-    pub(crate) async fn tokenize_texts(
+    async fn tokenize_texts(
         &self,
         input: &str,
+        receivers: &[SharedStandIns],
         rewrite: impl Fn(prompt::Replacer<'_>) -> Result<String, symbolon_tokenizer::Error>,
     ) -> Result<String, Error> {
         self.check_open()?;
@@ -345,8 +467,20 @@ impl Session {
         let mut stand_ins = Vec::new();
         let result = rewrite(&mut |text| self.tokenizer.lock().tokenize_text(text, &lookups, &mut stand_ins));
         let result = result.map_err(|error| refused(input, &error))?;
-        self.give_out(vec![stand_ins], None).await?;
+        self.give_out(vec![stand_ins], receivers).await?;
         Ok(result)
+    }
+}
+
+/// Returns the error for a record that is left out although the nodes deny nobody.
+fn explain_omission(reason: NoticeKind) -> Error {
+    match reason {
+        NoticeKind::Modified => Error::new(Code::Denied, "a resource has a modifier that the rules cannot keep"),
+        _ => Error::new(
+            Code::Denied,
+            "a record's person cannot be identified; include the field that says whose it is",
+        )
+        .next("use a rule set without --store for data that is not about people"),
     }
 }
 

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use symbolon_cli_common::json::Members;
-use symbolon_data::Session;
-use symbolon_tokenizer::{IssuedStandIns, python};
+use symbolon_data::{Origin, Session, SharedStandIns, TokenizedValues};
+use symbolon_tokenizer::{find_tokens, python};
 use tokio::runtime::Handle;
 
 use super::message::{Invalid, encode_line};
@@ -43,9 +43,11 @@ enum Treatment {
 pub(super) struct ToolDataFilter {
     session: Arc<Session>,
     runtime: Handle,
-    issued: Mutex<IssuedStandIns>,
+    issued: SharedStandIns,
     /// The requests that wait for a response, by their ids.
     pending: Mutex<HashMap<String, Treatment>>,
+    /// What the arguments of the pending calls have had, by the same ids.
+    origins: Mutex<HashMap<String, Origin>>,
 }
 
 /// Returns the form of an id under which no other can be mistaken for it, even if a server changes its type.
@@ -70,10 +72,11 @@ fn member<'a>(members: &Members<'a>, wanted_name: &str) -> Option<&'a RawValue> 
 impl ToolDataFilter {
     pub(super) fn new(session: Arc<Session>) -> Self {
         Self {
+            issued: session.new_stand_ins(),
             session,
             runtime: Handle::current(),
-            issued: Mutex::default(),
             pending: Mutex::default(),
+            origins: Mutex::default(),
         }
     }
 
@@ -92,11 +95,18 @@ impl ToolDataFilter {
         let Some(arguments) = arguments.map(RawValue::get).filter(|_| !self.is_plain(tool)) else {
             return Ok(line.to_vec());
         };
+        let mut origin = Origin::new(&self.issued, true);
         let restored = self
-            .issued
-            .lock()
-            .restore_json(arguments)
+            .session
+            .restore_json(&mut origin, arguments)
             .map_err(|error| error.to_string())?;
+        let id = member(&message, "id").and_then(|id| serde_json::from_str(id.get()).ok());
+        if let Some(key) = id.as_ref().and_then(id_key) {
+            let (pending, mut origins) = (self.pending.lock(), self.origins.lock());
+            // A call that was denied after this step has no response.
+            origins.retain(|other, _| pending.contains_key(other));
+            origins.entry(key).or_insert(origin);
+        }
         let start = arguments.as_ptr().addr() - text.as_ptr().addr();
         Ok([&text[..start], &restored, &text[start + arguments.len()..]]
             .concat()
@@ -157,6 +167,8 @@ impl ToolDataFilter {
             return if is_harmless { line } else { Vec::new() };
         }
         let id = message.get("id").cloned().unwrap_or_default();
+        let origin = id_key(&id).and_then(|key| self.origins.lock().remove(&key));
+        let origin = origin.unwrap_or_else(|| Origin::new(&self.issued, true));
         match id_key(&id).and_then(|key| self.pending.lock().remove(&key)) {
             None => Vec::new(),
             Some(Treatment::Pass) => line,
@@ -165,7 +177,7 @@ impl ToolDataFilter {
                 encode_line(&message)
             }
             Some(Treatment::Tokenize) => {
-                let (texts, is_error) = match self.runtime.block_on(self.tokenize_response(&message, &line)) {
+                let (texts, is_error) = match self.runtime.block_on(self.tokenize_response(&message, &line, &origin)) {
                     Ok(texts) => (texts, false),
                     Err(reason) => (vec![reason], true),
                 };
@@ -191,7 +203,7 @@ impl ToolDataFilter {
     }
 
     /// Returns the tokenized texts of a tool's response, or the text of an error.
-    async fn tokenize_response(&self, message: &Value, line: &[u8]) -> Result<Vec<String>, String> {
+    async fn tokenize_response(&self, message: &Value, line: &[u8], origin: &Origin) -> Result<Vec<String>, String> {
         let withheld =
             |reason: &dyn std::fmt::Display| format!("the tool was called, but symbolon withheld its result: {reason}");
         let Some(result) = message.get("result") else {
@@ -229,24 +241,36 @@ impl ToolDataFilter {
                 .map_err(|error| withheld(&error))?;
             values.push(value);
         }
-        let result = self.session.tokenize_values(values, &self.issued).await;
-        result.map_err(|error| withheld(&error.message))
+        let result = self.session.tokenize_values(values, origin).await;
+        let TokenizedValues {
+            mut documents,
+            removed_fields,
+        } = result.map_err(|error| withheld(&error.message))?;
+        if !removed_fields.is_empty() {
+            documents.push(json!({"symbolon_removed_fields": removed_fields}).to_string());
+        }
+        Ok(documents)
     }
 
-    /// Cuts an error before the first place where it could quote a value.
+    /// Cuts an error before the first place where it could quote a value. Known values are replaced first, because a part
+    /// of one would not be recognized.
     async fn shorten_error(&self, error: Option<&str>) -> String {
-        let error = error.unwrap_or_default();
-        let ends_text = |sign: char| "\"'`([{<«„“‘»=\n".contains(sign) || sign.is_ascii_digit();
-        let start: String = error
-            .chars()
-            .take_while(|sign| !ends_text(*sign))
-            .take(ERROR_CHARS_MAX)
-            .collect();
-        let is_cut = start.len() < error.len();
-        match self.session.tokenize_text(&start).await {
-            Ok(text) if is_cut => format!("{text}… (symbolon withheld the rest, which could quote personal data)"),
+        let error: String = error.unwrap_or_default().chars().take(10 * ERROR_CHARS_MAX).collect();
+        let text = match self.session.tokenize_text(&error, &self.issued).await {
             Ok(text) => text,
-            Err(error) => format!("the tool failed, and symbolon withheld the reason: {}", error.message),
+            Err(error) => return format!("the tool failed, and symbolon withheld the reason: {}", error.message),
+        };
+        let tokens: Vec<_> = find_tokens(&text).collect();
+        let ends_text = |(count, (offset, sign)): &(usize, (usize, char))| {
+            let could_begin_value = "\"'`([{<«„“‘»=\n".contains(*sign) || sign.is_ascii_digit();
+            (could_begin_value || *count >= ERROR_CHARS_MAX) && !tokens.iter().any(|token| token.contains(offset))
+        };
+        match text.char_indices().enumerate().find(ends_text) {
+            Some((_, (end, _))) => format!(
+                "{}… (symbolon withheld the rest, which could quote personal data)",
+                &text[..end]
+            ),
+            None => text,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
-use http::{HeaderValue, Response, StatusCode, header, request, response};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request, response};
 use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 
@@ -41,44 +41,66 @@ pub struct FilteredRequest {
     pub body: Bytes,
     /// Whether the program's own path was only the stand-in for a link, so that `--allow` does not apply to it.
     pub follows_link: bool,
+    /// The filter for the response. With `None`, that passes unchanged.
+    pub response_filter: Option<Box<dyn ResponseFilter>>,
 }
 
 /// A filter for the personal data that passes between a program and one API.
 pub trait DataFilter: Send + Sync {
     /// Checks and rewrites a request to `target`.
     fn filter_request<'a>(
-        &'a self,
+        self: Arc<Self>,
         target: &'a Target,
         head: &'a mut request::Parts,
         body: Bytes,
     ) -> BoxFuture<'a, Result<FilteredRequest, DataRefusal>>;
+}
 
-    /// Rewrites the head of a response, and returns the filter for its body. With `None`, the body passes unchanged.
+/// A filter for one response.
+pub trait ResponseFilter: Send {
+    /// Rewrites the head of the response.
     ///
     /// # Errors
     /// The program must not get the response.
-    fn filter_response(self: Arc<Self>, head: &mut response::Parts)
-    -> Result<Option<Box<dyn BodyFilter>>, DataRefusal>;
-}
+    fn filter_head(&mut self, head: &mut response::Parts) -> Result<(), DataRefusal>;
 
-/// A filter for the body of one response.
-pub trait BodyFilter: Send {
     /// Returns whether the body is a stream whose parts the program needs as they arrive.
     fn is_live(&self) -> bool;
 
     /// Takes the next decompressed bytes, and returns those that the program may get now.
     fn push<'a>(&'a mut self, bytes: &'a [u8], is_last: bool) -> BoxFuture<'a, Result<Vec<u8>, DataRefusal>>;
+
+    /// Returns the headers that describe the body so far.
+    fn body_headers(&self) -> HeaderMap;
 }
 
-/// Reads a request's body, passes the request through `filter`, and returns the body to send. It also checks `--allow`
-/// against the program's own path, which the filter may change.
+/// Returns a request's query, followed by the parameters in its `body`, which is `None` if it cannot be read. Such a form
+/// counts as a parameter named `(body)`. So does the body of a GET request, from which some frameworks read parameters.
+pub fn parameters_of(head: &request::Parts, body: Option<&[u8]>) -> String {
+    let media_type = head.headers.get(header::CONTENT_TYPE);
+    let media_type = media_type
+        .map(|value| value.as_bytes().to_ascii_lowercase())
+        .unwrap_or_default();
+    let is_form = media_type.starts_with(b"application/x-www-form-urlencoded");
+    let has_parameters =
+        is_form || media_type.starts_with(b"multipart/") || matches!(head.method, Method::GET | Method::HEAD);
+    let in_body = match body {
+        Some(body) if is_form || body.is_empty() => String::from_utf8_lossy(body),
+        _ if has_parameters => "(body)".into(),
+        _ => "".into(),
+    };
+    format!("{}&{in_body}", head.uri.query().unwrap_or_default())
+}
+
+/// Reads a request's body, and passes the request through `filter`. It also checks `--allow` against the program's own
+/// path and parameters, which the filter may change.
 pub(crate) async fn filter_request(
-    filter: &dyn DataFilter,
+    filter: Arc<dyn DataFilter>,
     selected: &[SelectedKey],
     target: &Target,
     head: &mut request::Parts,
     body: Incoming,
-) -> Result<Bytes, Refusal> {
+) -> Result<FilteredRequest, Refusal> {
     let refusal = |status, reason: String| Refusal::Data { status, reason };
     if wants_websocket(&head.headers) {
         return Err(refusal(
@@ -96,18 +118,33 @@ pub(crate) async fn filter_request(
             );
             refusal(StatusCode::PAYLOAD_TOO_LARGE, reason)
         })?;
-    let own_path = head.uri.path().to_owned();
-    let request = filter.filter_request(target, head, body.to_bytes()).await?;
-    for key in selected.iter().filter(|_| !request.follows_link) {
+    let (own_path, body) = (head.uri.path().to_owned(), body.to_bytes());
+    let parameters = parameters_of(head, Some(&body));
+    let is_key = |parameter: &str| {
+        let name = parameter.split('=').next().unwrap_or_default();
+        !parameter.contains(';') && selected.iter().any(|key| key.is_key_parameter_name(name))
+    };
+    let parameters = parameters
+        .split('&')
+        .filter(|parameter| !is_key(parameter))
+        .collect::<Vec<_>>()
+        .join("&");
+    let request = filter.filter_request(target, head, body).await?;
+    let path = if request.follows_link {
+        head.uri.path()
+    } else {
+        &own_path
+    };
+    for key in selected {
         key.bound
             .rules
-            .check_allowed(&key.bound.service.name, &head.method, &own_path)?;
+            .check_allowed(&key.bound.service.name, &head.method, path, &parameters)?;
     }
     if head.headers.contains_key(header::CONTENT_LENGTH) {
         head.headers
             .insert(header::CONTENT_LENGTH, HeaderValue::from(request.body.len()));
     }
-    Ok(request.body)
+    Ok(request)
 }
 
 /// The body of a response on its way through a filter. API keys are masked before the filter, which could otherwise
@@ -115,7 +152,7 @@ pub(crate) async fn filter_request(
 pub(crate) struct FilteredBody {
     pub(crate) body: Incoming,
     pub(crate) decoder: Option<Decoder>,
-    pub(crate) filter: Box<dyn BodyFilter>,
+    pub(crate) filter: Box<dyn ResponseFilter>,
     pub(crate) services: Vec<Arc<BoundService>>,
     pub(crate) active_keys: Vec<Arc<ActiveKey>>,
     pub(crate) exchange: Arc<Exchange>,
@@ -138,6 +175,7 @@ impl FilteredBody {
             match pipeline.next_output().await? {
                 Some(output) => start.extend(output),
                 None => {
+                    head.headers.extend(pipeline.source.filter.body_headers());
                     return Ok(Response::from_parts(
                         head,
                         Full::from(start).map_err(|never| match never {}).boxed_unsync(),
@@ -145,6 +183,7 @@ impl FilteredBody {
                 }
             }
         }
+        head.headers.extend(pipeline.source.filter.body_headers());
         let rest = stream::unfold(Ok(pipeline), |state: Result<Pipeline, Option<Refusal>>| async move {
             match state {
                 Ok(mut pipeline) => match pipeline.next_output().await {

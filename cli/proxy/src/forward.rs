@@ -122,14 +122,18 @@ pub(crate) async fn forward(
         .iter()
         .find_map(|bound| bound.data_filter.clone())
         .or(host_filter);
-    let body = match &filter {
+    let (is_filtered, mut response_filter) = (filter.is_some(), None);
+    let body = match filter {
         Some(filter) => {
-            let filtered = data_filter::filter_request(&**filter, &selected, &target, &mut parts, body).await;
-            filtered.map(|body| Either::Right(Full::new(body)))
+            let filtered = data_filter::filter_request(filter, &selected, &target, &mut parts, body).await;
+            filtered.map(|filtered| {
+                response_filter = filtered.response_filter;
+                Either::Right(Full::new(filtered.body))
+            })
         }
         None => Ok(Either::Left(body)),
     };
-    let prepared = body.and_then(|body| Ok((prepare(shared, &selected, &target, &mut parts)?, body)));
+    let prepared = body.and_then(|body| Ok((prepare(shared, &selected, &target, &mut parts, &body)?, body)));
     // The filter may have put personal data into the path.
     let prepared = prepared.map_err(|refusal| refusal.with_path(&path));
     let service = services.first().map(AsRef::as_ref);
@@ -174,16 +178,13 @@ pub(crate) async fn forward(
     let (mut head, body) = response.into_parts();
     request::strip_hop_by_hop_headers(&mut head.headers);
     // AWS gets a signature instead of the key, and returns files as they were stored.
-    let decoder = match filter.is_none() && (is_signed || active_keys.is_empty()) {
+    let decoder = match !is_filtered && (is_signed || active_keys.is_empty()) {
         true => None,
         false => Decoder::for_response(&head.headers)?,
     };
     mask_headers(&mut head.headers, &active_keys);
-    if let Some(filter) = filter
-        .map(|filter| filter.filter_response(&mut head))
-        .transpose()?
-        .flatten()
-    {
+    if let Some(mut filter) = response_filter {
+        filter.filter_head(&mut head)?;
         let body = FilteredBody {
             body,
             decoder,
@@ -207,12 +208,13 @@ struct PreparedKeys {
 }
 
 /// Checks that a proxied request is allowed, rewrites it for the upstream host, and inserts the real API keys in
-/// `selected`.
+/// `selected`. The parameters of a filtered request were checked before the filter has changed them.
 fn prepare(
     shared: &ProxyState,
     selected: &[SelectedKey],
     target: &Target,
     parts: &mut Parts,
+    body: &Either<Incoming, Full<Bytes>>,
 ) -> Result<PreparedKeys, Refusal> {
     let active_keys = selected
         .iter()
@@ -232,10 +234,14 @@ fn prepare(
         keys::insert_keys(&mut parts.headers, selected, &active_keys)?
     };
     request::check_no_placeholder(parts, &shared.placeholders)?;
+    let query = match body {
+        Either::Left(body) => data_filter::parameters_of(parts, body.is_end_stream().then_some(&[])),
+        Either::Right(_) => String::new(),
+    };
     for key in selected {
         key.bound
             .rules
-            .admit_request(&key.bound.service.name, &parts.method, &parts.uri)?;
+            .admit_request(&key.bound.service.name, &parts.method, parts.uri.path(), &query)?;
     }
     Ok(PreparedKeys {
         active_keys,

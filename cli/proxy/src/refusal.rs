@@ -44,6 +44,14 @@ pub enum Refusal {
         /// The request's path.
         path: String,
     },
+    /// The `--allow` rules for the request's path do not permit one of its parameters.
+    #[error("no --allow of {service} covers this value of the parameter '{name}'")]
+    ParameterNotAllowed {
+        /// The name of the proxied API whose rules do not allow the request.
+        service: String,
+        /// The parameter's name.
+        name: String,
+    },
     /// The program has reached the limit on the number of requests to this proxied API.
     #[error("{service} has used all of its {limit} requests")]
     RequestLimit {
@@ -177,7 +185,7 @@ impl Refusal {
             Self::HostMismatch { .. } => "other_host",
             Self::MethodNotAllowed(_) => "method",
             Self::UnknownService(_) => "no_service",
-            Self::NotAllowed { .. } => "not_allowed",
+            Self::NotAllowed { .. } | Self::ParameterNotAllowed { .. } => "not_allowed",
             Self::RequestLimit { .. } => "requests_spent",
             Self::ByteLimit { .. } => "bytes_spent",
             Self::Withdrawn { .. } => "withdrawn",
@@ -202,6 +210,7 @@ impl Refusal {
     pub fn subject(&self) -> String {
         let host_or_service = match self {
             Self::NotAllowed { service, .. }
+            | Self::ParameterNotAllowed { service, .. }
             | Self::RequestLimit { service, .. }
             | Self::ByteLimit { service, .. }
             | Self::Offline { service, .. }

@@ -3,32 +3,60 @@
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use http::{Method, Uri};
+use http::Method;
 use thiserror::Error;
 
 use crate::refusal::Refusal;
 use crate::request;
 
-/// An `--allow` rule: a method and a path pattern.
+/// An `--allow` rule: a method, a path pattern, and the parameters that the request may have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AllowRule {
     /// The allowed method, or `None` for any method.
     pub method: Option<Method>,
     /// The path pattern. `*` matches anything within a segment, and `**` matches anything.
     pub path: String,
+    /// The patterns for the names and the values of the allowed parameters, or `None` for any parameters.
+    pub parameters: Option<Vec<(String, String)>>,
 }
 
 impl AllowRule {
     /// Returns whether the rule allows a request. No rule allows a path that servers could interpret differently.
     #[must_use]
-    pub fn covers(&self, method: &Method, path: &str) -> bool {
+    pub fn covers(&self, method: &Method, path: &str, query: &str) -> bool {
+        self.covers_path(method, path) && self.first_other_parameter(query).is_none()
+    }
+
+    fn covers_path(&self, method: &Method, path: &str) -> bool {
         self.method.as_ref().is_none_or(|allowed| allowed == method) && matches(&self.path, path) && !is_ambiguous(path)
+    }
+
+    /// Returns the name of the first parameter in `query` that the rule does not allow.
+    fn first_other_parameter(&self, query: &str) -> Option<String> {
+        let allowed = self.parameters.as_ref()?;
+        let is_allowed = |name: &str, value: &str| {
+            let mut allowed = allowed.iter();
+            // Servers read a value with commas as a list of alternatives.
+            let has_value = |pattern: &str| match pattern.contains(',') {
+                true => matches(pattern, value),
+                false => value.split(',').all(|item| matches(pattern, item)),
+            };
+            allowed.any(|(names, values)| matches(names, name) && has_value(values))
+        };
+        // Some servers also separate parameters with semicolons.
+        let parts = [query].into_iter().chain(query.split(';'));
+        let mut parameters = parts.flat_map(|part| form_urlencoded::parse(part.as_bytes()));
+        parameters
+            .find(|(name, value)| !is_allowed(name, value))
+            .map(|(name, _)| name.into_owned())
     }
 }
 
 /// The error for an `--allow` rule that cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("write a rule as '/path' or 'METHOD /path', such as 'POST /v1/chat/completions' or 'GET /repos/**'")]
+#[error(
+    "write a rule as '/path' or 'METHOD /path', such as 'POST /v1/chat/completions', 'GET /repos/**' or 'GET /users?id&page'"
+)]
 pub struct BadRule;
 
 impl FromStr for AllowRule {
@@ -52,9 +80,26 @@ impl FromStr for AllowRule {
         {
             return Err(BadRule);
         }
+        let (path, query) = path
+            .split_once('?')
+            .map_or((path, None), |(path, query)| (path, Some(query)));
+        let parse_parameter = |parameter: &str| {
+            let (name, value) = parameter.split_once('=').unwrap_or((parameter, "*"));
+            // A parameter has no segments.
+            let across_slashes = |pattern: &str| pattern.replace("**", "*").replace('*', "**");
+            (across_slashes(name), across_slashes(value))
+        };
+        let parse_query = |query: &str| {
+            query
+                .split('&')
+                .filter(|part| !part.is_empty())
+                .map(parse_parameter)
+                .collect()
+        };
         Ok(Self {
             method,
             path: path.to_owned(),
+            parameters: query.map(parse_query),
         })
     }
 }
@@ -87,20 +132,29 @@ impl Rules {
     }
 
     /// Checks a request against the `--allow` rules.
-    pub(crate) fn check_allowed(&self, service: &str, method: &Method, path: &str) -> Result<(), Refusal> {
-        if self.allowed.is_empty() || self.allowed.iter().any(|rule| rule.covers(method, path)) {
+    pub(crate) fn check_allowed(&self, service: &str, method: &Method, path: &str, query: &str) -> Result<(), Refusal> {
+        if self.allowed.is_empty() || self.allowed.iter().any(|rule| rule.covers(method, path, query)) {
             return Ok(());
         }
-        Err(Refusal::NotAllowed {
-            service: service.to_owned(),
-            method: method.clone(),
-            path: path.to_owned(),
-        })
+        let mut rules_for_path = self.allowed.iter().filter(|rule| rule.covers_path(method, path));
+        Err(
+            match rules_for_path.find_map(|rule| rule.first_other_parameter(query)) {
+                Some(name) => Refusal::ParameterNotAllowed {
+                    service: service.to_owned(),
+                    name,
+                },
+                None => Refusal::NotAllowed {
+                    service: service.to_owned(),
+                    method: method.clone(),
+                    path: path.to_owned(),
+                },
+            },
+        )
     }
 
     /// Checks a request against the `--allow` rules and the limits, and counts it if it may be sent.
-    pub(crate) fn admit_request(&self, service: &str, method: &Method, uri: &Uri) -> Result<(), Refusal> {
-        self.check_allowed(service, method, uri.path())?;
+    pub(crate) fn admit_request(&self, service: &str, method: &Method, path: &str, query: &str) -> Result<(), Refusal> {
+        self.check_allowed(service, method, path, query)?;
         self.count_bytes(service, 0)?;
         let Some(limit) = self.requests_max else { return Ok(()) };
         let increment = |count: u64| (count < limit).then_some(count + 1);
@@ -173,13 +227,38 @@ mod tests {
     fn rules(allowed: &[(&str, &str)]) -> Rules {
         let allowed = allowed.iter().map(|(method, path)| AllowRule {
             method: (*method != "*").then(|| method.parse().unwrap()),
-            path: (*path).to_owned(),
+            ..path.parse().unwrap()
         });
         Rules::new(allowed.collect(), None, None)
     }
 
     fn passes(rules: &Rules, method: Method, path: &str) -> bool {
-        rules.admit_request("api", &method, &path.parse().unwrap()).is_ok()
+        let (path, query) = path.split_once('?').unwrap_or((path, ""));
+        rules.admit_request("api", &method, path, query).is_ok()
+    }
+
+    #[test]
+    fn a_rule_with_a_query_allows_only_its_parameters() {
+        let rules = rules(&[("GET", "/find?id=TKN-*&_count&filter[*]"), ("GET", "/all?")]);
+        for path in [
+            "/find",
+            "/find?_count=a/b&id=TKN-a",
+            "/find?%69d=TKN-a&filter%5Bx%5D=1",
+            "/all",
+        ] {
+            assert!(passes(&rules, Method::GET, path), "{path}");
+        }
+        for path in [
+            "/find?born=1980",
+            "/find?id=7",
+            "/find?id=TKN-a,7",
+            "/find?id=TKN-a&id=7",
+            "/find?_count=1;born=1",
+            "/find?id:not=TKN-a",
+            "/all?a",
+        ] {
+            assert!(!passes(&rules, Method::GET, path), "{path}");
+        }
     }
 
     #[test]

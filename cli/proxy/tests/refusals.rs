@@ -207,6 +207,7 @@ async fn requests_with_ambiguous_paths_are_refused() {
     let allowed = AllowRule {
         method: Some(Method::GET),
         path: "/public/**".to_owned(),
+        parameters: None,
     };
     let world = World::with_rules(Rules::new(vec![allowed], None, None), &[]).await;
     for path in ["/public/../admin", "/public/%2e%2e/admin", "/public//admin", "/admin"] {

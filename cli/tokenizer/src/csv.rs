@@ -3,12 +3,17 @@
 //! The parser is strict where CSV libraries guess: after a stray quotation mark, they would move other people's rows into
 //! a cell that may be kept. It also tells an empty cell from an empty quoted one, which PostgreSQL reads differently.
 
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::Error;
 use crate::json::Value;
+use crate::proposal::looks_like_field_name;
+use crate::rules::normalize;
+use crate::{COLUMNS_MAX, Error};
 
-const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+/// The score of a cell that is the name of a known field.
+pub(crate) const KNOWN_COLUMN_SCORE: usize = 10;
+pub(crate) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 /// The number of rows among which the header is looked for.
 pub(crate) const HEADER_ROWS_MAX: usize = 20;
 
@@ -23,20 +28,36 @@ pub struct Cell {
 pub(crate) struct Row {
     pub(crate) cells: Vec<Cell>,
     pub(crate) length: usize,
-    line_break: &'static str,
+    pub(crate) line_break: &'static str,
 }
 
-/// The error for a quoted cell that is not closed, or is followed by more text.
-pub(crate) struct MisplacedQuote;
+/// The reason why a row cannot be parsed.
+pub(crate) enum BadRow {
+    /// A quoted cell is not closed, or is followed by more text.
+    MisplacedQuote,
+    TooManyCells,
+}
+
+impl BadRow {
+    pub(crate) fn at_line(self, line: usize) -> Error {
+        match self {
+            Self::MisplacedQuote => Error::MisplacedQuote(line),
+            Self::TooManyCells => Error::TooManyCells(line),
+        }
+    }
+}
 
 /// Parses the first row of `text`. Returns `None` if more text must arrive first.
-pub(crate) fn parse_row(text: &str, separator: char, is_last: bool) -> Result<Option<Row>, MisplacedQuote> {
+pub(crate) fn parse_row(text: &str, separator: char, is_last: bool) -> Result<Option<Row>, BadRow> {
     let mut cells = Vec::new();
     let mut rest = text;
     loop {
+        if cells.len() >= COLUMNS_MAX {
+            return Err(BadRow::TooManyCells);
+        }
         if let Some(quoted) = rest.trim_start_matches(' ').strip_prefix('"') {
             let Some((content, after)) = split_quoted(quoted) else {
-                return if is_last { Err(MisplacedQuote) } else { Ok(None) };
+                return if is_last { Err(BadRow::MisplacedQuote) } else { Ok(None) };
             };
             cells.push(Cell {
                 text: content.replace("\"\"", "\""),
@@ -61,7 +82,9 @@ pub(crate) fn parse_row(text: &str, separator: char, is_last: bool) -> Result<Op
         let line_break = ["\r\n", "\n", "\r"]
             .into_iter()
             .find(|line_break| rest.starts_with(line_break));
-        let line_break = line_break.or(rest.is_empty().then_some("")).ok_or(MisplacedQuote)?;
+        let line_break = line_break
+            .or(rest.is_empty().then_some(""))
+            .ok_or(BadRow::MisplacedQuote)?;
         return Ok(Some(Row {
             cells,
             length: text.len() - rest.len() + line_break.len(),
@@ -87,6 +110,13 @@ pub(crate) struct Table {
     pub(crate) columns: Arc<[String]>,
     pub(crate) separator: char,
     line_break: &'static str,
+    /// The cells of the header, normalized.
+    headings: Vec<String>,
+    columns_by_heading: HashMap<String, usize>,
+    /// The length up to which a cell can be one of the headings, with other punctuation.
+    heading_bytes_max: usize,
+    /// Below a header with another order, the position in the output of each cell.
+    positions: Option<Vec<usize>>,
 }
 
 /// The beginning of a table, up to and including its header.
@@ -115,8 +145,11 @@ impl TableStart {
                 let row = match parse_row(&text[start..], separator, is_last) {
                     Ok(Some(row)) => row,
                     // A title may have quotation marks anywhere.
-                    Ok(None) | Err(MisplacedQuote) => {
-                        start += text[start..].find(['\r', '\n']).map_or(0, |position| position + 1);
+                    Ok(None) | Err(_) => {
+                        let Some(position) = text[start..].find(['\r', '\n']) else {
+                            break;
+                        };
+                        start += position + 1;
                         continue;
                     }
                 };
@@ -130,9 +163,14 @@ impl TableStart {
         }
         let (separator, start, row) = best.ok_or(Error::NoHeader)?;
         let length = start + row.length;
+        let headings = || row.cells.iter().map(|cell| normalize(&cell.text));
         let table = Table {
             columns: column_names(&row.cells, score),
             separator,
+            headings: headings().collect(),
+            columns_by_heading: headings().zip(0..).collect(),
+            heading_bytes_max: 8 + row.cells.iter().map(|cell| cell.text.len()).max().unwrap_or_default(),
+            positions: None,
             line_break: if row.line_break.is_empty() {
                 "\n"
             } else {
@@ -153,13 +191,21 @@ impl TableStart {
 }
 
 /// Returns the names in a header. In a table without one, a row of values can match a rule by chance. So if `cells`
-/// could be such a row, those that match no rule are named by their position.
+/// could be such a row, those that match no rule are named by their position. So is a heading that could be a person's
+/// name, as in a pivot table.
 fn column_names(cells: &[Cell], score: &dyn Fn(&str) -> usize) -> Arc<[String]> {
     let is_known = |cell: &Cell| score(&cell.text) > 0;
     let is_value = |cell: &Cell| cell.text.contains('@') || cell.text.bytes().filter(u8::is_ascii_digit).count() > 4;
+    let has_capitals = cells
+        .iter()
+        .filter(|cell| is_known(cell))
+        .any(|cell| cell.text.len() > 3 && !cell.text.contains(char::is_lowercase));
     let is_header = cells.iter().filter(|cell| is_known(cell)).count() > 1
         && !cells.iter().any(|cell| !is_known(cell) && is_value(cell));
-    let name = |(cell, number): (&Cell, usize)| match is_header || is_known(cell) || cell.text.is_empty() {
+    let name = |(cell, number): (&Cell, usize)| match is_header && looks_like_field_name(&cell.text, has_capitals)
+        || is_known(cell)
+        || cell.text.is_empty()
+    {
         true => cell.text.clone(),
         false => format!("column {number}"),
     };
@@ -167,7 +213,7 @@ fn column_names(cells: &[Cell], score: &dyn Fn(&str) -> usize) -> Arc<[String]> 
 }
 
 /// Returns the separator that Excel's first line `sep=;` declares, and the length of that line.
-fn declared_separator(text: &str) -> Option<(char, usize)> {
+pub(crate) fn declared_separator(text: &str) -> Option<(char, usize)> {
     let mut signs = text.strip_prefix("sep=")?.chars();
     let separator = signs
         .next()
@@ -179,17 +225,73 @@ fn declared_separator(text: &str) -> Option<(char, usize)> {
 }
 
 impl Table {
+    /// Returns whether `cells` are a header, as in exports that were concatenated.
+    pub(crate) fn is_header(&self, cells: &[Cell], score: &dyn Fn(&str) -> usize) -> bool {
+        let starts_with_digit = |cell: &Cell| cell.text.starts_with(|sign: char| sign.is_ascii_digit());
+        // A long cell is no heading, and one such as `1` can be a value too.
+        let is_heading = |cell: &&Cell| {
+            cell.text.len() <= self.heading_bytes_max
+                && cell.text.contains(char::is_alphabetic)
+                && self.columns_by_heading.contains_key(&normalize(&cell.text))
+        };
+        let heading_count = cells.iter().filter(is_heading).count();
+        let has_digits = cells.iter().any(starts_with_digit);
+        if heading_count == 0 && has_digits {
+            return false;
+        }
+        if cells
+            .iter()
+            .all(|cell| self.columns_by_heading.contains_key(&normalize(&cell.text)))
+        {
+            return heading_count > 0;
+        }
+        let is_known = |cell: &&Cell| is_heading(cell) || score(&cell.text) >= KNOWN_COLUMN_SCORE;
+        let known_count = cells.iter().filter(is_known).count();
+        // One or two values can equal a heading, as `status` does in a column that names a changed field.
+        known_count >= 2 && (2 * known_count > cells.len() || !has_digits && heading_count >= 2)
+    }
+
+    /// Continues below the header `cells`. Returns false unless it has the table's columns, in any order.
+    pub(crate) fn follow_header(&mut self, cells: &[Cell]) -> bool {
+        let headings: Vec<String> = cells.iter().map(|cell| normalize(&cell.text)).collect();
+        if headings == self.headings {
+            self.positions = None;
+            return true;
+        }
+        let position_of = |heading| self.columns_by_heading.get(heading).copied();
+        self.positions = headings.iter().map(position_of).collect();
+        let distinct_positions: HashSet<&usize> = self.positions.iter().flatten().collect();
+        distinct_positions.len() == self.headings.len() && headings.len() == self.headings.len()
+    }
+
+    /// Returns the cells of a row in the order of the first header.
+    pub(crate) fn in_order(&self, cells: Vec<Cell>) -> Vec<Cell> {
+        let Some(positions) = &self.positions else { return cells };
+        let mut pairs: Vec<(&usize, Cell)> = positions.iter().zip(cells).collect();
+        pairs.sort_by_key(|(position, _)| **position);
+        pairs.into_iter().map(|(_, cell)| cell).collect()
+    }
+
     /// Appends a row. A null value becomes an empty cell without quotes.
     pub(crate) fn write_row(&self, values: &[Value], were_quoted: &[bool], output: &mut String) {
+        let start = output.len();
         for (position, (value, was_quoted)) in values.iter().zip(were_quoted).enumerate() {
             output.extend((position > 0).then_some(self.separator));
-            let Value::Scalar(scalar) = value else { continue };
-            let text = scalar.as_str();
-            match *was_quoted || text.contains([self.separator, '"', '\r', '\n']) {
-                true => output.extend(["\"", &text.replace('"', "\"\""), "\""]),
-                false => output.push_str(text),
+            if let Value::Scalar(scalar) = value {
+                write_cell(scalar.as_str(), *was_quoted, self.separator, output);
             }
         }
+        // Readers skip an empty line.
+        if output.len() == start {
+            output.push_str("\"\"");
+        }
         output.push_str(self.line_break);
+    }
+}
+
+pub(crate) fn write_cell(text: &str, was_quoted: bool, separator: char, output: &mut String) {
+    match was_quoted || text.contains([separator, '"', '\r', '\n']) {
+        true => output.extend(["\"", &text.replace('"', "\"\""), "\""]),
+        false => output.push_str(text),
     }
 }

@@ -1,11 +1,13 @@
 //! Reads dates in many formats, moves them, and writes them back in the same format.
 
+use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use regex::Regex;
 use time::{Date, Month, OffsetDateTime};
 
-use crate::keys::Person;
+use crate::keys::{KeyVersion, Person};
+use crate::notices::NoticeKind;
 
 /// The formats that are always accepted, because they cannot be mistaken for another.
 const UNAMBIGUOUS_FORMATS: [&str; 9] = [
@@ -28,61 +30,168 @@ static TIME_OF_DAY: LazyLock<Regex> = LazyLock::new(|| {
     ))
 });
 
-/// How a date is moved.
+/// The dates that systems use for "unknown" or "never", although they could be real: the beginnings and the ends of the
+/// time types of Unix, SQL Server, OpenVMS and others.
+const DOUBTFUL_DATES: [(i32, u8, u8); 7] = [
+    (1858, 11, 17),
+    (1901, 1, 1),
+    (1901, 12, 13),
+    (1969, 12, 31),
+    (1970, 1, 1),
+    (2038, 1, 19),
+    (2079, 6, 6),
+];
+
+/// How a date is moved. Except for the birthdays of [`KeyVersion::One`], all move back by the person's number of days.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shift {
-    /// To another day of the same year, without its time of day.
+    /// The date loses its time of day, and a year or a month counts as its first day.
     Birthday,
-    /// Back by the person's number of days, so that intervals stay.
+    /// A year or a month counts as its first day, so that a period does not end before it starts.
+    Start,
+    /// A year or a month counts as its last day, so that no event precedes the birth.
     Earlier,
 }
 
-impl Shift {
-    fn apply(self, date: Date, person: &Person) -> Option<Date> {
-        match self {
-            Self::Birthday => {
-                let day_count = time::util::days_in_year(date.year());
-                let day = person.choose("birthday", day_count);
-                let day = if day + 1 == date.ordinal() { day + 1 } else { day };
-                Date::from_ordinal_date(date.year(), day % day_count + 1).ok()
-            }
-            Self::Earlier => {
-                let days = 1 + i32::from(person.choose("date", 365));
-                #[cfg(feature = "sabotage")]
-                let days = days + i32::from(date.day()) * i32::from(symbolon_sabotage::Bug::IntervalsChange.on());
-                Date::from_julian_day(date.to_julian_day() - days).ok()
-            }
-        }
-    }
+/// Whether a date is a placeholder. Anybody could guess such a date, and tell from its stand-in how far all others are moved.
+enum Placeholder {
+    No,
+    /// It stays, and keeps its meaning.
+    Yes,
+    /// It is removed.
+    Perhaps,
+}
 
-    /// Returns the stand-in for `text`, or `None` if that is a date neither in `format` nor in an unambiguous format.
-    pub(crate) fn apply_to_text(self, text: &str, format: Option<&str>, person: &Person) -> Option<String> {
-        if let Some(ticks_per_day) = format.and_then(ticks_per_day)
-            && let Ok(ticks) = text.parse::<i64>()
-        {
-            let epoch = OffsetDateTime::UNIX_EPOCH.date().to_julian_day();
-            let day = i32::try_from(ticks.div_euclid(ticks_per_day))
-                .ok()?
-                .checked_add(epoch)?;
-            let new_day = self.apply(Date::from_julian_day(day).ok()?, person)?.to_julian_day();
-            let time_of_day = ticks.rem_euclid(ticks_per_day) * i64::from(self == Self::Earlier);
-            return Some((i64::from(new_day - epoch) * ticks_per_day + time_of_day).to_string());
+impl Placeholder {
+    fn of(date: Date, has_century: bool) -> Self {
+        let (year, month, day) = (date.year(), u8::from(date.month()), date.day());
+        let is_round = matches!((month, day), (1, 1) | (12, 30 | 31)) && !(1901..2049).contains(&year);
+        let is_doubtful = DOUBTFUL_DATES.contains(&(year, month, day)) || !(1800..2200).contains(&year);
+        match has_century {
+            true if is_round => Self::Yes,
+            // These are short for 9999-12-31 and 1900-01-01.
+            false if is_round || matches!((year, month, day), (1999, 12, 31) | (2000, 1, 1)) => Self::Perhaps,
+            _ if is_doubtful => Self::Perhaps,
+            _ => Self::No,
         }
-        let mut formats = format.into_iter().chain(UNAMBIGUOUS_FORMATS);
-        let Some((format, (date, time))) = formats.find_map(|format| Some((format, parse(format, text)?))) else {
-            return year_of_partial_date(text).map(str::to_owned);
-        };
-        let time = if self == Self::Earlier { time } else { "" };
-        Some(write(format, self.apply(date, person)?) + time)
     }
 }
 
-/// Returns whether `text` is a date in `format`, or without one, in an unambiguous format.
-pub(crate) fn is_date(text: &str, format: Option<&str>) -> bool {
-    match format {
-        Some(format) => parse(format, text).is_some(),
-        None => UNAMBIGUOUS_FORMATS.iter().any(|format| parse(format, text).is_some()),
+impl Shift {
+    /// Returns the stand-in for `date`, or `None` if it is a placeholder that stays.
+    fn apply(
+        self,
+        (date, has_century): (Date, bool),
+        person: &Person,
+        version: KeyVersion,
+    ) -> Result<Option<Date>, NoticeKind> {
+        #[cfg(feature = "sabotage")]
+        let version = if symbolon_sabotage::Bug::BirthdayMovesAlone.on() {
+            KeyVersion::One
+        } else {
+            version
+        };
+        let moved = match Placeholder::of(date, has_century) {
+            _ if (self, version) == (Self::Birthday, KeyVersion::One) => other_day_of_year(date, person),
+            Placeholder::No => earlier(date, person),
+            Placeholder::Yes => return Ok(None),
+            Placeholder::Perhaps => return Err(NoticeKind::Placeholder),
+        };
+        moved.map(Some).ok_or(NoticeKind::WrongForm)
     }
+
+    /// Returns the stand-in for `text`, which must be a date in `format` or in an unambiguous format.
+    pub(crate) fn apply_to_text(
+        self,
+        text: &str,
+        format: Option<&str>,
+        person: &Person,
+        version: KeyVersion,
+    ) -> Result<String, NoticeKind> {
+        let keeps_time = self != Self::Birthday;
+        if let Some(ticks_per_day) = format.and_then(ticks_per_day)
+            && let Ok(ticks) = text.parse::<i64>()
+        {
+            // These mean that the time is not set.
+            if matches!(ticks, -1 | 0) && keeps_time {
+                return Ok(text.to_owned());
+            }
+            let epoch = OffsetDateTime::UNIX_EPOCH.date().to_julian_day();
+            let day = i32::try_from(ticks.div_euclid(ticks_per_day)).ok();
+            let date = day.and_then(|day| Date::from_julian_day(day.checked_add(epoch)?).ok());
+            let Some(moved) = self.apply((date.ok_or(NoticeKind::WrongForm)?, true), person, version)? else {
+                return Ok(text.to_owned());
+            };
+            let time_of_day = ticks.rem_euclid(ticks_per_day) * i64::from(keeps_time);
+            return Ok((i64::from(moved.to_julian_day() - epoch) * ticks_per_day + time_of_day).to_string());
+        }
+        let Some((format, date, time)) = parse_any(text, format) else {
+            return self
+                .apply_to_partial_date(text, person, version)
+                .ok_or(NoticeKind::WrongForm);
+        };
+        Ok(match self.apply((date, format.contains("YYYY")), person, version)? {
+            Some(moved) => write(&format, moved) + if keeps_time { time } else { "" },
+            None => text.to_owned(),
+        })
+    }
+
+    /// Returns the stand-in for `YYYY` or `YYYY-MM`, which FHIR allows in place of a date.
+    fn apply_to_partial_date(self, text: &str, person: &Person, version: KeyVersion) -> Option<String> {
+        let mut rest = text;
+        let year = take_number(&mut rest, 4, 4)
+            .map(i32::from)
+            .filter(|year| (1800..2200).contains(year))?;
+        let month = match rest.strip_prefix('-') {
+            Some(mut digits) => Some(take_number(&mut digits, 2, 2).filter(|_| digits.is_empty())?),
+            None => rest.is_empty().then_some(None)?,
+        };
+        if version == KeyVersion::One {
+            return Some(year.to_string());
+        }
+        let is_last = self == Self::Earlier;
+        let anchor_month = Month::try_from(month.unwrap_or(if is_last { 12 } else { 1 }) as u8).ok()?;
+        let anchor_day = if is_last { anchor_month.length(year) } else { 1 };
+        let moved = earlier(Date::from_calendar_date(year, anchor_month, anchor_day).ok()?, person)?;
+        Some(write(if month.is_some() { "YYYY-MM" } else { "YYYY" }, moved))
+    }
+}
+
+fn earlier(date: Date, person: &Person) -> Option<Date> {
+    let days = 1 + i32::from(person.choose("date", 365));
+    #[cfg(feature = "sabotage")]
+    let days = days + i32::from(date.day()) * i32::from(symbolon_sabotage::Bug::IntervalsChange.on());
+    Date::from_julian_day(date.to_julian_day() - days).ok()
+}
+
+fn other_day_of_year(date: Date, person: &Person) -> Option<Date> {
+    let day_count = time::util::days_in_year(date.year());
+    let day = person.choose("birthday", day_count);
+    let day = if day + 1 == date.ordinal() { day + 1 } else { day };
+    Date::from_ordinal_date(date.year(), day % day_count + 1).ok()
+}
+
+/// Returns whether `text` is a date in `format`, or in an unambiguous format.
+pub(crate) fn is_date(text: &str, format: Option<&str>) -> bool {
+    parse_any(text, format).is_some()
+}
+
+/// Parses `text`, and returns its format, its date and its time of day. If the year ends the stated `format`, it may have
+/// two digits or four.
+fn parse_any<'a>(text: &'a str, format: Option<&'a str>) -> Option<(Cow<'a, str>, Date, &'a str)> {
+    let other_year = || {
+        let start = format?.trim_end_matches('Y');
+        let year = match format?.len() - start.len() {
+            _ if start.ends_with(char::is_alphabetic) => return None,
+            2 => "YYYY",
+            4 => "YY",
+            _ => return None,
+        };
+        Some(Cow::Owned([start, year].concat()))
+    };
+    let usual_formats = format.into_iter().chain(UNAMBIGUOUS_FORMATS).map(Cow::Borrowed);
+    let mut formats = usual_formats.chain(std::iter::once_with(other_year).flatten());
+    formats.find_map(|format| parse(&format, text).map(|(date, time)| (format, date, time)))
 }
 
 /// Returns whether `format` names a year, a month and a day once each, or is a Unix time.
@@ -103,13 +212,6 @@ fn ticks_per_day(format: &str) -> Option<i64> {
         "unix-ms" => Some(86_400_000),
         _ => None,
     }
-}
-
-/// Returns the year of `YYYY` or `YYYY-MM`, which FHIR allows in place of a date.
-fn year_of_partial_date(text: &str) -> Option<&str> {
-    let (year, month) = text.split_once('-').unwrap_or((text, "01"));
-    let has_digits = |text: &str, count| text.len() == count && text.bytes().all(|byte| byte.is_ascii_digit());
-    (has_digits(year, 4) && has_digits(month, 2) && ("1800".."2200").contains(&year)).then_some(year)
 }
 
 #[derive(Clone, Copy)]
@@ -147,8 +249,10 @@ fn parse<'a>(format: &str, mut text: &'a str) -> Option<(Date, &'a str)> {
     for part in parts(format) {
         match part {
             Part::Year => year = Some(take_number(&mut text, 4, 4)?),
-            // The century matters only for leap years.
-            Part::ShortYear => year = Some(2000 + take_number(&mut text, 2, 2)?),
+            // The century matters only for leap years and placeholders.
+            Part::ShortYear => {
+                year = take_number(&mut text, 2, 2).map(|year| year + if year < 50 { 2000 } else { 1900 })
+            }
             Part::Month => month = Some(Month::try_from(take_number(&mut text, 1, 2)? as u8).ok()?),
             Part::MonthName => month = Some(take_month_name(&mut text)?),
             Part::Day => day = Some(take_number(&mut text, 1, 2)? as u8),

@@ -76,6 +76,11 @@ impl TextDecoder {
         self.encoding() == WINDOWS_1252
     }
 
+    /// Returns whether the encoding of the input has all characters of `text`.
+    pub(crate) fn can_encode(&self, text: &str) -> bool {
+        !self.is_windows_1252() || !WINDOWS_1252.encode(text).2
+    }
+
     /// Converts `text` into the encoding of the input.
     pub(crate) fn encode(&self, text: String) -> Vec<u8> {
         match self.encoding() {

@@ -1,6 +1,6 @@
 //! The reasons why input is refused.
 
-use crate::{DEPTH_MAX, RECORD_BYTES_MAX};
+use crate::{COLUMNS_MAX, DEPTH_MAX, RECORD_BYTES_MAX, REPLACEMENTS_MAX, TEXT_BYTES_MAX, VALUES_MAX};
 
 /// The reason why input cannot be tokenized, or a data token cannot be turned back. No message quotes the input's values.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -14,6 +14,23 @@ pub enum Error {
     /// A record exceeds [`RECORD_BYTES_MAX`].
     #[error("a record is larger than {} MiB; split it, for example with jq -c '.[]'", RECORD_BYTES_MAX >> 20)]
     TooLarge,
+    /// A document exceeds [`VALUES_MAX`].
+    #[error(
+        "a document has more than {VALUES_MAX} values, or a quarter of that above 32 MiB; split it, for example with jq -c '.[]'"
+    )]
+    TooManyValues,
+    /// The row at this line exceeds [`COLUMNS_MAX`].
+    #[error("the row at line {0} has more than {COLUMNS_MAX} cells; check the file's line breaks")]
+    TooManyCells(usize),
+    /// A text in a prompt exceeds [`TEXT_BYTES_MAX`] or [`REPLACEMENTS_MAX`].
+    #[error("a text has more than {} MiB, or {REPLACEMENTS_MAX} values to replace; split it", TEXT_BYTES_MAX >> 20)]
+    TextTooLong,
+    /// The row at this line is a header, and does not have the columns of the first one.
+    #[error("the row at line {0} is another header, with other columns; pass each table on its own")]
+    OtherHeader(usize),
+    /// A revealed value has a character that the file's encoding lacks.
+    #[error("a name cannot be written in Windows-1252; save the file as UTF-8")]
+    Unencodable,
     /// A record exceeds [`DEPTH_MAX`].
     #[error("it is nested more than {DEPTH_MAX} levels deep")]
     TooDeep,
@@ -40,7 +57,9 @@ pub enum Error {
         expected: usize,
     },
     /// A prompt has a part that cannot be searched for names.
-    #[error("the prompt has an image, a file, audio or invalid Unicode, in which names cannot be replaced")]
+    #[error(
+        "the prompt has a part that is not text, such as an image, a file or audio, or has invalid Unicode, in which names cannot be replaced"
+    )]
     UnreadablePrompt,
     /// A request has a data token that its API has not returned during this run.
     #[error("this run did not get {0} from here, or has forgotten it; fetch the record again")]
@@ -48,7 +67,12 @@ pub enum Error {
     /// A data token is part of a longer argument, whose meaning its value could change.
     #[error("{0} stands for a value with special characters, so it must be a whole argument")]
     UnsafeValue(String),
-    /// A path has a stand-in number that is too short to be told from a real one.
-    #[error("{0} could be a stand-in, but has too few digits to be turned back; give its field the kind person or id")]
+    /// A data token directly follows a letter or a digit, so an echo of its value would not be recognized.
+    #[error("{0} must not be a part of a word")]
+    TokenInWord(String),
+    /// A request has a stand-in number that is too short to be told from a real one.
+    #[error(
+        "{0} could be a stand-in, but has too few digits to be turned back; give its field the kind 'person integer' or 'id integer'"
+    )]
     ShortNumber(String),
 }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::{DEPTH_MAX, Error};
+use crate::{DEPTH_MAX, Error, VALUES_MAX, values_max};
 
 /// A value that contains no others.
 #[derive(Clone, PartialEq, Eq)]
@@ -25,7 +25,7 @@ impl Scalar {
     }
 
     /// Returns the value without surrounding spaces, and without the `.0` that some programs append to integers.
-    pub(crate) fn canonical(&self) -> &str {
+    pub fn canonical(&self) -> &str {
         let text = self.as_str().trim();
         let is_integer = |text: &&str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         text.strip_suffix(".0").filter(is_integer).unwrap_or(text)
@@ -79,10 +79,20 @@ impl Value {
         Ok(match Node::of(raw, depth)? {
             Node::Null | Node::InvalidString => Self::Null,
             Node::Scalar(scalar) => Self::Scalar(scalar),
-            Node::Array(items) => Self::Array(items.into_iter().map(child).collect::<Result<_, _>>()?),
+            // Exact capacities matter for a document with many small arrays or objects.
+            Node::Array(items) => {
+                let mut values = Vec::with_capacity(items.len());
+                for item in items {
+                    values.push(child(item)?);
+                }
+                Self::Array(values)
+            }
             Node::Object(members) => {
-                let members = members.into_iter().map(|(name, raw)| Ok((name, child(raw)?)));
-                Self::Object(members.collect::<Result<_, Error>>()?)
+                let mut values = Vec::with_capacity(members.len());
+                for (name, member) in members {
+                    values.push((name, child(member)?));
+                }
+                Self::Object(values)
             }
         })
     }
@@ -95,6 +105,20 @@ impl Value {
         match self {
             Self::Scalar(Scalar::Text(text)) => Some(text),
             _ => None,
+        }
+    }
+
+    pub(crate) fn is_object(&self) -> bool {
+        matches!(self, Self::Object(_))
+    }
+
+    /// Returns whether the value is null, or an empty string, array or object.
+    pub(crate) fn is_empty(&self) -> bool {
+        match self {
+            Self::Null => true,
+            Self::Scalar(scalar) => scalar.as_str().is_empty(),
+            Self::Array(items) => items.is_empty(),
+            Self::Object(members) => members.is_empty(),
         }
     }
 
@@ -162,7 +186,25 @@ fn write_list<'a>(
 }
 
 pub(crate) fn parse_raw(text: &str) -> Result<&RawValue, Error> {
+    if text.len() > VALUES_MAX && has_too_many_values(text) {
+        return Err(Error::TooManyValues);
+    }
     serde_json::from_str(text).map_err(syntax_error)
+}
+
+/// Counts the values inside a JSON document without parsing it.
+fn has_too_many_values(text: &str) -> bool {
+    let (mut count, mut size, mut is_in_string, mut bytes) = (0, text.len(), false, text.bytes());
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => drop(bytes.next()),
+            b'"' => is_in_string = !is_in_string,
+            _ if is_in_string => {}
+            b',' | b'[' | b'{' => count += 1,
+            _ => size -= usize::from(byte.is_ascii_whitespace()),
+        }
+    }
+    count > values_max(size)
 }
 
 /// Keeps only the line of an error, because the library's message may quote the input.

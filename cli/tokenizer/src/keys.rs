@@ -57,24 +57,46 @@ pub fn find_tokens(text: &str) -> impl Iterator<Item = Range<usize>> {
     matches.into_iter().flatten().map(|token| token.range())
 }
 
+/// Returns a number with 15 digits, which every JSON parser reads exactly.
+fn integer(bits: u64) -> String {
+    const LOWEST: u64 = 100_000_000_000_000;
+    (LOWEST + bits % (9 * LOWEST)).to_string()
+}
+
+/// The version of a rule set's keys. A set keeps its version, so that its old and new copies join.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyVersion {
+    /// A birthday becomes another day of its year, independently of the person's other dates.
+    One,
+    /// A birthday moves together with the person's other dates.
+    Two,
+}
+
 /// The keys of a rule set.
 pub struct Keys {
     people: Secret<32>,
     identifiers: Secret<32>,
     numbers: NumberCipher,
     stores_people: bool,
+    version: KeyVersion,
 }
 
 impl Keys {
     /// Combines the key for people's tokens, which never changes, with the key for the kinds `id` and `number`. If
     /// `stores_people` is set, people's own keys are not derived, and the caller must look them up.
-    pub fn new(people: Secret<32>, identifiers: Secret<32>, stores_people: bool) -> Self {
+    pub fn new(people: Secret<32>, identifiers: Secret<32>, stores_people: bool, version: KeyVersion) -> Self {
         Self {
             people,
             numbers: NumberCipher::default(),
             identifiers,
             stores_people,
+            version,
         }
+    }
+
+    /// Returns the version of the keys.
+    pub fn version(&self) -> KeyVersion {
+        self.version
     }
 
     /// Returns whether each person's key is stored in the cluster.
@@ -102,10 +124,41 @@ impl Keys {
         with_letters(PREFIX.to_owned(), digest, ID_LETTERS)
     }
 
+    fn bits(&self, label: &str, value: &str) -> u128 {
+        u128::from_be_bytes(
+            tag(&self.identifiers, label, value)
+                .first_chunk()
+                .copied()
+                .unwrap_or_default(),
+        )
+    }
+
+    /// Returns the stand-in for a value of the kind `id integer`.
+    pub(crate) fn integer(&self, value: &str) -> String {
+        integer((self.bits("integer", value) >> 64) as u64)
+    }
+
+    /// Returns the URN of a random-looking UUID, version 4, that stands for `uuid`.
+    pub(crate) fn uuid(&self, uuid: &str) -> String {
+        let digits = format!("{:032x}", self.bits("uuid", &uuid.to_ascii_lowercase()));
+        let [first, second, third, fourth, fifth] = [0..8, 8..12, 13..16, 17..20, 20..32].map(|range| &digits[range]);
+        format!("urn:uuid:{first}-{second}-4{third}-8{fourth}-{fifth}")
+    }
+
+    /// Returns the URN of an object identifier that stands for `oid`. Anybody may use those below 2.25.
+    pub(crate) fn oid(&self, oid: &str) -> String {
+        format!("urn:oid:2.25.{}", self.bits("oid", oid))
+    }
+
     /// Returns other digits in the format of `text`, or `None` if it has letters, or too few or too many digits.
     pub(crate) fn number(&self, text: &str) -> Option<String> {
         self.numbers.encrypt(&self.identifiers, text)
     }
+}
+
+/// Returns a data token as it was given out. Models sometimes change the case.
+pub(crate) fn in_original_case(token: &str) -> String {
+    token.to_ascii_lowercase().replacen("tkn", "TKN", 1)
 }
 
 /// The data token that stands for a person.
@@ -116,6 +169,12 @@ impl PersonToken {
     /// Returns the token without its prefix, as it appears in the paths of secrets.
     pub fn letters(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default()
+    }
+
+    /// Returns the stand-in for this person in a field of the kind `person integer`.
+    pub fn integer(&self) -> String {
+        let digit = |letter| ALPHABET.iter().position(|other| other == letter).unwrap_or_default() as u64;
+        integer(self.0.iter().fold(0, |bits, letter| bits << 5 | digit(letter)))
     }
 }
 

@@ -1,14 +1,15 @@
 //! Remembers the values in people's records, in order to find them in free text.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use aho_corasick::AhoCorasick;
-
-use crate::Error;
 use crate::keys::{Person, PersonToken};
+use crate::numbers::digits_of;
 use crate::recent::Recent;
+use crate::rules::Kind;
 use crate::text::{Finding, FoldedText, Replacement, fold, is_unspaced, words};
+use crate::value_searcher::ValueSearcher;
+use crate::{Error, REPLACEMENTS_MAX};
 
 /// The memory in bytes for the latest people. It is enough for about 20,000 of them.
 const MEMORY_BYTES: usize = 12 * 1024 * 1024;
@@ -22,12 +23,22 @@ const VALUE_CHARS_MIN: usize = 5;
 /// The number of a person's name words from which full names are formed.
 const NAME_WORDS_MAX: usize = 6;
 
+/// The fewest digits with which a number is also found without its punctuation.
+const BARE_DIGITS_MIN: usize = 9;
+/// The number of changed people from which it is cheaper to start the search for everyone's values again.
+const CHANGED_PEOPLE_MAX: usize = 20_000;
+/// The words in the `display` of a reference to a patient that are no names.
+const TITLES: [&str; 6] = ["mr", "mrs", "ms", "dr", "patient", "the"];
+
 /// The class of a remembered value. Each class has its own limit, so that many ids cannot displace a name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ValueClass {
     Name,
+    /// The `display` of a FHIR reference to the person. It may have only a part of their name.
+    Display,
     Alias,
-    Id,
+    /// An identifier, with the kind of its field.
+    Id(Kind),
     Number,
     Birthday,
 }
@@ -46,14 +57,15 @@ impl KnownPerson {
 
     fn replacement(&self, class: ValueClass) -> Replacement {
         match class {
-            ValueClass::Number => Replacement::Number,
-            _ => Replacement::Alias(Some(Arc::clone(&self.person))),
+            ValueClass::Number => Replacement::Field(Kind::Number, None),
+            _ => Replacement::Field(Kind::Alias, Some(Arc::clone(&self.person))),
         }
     }
 
     /// Adds a value, and returns whether it is new.
     fn add(&mut self, class: ValueClass, value: &str) -> bool {
-        if class != ValueClass::Name && value.chars().nth(VALUE_CHARS_MIN - 1).is_none() {
+        if !matches!(class, ValueClass::Name | ValueClass::Display) && value.chars().nth(VALUE_CHARS_MIN - 1).is_none()
+        {
             return false;
         }
         let entry = (class, fold(&value[..value.floor_char_boundary(VALUE_BYTES_MAX)]));
@@ -72,10 +84,12 @@ impl KnownPerson {
     /// Returns the values that identify this person even outside their record. A single word of a name does not.
     fn distinctive_values(&self) -> Vec<(ValueClass, String)> {
         let is_distinctive = |(class, value): &&(ValueClass, String)| match class {
-            ValueClass::Name => words(value).nth(1).is_some() || words(value).any(|word| word.contains(is_unspaced)),
+            ValueClass::Name | ValueClass::Display => {
+                words(value).nth(1).is_some() || words(value).any(|word| word.contains(is_unspaced))
+            }
             // It may be another person's stand-in.
             ValueClass::Birthday => false,
-            ValueClass::Alias | ValueClass::Id | ValueClass::Number => true,
+            ValueClass::Alias | ValueClass::Id(_) | ValueClass::Number => true,
         };
         let mut values: Vec<_> = self.values.iter().filter(is_distinctive).cloned().collect();
         let mut name_words: Vec<&str> = Vec::new();
@@ -104,8 +118,11 @@ impl KnownPerson {
 /// The values of the latest people.
 pub(crate) struct KnownValues {
     people: Recent<PersonToken, KnownPerson>,
-    /// A searcher for everyone's distinctive values, and the replacement for each. It is built when it is needed.
-    searcher: Option<(AhoCorasick, Vec<Replacement>)>,
+    /// Everyone's distinctive values. Those of `changed_people` are added when they are needed.
+    searcher: Option<ValueSearcher<Replacement>>,
+    /// The size from which the searcher is built anew, because it still has the values of people who were forgotten.
+    searcher_bytes_max: usize,
+    changed_people: HashSet<PersonToken>,
 }
 
 impl KnownValues {
@@ -113,6 +130,8 @@ impl KnownValues {
         Self {
             people: Recent::new(MEMORY_BYTES),
             searcher: None,
+            searcher_bytes_max: MEMORY_BYTES,
+            changed_people: HashSet::new(),
         }
     }
 
@@ -123,64 +142,116 @@ impl KnownValues {
             values: values_so_far.unwrap_or_default(),
         };
         for (class, value) in values {
-            if known.add(class, value) {
-                self.searcher = None;
+            let mut is_new = known.add(class, value);
+            if class == ValueClass::Number && value.contains(|sign: char| !sign.is_ascii_digit()) {
+                let digits = digits_of(value);
+                is_new |= digits.len() >= BARE_DIGITS_MIN && known.add(class, &digits);
             }
+            if is_new && self.searcher.is_some() {
+                self.changed_people.insert(person.token());
+            }
+        }
+        if self.changed_people.len() > CHANGED_PEOPLE_MAX {
+            (self.searcher, self.changed_people) = (None, HashSet::new());
         }
         let value_bytes = known.values.iter().map(|(_, value)| value.len() + ENTRY_OVERHEAD_BYTES);
         let weight = value_bytes.sum::<usize>() + 4 * ENTRY_OVERHEAD_BYTES;
         self.people.insert(person.token(), known, weight);
     }
 
-    /// Finds one person's values, and each word of their names. Returns `None` if no name of theirs is known.
-    pub(crate) fn find_for_person(&self, person: PersonToken, text: &str) -> Option<Vec<Finding>> {
-        let known = self
-            .people
+    /// Returns whether a name of `person` is known.
+    pub(crate) fn has_name(&self, person: PersonToken) -> bool {
+        self.people
             .get(&person)
-            .filter(|known| known.names().next().is_some())?;
-        let folded = FoldedText::new(text);
-        let values = known.values.iter().map(|(class, value)| (*class, value.as_str()));
-        let name_words = known.names().flat_map(words).map(|word| (ValueClass::Name, word));
-        let mut findings = Vec::new();
-        for (class, value) in values.chain(name_words) {
-            let matches = folded.text.match_indices(value);
-            let ranges = matches.filter_map(|(start, _)| folded.whole_words(start..start + value.len()));
-            findings.extend(ranges.map(|range| Finding {
-                range,
-                replacement: known.replacement(class),
-            }));
-        }
-        Some(findings)
+            .is_some_and(|known| known.names().next().is_some())
     }
 
-    /// Finds the full names and the other distinctive values of all people.
-    pub(crate) fn find_for_anyone(&mut self, text: &str) -> Result<Vec<Finding>, Error> {
-        let (searcher, replacements) = match &mut self.searcher {
-            Some(searcher) => searcher,
-            unbuilt => unbuilt.insert(build_searcher(self.people.values())?),
+    /// Finds one person's values, and each word of their names. In the `kind` of a term, one word alone does not count.
+    pub(crate) fn find_for_person(&self, person: PersonToken, text: &str, kind: Kind) -> Vec<Finding> {
+        let Some(known) = self.people.get(&person) else {
+            return Vec::new();
         };
         let folded = FoldedText::new(text);
-        let findings = searcher.find_overlapping_iter(&folded.text).filter_map(|found| {
-            Some(Finding {
-                range: folded.whole_words(found.range())?,
-                replacement: replacements.get(found.pattern().as_usize())?.clone(),
-            })
-        });
-        Ok(findings.collect())
-    }
-}
-
-fn build_searcher<'a>(people: impl Iterator<Item = &'a KnownPerson>) -> Result<(AhoCorasick, Vec<Replacement>), Error> {
-    let mut replacements: HashMap<String, Replacement> = HashMap::new();
-    for known in people {
-        for (class, value) in known.distinctive_values() {
-            let replacement = replacements.entry(value).or_insert_with(|| known.replacement(class));
-            // A name that several people have must not be attributed to one of them.
-            if matches!(replacement, Replacement::Alias(Some(other)) if other.token() != known.person.token()) {
-                *replacement = Replacement::Alias(None);
+        let find = |value: &str, class, findings: &mut Vec<Finding>| {
+            let matches = folded.text.match_indices(value);
+            let ranges = matches.filter_map(|(start, _)| folded.whole_words(start..start + value.len()));
+            let room = (REPLACEMENTS_MAX + 1).saturating_sub(findings.len());
+            findings.extend(
+                ranges
+                    .take(room)
+                    .map(|range| Finding::new(range, known.replacement(class))),
+            );
+        };
+        let (mut names, mut others) = (Vec::new(), Vec::new());
+        for (class, value) in known
+            .values
+            .iter()
+            .filter(|(_, value)| value.len() <= folded.text.len())
+        {
+            let is_name = matches!(class, ValueClass::Name | ValueClass::Display);
+            // A label may have the same words as the `display` or the id of another resource.
+            let could_be_words =
+                kind != Kind::Text && !value.contains(|sign: char| sign.is_ascii_digit() || sign == '@');
+            if is_name || !could_be_words {
+                find(value, *class, if is_name { &mut names } else { &mut others });
             }
         }
+        for (class, value) in &known.values {
+            let is_name = |word: &&str| *class == ValueClass::Name || !TITLES.contains(word);
+            if matches!(class, ValueClass::Name | ValueClass::Display) {
+                words(value)
+                    .filter(is_name)
+                    .for_each(|word| find(word, *class, &mut names));
+            }
+        }
+        let has_two_words = names
+            .first()
+            .is_some_and(|first| names.iter().any(|other| other.range != first.range));
+        if has_two_words || kind != Kind::Term {
+            others.append(&mut names);
+        }
+        others
     }
-    let (values, replacements): (Vec<String>, Vec<Replacement>) = replacements.into_iter().unzip();
-    Ok((AhoCorasick::new(values).map_err(|_| Error::TooLarge)?, replacements))
+
+    /// Brings the search for everyone's values up to date.
+    pub(crate) fn prepare_for_anyone(&mut self) -> Result<(), Error> {
+        self.searcher
+            .take_if(|searcher| searcher.bytes > self.searcher_bytes_max);
+        let is_new = self.searcher.is_none();
+        let changed_people = std::mem::take(&mut self.changed_people);
+        let people: Vec<&KnownPerson> = match self.searcher {
+            Some(_) => changed_people
+                .iter()
+                .filter_map(|token| self.people.get(token))
+                .collect(),
+            None => self.people.values().collect(),
+        };
+        let searcher = self.searcher.get_or_insert_default();
+        for known in people {
+            for (class, value) in known.distinctive_values() {
+                let own_replacement = match class {
+                    // An identifier gets the stand-in of its field, so that a model can match it with the record.
+                    ValueClass::Id(kind) => Replacement::Field(kind, Some(Arc::clone(&known.person))),
+                    _ => known.replacement(class),
+                };
+                // A name that several people have must not be attributed to one of them.
+                if let Replacement::Field(_, person) = searcher.insert(&value, own_replacement) {
+                    person.take_if(|other| other.token() != known.person.token());
+                }
+            }
+        }
+        if is_new {
+            self.searcher_bytes_max = MEMORY_BYTES.max(2 * searcher.bytes);
+        }
+        searcher.prepare()
+    }
+
+    /// Finds the full names and the other distinctive values of all people, after [`Self::prepare_for_anyone`].
+    pub(crate) fn find_for_anyone(&self, text: &str) -> Vec<Finding> {
+        let folded = FoldedText::new(text);
+        let matches = self.searcher.iter().flat_map(|searcher| searcher.find(&folded.text));
+        let findings = matches
+            .filter_map(|(range, replacement)| Some(Finding::new(folded.whole_words(range)?, replacement.clone())));
+        findings.take(REPLACEMENTS_MAX + 1).collect()
+    }
 }

@@ -10,36 +10,69 @@
 mod csv;
 mod dates;
 mod document;
+mod echoes;
 mod encoding;
 mod error;
+mod escapes;
+mod fhir;
+mod free_text;
 pub mod json;
 mod keys;
 mod known_values;
 mod notices;
 mod numbers;
+mod patterns;
+mod person_ids;
+mod planner;
 pub mod prompt;
 pub mod proposal;
 pub mod python;
 mod reader;
 mod recent;
 mod restore;
+mod reveal;
 mod rules;
+mod stand_ins;
 mod text;
 mod tokenizer;
+mod value_searcher;
 
 pub use document::Document;
+pub use echoes::{OpenRequest, RestoredValue};
 pub use error::Error;
-pub use keys::{Keys, Person, PersonToken, find_tokens};
+pub use escapes::unescape;
+pub use fhir::{FHIR_RULES, RELEASED_FHIR_RULES};
+pub use keys::{KeyVersion, Keys, Person, PersonToken, find_tokens};
 pub use notices::{Notice, NoticeKind};
+pub use person_ids::usual_spelling;
 pub use reader::{Format, Record, RecordReader};
 pub use restore::IssuedStandIns;
-pub use rules::{FHIR_RULES, Rule, Rules};
-pub use tokenizer::{Lookups, Outcome, StandIn, StandInKind, Tokenizer};
+pub use reveal::{RevealedFile, TokenizedFile};
+pub use rules::{Rule, Rules};
+pub use tokenizer::{FormCounts, Lookups, Outcome, StandIn, StandInKind, Tokenizer};
 
 /// The maximum size in bytes of one record: a JSON document, a CSV row or an event.
 pub const RECORD_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The maximum number of values in one JSON document. With the limits below, it keeps the memory for a record under eight
+/// times [`RECORD_BYTES_MAX`].
+pub const VALUES_MAX: usize = 1_000_000;
+/// The maximum number of cells in a row, as in Excel.
+pub const COLUMNS_MAX: usize = 16_384;
+/// The maximum size in bytes of a text that is searched for values.
+pub const TEXT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The maximum number of values that are found in the texts of one record, or in one text of a prompt.
+pub const REPLACEMENTS_MAX: usize = 200_000;
 /// The maximum nesting of objects and arrays. FHIR bundles need about 15 levels.
 pub const DEPTH_MAX: usize = 64;
+
+/// Returns the maximum number of values in a document with this size in bytes, not counting its indentation.
+fn values_max(size: usize) -> usize {
+    if size > RECORD_BYTES_MAX / 2 {
+        VALUES_MAX / 4
+    } else {
+        VALUES_MAX
+    }
+}
 
 /// Compiles one of this crate's constant regular expressions.
 #[expect(clippy::expect_used, reason = "the tests use every expression")]

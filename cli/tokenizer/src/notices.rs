@@ -1,11 +1,14 @@
 //! Collects the fields whose values were removed or need attention, so that the user is told about each once.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// The maximum number of notices. Documents that are keyed by ids could have any number of fields.
 const NOTICES_MAX: usize = 500;
 
-/// Why the user should know about a field. Except for `Unlogged`, its value was removed.
+/// The maximum number of removed fields that a program is told about in one response.
+const REMOVED_FIELDS_MAX: usize = 50;
+
+/// Why the user should know about a field. Except for `SeveralPeople`, its value or its record was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum NoticeKind {
     /// The field has no rule.
@@ -16,12 +19,18 @@ pub enum NoticeKind {
     NoPerson,
     /// The value is free text, and no name of its person is known.
     NoName,
-    /// The element has a FHIR `modifierExtension`, without which it could mean the opposite.
+    /// The value is free text beyond the limits.
+    TooLong,
+    /// The value is a date that may be a placeholder, which would reveal how far its person's dates are moved.
+    Placeholder,
+    /// The field is a FHIR modifier that cannot be kept. Without it, its resource could mean the opposite.
     Modified,
     /// The record needs a stored key, but this field does not say whose.
     Unidentified,
-    /// People are stored, but this name was outside a person's record.
-    Unlogged,
+    /// The record needs a stored key and has this personal value, but no field says whose it is.
+    NoPersonField,
+    /// The field says whose record it is, and so does an earlier one.
+    SeveralPeople,
 }
 
 impl NoticeKind {
@@ -32,9 +41,17 @@ impl NoticeKind {
             Self::WrongForm => "removed values that do not fit their kind or date format",
             Self::NoPerson => "removed dates outside a record with a person field",
             Self::NoName => "removed free text whose person has no known name",
-            Self::Modified => "removed elements with a modifierExtension",
+            Self::TooLong => "removed text with more than 8 MiB, or with too many values to replace",
+            Self::Placeholder => "removed dates that may be placeholders",
+            Self::Modified => "left out resources that could mean something else without",
             Self::Unidentified => "left out records whose person cannot be identified by",
-            Self::Unlogged => "found names in data without a person field, which is neither logged nor erased",
+            Self::NoPersonField => {
+                "left out records that may be an erased person's, because they have no person field, but"
+            }
+            Self::SeveralPeople => {
+                "found several person fields in one record, which is left out if any of them is erased; give the kind id or \
+                 'person other' to"
+            }
         }
     }
 }
@@ -53,9 +70,31 @@ pub(crate) struct Notices {
     seen: BTreeMap<NoticeKind, HashSet<String>>,
     count: usize,
     pub(crate) unreported: Vec<Notice>,
+    /// The fields that have lost a value since they were last taken, if anybody wants to know.
+    removed: Option<BTreeSet<String>>,
 }
 
 impl Notices {
+    pub(crate) fn new(lists_removed_fields: bool) -> Self {
+        Self {
+            removed: lists_removed_fields.then(BTreeSet::new),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn add_removed(&mut self, field: &str) {
+        if let Some(removed) = &mut self.removed
+            && removed.len() < REMOVED_FIELDS_MAX
+            && !removed.contains(field)
+        {
+            removed.insert(field.to_owned());
+        }
+    }
+
+    pub(crate) fn take_removed(&mut self) -> BTreeSet<String> {
+        self.removed.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
     pub(crate) fn add(&mut self, kind: NoticeKind, field: &str) {
         let fields = self.seen.entry(kind).or_default();
         let field = if self.count < NOTICES_MAX { field } else { "and more" };

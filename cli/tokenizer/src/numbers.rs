@@ -1,5 +1,6 @@
 //! Format-preserving encryption of numbers, with the swap-or-not shuffle (Hoang, Morris and Rogaway, 2012).
 
+use std::ops::Range;
 use std::sync::OnceLock;
 
 use aes::Aes256;
@@ -50,6 +51,22 @@ impl NumberCipher {
 
 pub(crate) fn digits_of(text: &str) -> String {
     text.chars().filter(char::is_ascii_digit).collect()
+}
+
+/// Returns the runs of digits in a part of `text`.
+pub(crate) fn digit_groups(text: &str, part: Range<usize>) -> Vec<Range<usize>> {
+    let mut groups: Vec<Range<usize>> = Vec::new();
+    for (position, _) in part
+        .clone()
+        .zip(text[part].bytes())
+        .filter(|(_, byte)| byte.is_ascii_digit())
+    {
+        match groups.last_mut().filter(|group| group.end == position) {
+            Some(group) => group.end += 1,
+            None => groups.push(position..position + 1),
+        }
+    }
+    groups
 }
 
 /// Returns `text` with `digits` in place of its own.

@@ -1,7 +1,7 @@
 //! Finds what users and tools say in a request to a language model.
 //!
 //! It covers OpenAI's Chat Completions and Responses, and Anthropic's Messages. Every string counts as text unless it is
-//! known to be a setting, so that a new field of these APIs is not a leak.
+//! known to be a setting, and a part of an unknown type is refused, so that a new field of these APIs is not a leak.
 
 use serde_json::value::RawValue;
 
@@ -38,17 +38,34 @@ const PROTOCOL_MEMBERS: [&str; 9] = [
     "media_type",
     "cache_control",
 ];
-/// The types of parts whose content is not text.
-const OPAQUE_TYPES: [&str; 9] = [
+/// The types of the turns and parts that consist of text, apart from those whose names end with `_output`.
+const TEXT_TYPES: [&str; 14] = [
+    "message",
+    "text",
+    "input_text",
+    "output_text",
+    "refusal",
+    "content",
+    "document",
+    "search_result",
+    "tool_result",
+    "tool_reference",
+    "item_reference",
+    "mcp_list_tools",
+    "mcp_approval_request",
+    "mcp_approval_response",
+];
+/// The words in the names of members that hold or lead to something other than text.
+const MEDIA_WORDS: [&str; 9] = [
     "image",
-    "image_url",
-    "input_image",
-    "input_audio",
+    "audio",
+    "video",
     "file",
-    "input_file",
+    "attachment",
+    "document",
+    "inline",
     "base64",
-    "url",
-    "computer_screenshot",
+    "bytes",
 ];
 
 /// A function that returns the replacement for a text.
@@ -70,7 +87,8 @@ pub fn rewrite(request: &str, replace: Replacer<'_>) -> Result<String, Error> {
     {
         let context = match name.as_str() {
             "messages" | "input" => Context::Conversation,
-            _ => Context::Message,
+            "system" | "instructions" | "prompt" => Context::Message,
+            _ => Context::Setting,
         };
         walker.walk(value, context, 1)?;
     }
@@ -81,8 +99,12 @@ pub fn rewrite(request: &str, replace: Replacer<'_>) -> Result<String, Error> {
 enum Context {
     /// The list of turns.
     Conversation,
-    /// A turn, or one of its parts.
+    /// A member of a turn or of a part, other than its content.
     Message,
+    /// The list of a turn's parts.
+    Content,
+    /// Another member of the request, such as `metadata`.
+    Setting,
     /// JSON inside a text, as tools return it. Its members mean nothing to the protocol.
     Embedded,
 }
@@ -97,6 +119,9 @@ impl Walker<'_, '_> {
         match Node::of(raw, depth)? {
             Node::Null => {}
             Node::InvalidString => return Err(Error::UnreadablePrompt),
+            Node::Scalar(value) if context != Context::Embedded && is_data_url(value.as_str()) => {
+                return Err(Error::UnreadablePrompt);
+            }
             Node::Scalar(value) if context == Context::Embedded || raw.get().starts_with('"') => {
                 let replaced = self.replace_text(value.as_str(), depth)?;
                 self.edited.replace(raw, &value, replaced);
@@ -105,7 +130,7 @@ impl Walker<'_, '_> {
             Node::Array(items) => items
                 .into_iter()
                 .try_for_each(|item| self.walk(item, context, depth + 1))?,
-            Node::Object(members) if context == Context::Embedded => {
+            Node::Object(members) if matches!(context, Context::Embedded | Context::Setting) => {
                 members
                     .into_iter()
                     .try_for_each(|(_, value)| self.walk(value, context, depth + 1))?;
@@ -125,13 +150,27 @@ impl Walker<'_, '_> {
         if context == Context::Conversation && (is_model_item || text_of("role").as_deref() == Some("assistant")) {
             return Ok(());
         }
-        if OPAQUE_TYPES.contains(&kind.as_str()) {
+        let is_text = match kind.as_str() {
+            "" => context != Context::Content || text_of("text").is_some(),
+            kind => TEXT_TYPES.contains(&kind) || kind.ends_with("_output"),
+        };
+        if !is_text
+            || members
+                .iter()
+                .any(|(name, value)| names_media(name) && !matches!(value.get(), "null" | "[]"))
+        {
             return Err(Error::UnreadablePrompt);
         }
-        let mut contents = members
-            .into_iter()
-            .filter(|(name, _)| !PROTOCOL_MEMBERS.contains(&name.as_str()));
-        contents.try_for_each(|(_, value)| self.walk(value, Context::Message, depth))
+        for (name, value) in members {
+            let context = match name.as_str() {
+                name if PROTOCOL_MEMBERS.contains(&name) => continue,
+                "content" | "parts" => Context::Content,
+                "tools" | "annotations" | "citations" | "outcome" | "metadata" => Context::Setting,
+                _ => Context::Message,
+            };
+            self.walk(value, context, depth)?;
+        }
+        Ok(())
     }
 
     /// Replaces a text. If that is JSON, its strings are decoded first, because `Zo\u00eb` would match no name.
@@ -149,4 +188,19 @@ impl Walker<'_, '_> {
         let edited = walker.edited.finish();
         (self.replace)(&edited)
     }
+}
+
+fn names_media(member_name: &str) -> bool {
+    let name = member_name.to_ascii_lowercase();
+    let mut words = name.split('_').map(|word| {
+        word.trim_end_matches("data")
+            .trim_end_matches("url")
+            .trim_end_matches('s')
+    });
+    name.ends_with("url") || words.any(|word| MEDIA_WORDS.iter().any(|media| media.trim_end_matches('s') == word))
+}
+
+fn is_data_url(text: &str) -> bool {
+    let media_type = text.strip_prefix("data:").and_then(|rest| rest.split_once(','));
+    media_type.is_some_and(|(media_type, _)| media_type.ends_with(";base64"))
 }

@@ -1,10 +1,12 @@
 //! Proposes rules from the names and the values of the fields in a sample. It keeps no field that it does not know.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
+use crate::csv::KNOWN_COLUMN_SCORE;
 use crate::dates::is_date;
-use crate::document::type_name;
-use crate::json::{Value, is_identifier};
+use crate::fhir::Definition;
+use crate::json::{Scalar, Value, is_identifier};
+use crate::planner::type_name;
 use crate::reader::Record;
 use crate::rules::{FieldPath, Rule, Rules, normalize};
 
@@ -14,6 +16,11 @@ const FIELDS_MAX: usize = 2_000;
 
 /// The words for people. A field of such a name, alone or followed by `id`, says whose record it is.
 const PEOPLE: &str = "patient pat person customer client member employee emp user contact subject kunde kunden mrn";
+/// Those of these words that often mean something else, such as the clerk who entered a row, or a ticket's title.
+const DOUBTFUL_PEOPLE: [&str; 3] = ["user", "contact", "subject"];
+/// Words that are common in the headings of columns, and rare in people's names.
+const HEADING_WORDS: &str = "age at by date day department doctor group id level month no nr of rate reason result room \
+                             score time value ward year";
 /// Field names, and their kinds. The first entry that matches decides, and `*` matches anything.
 const KINDS_BY_NAME: [(&str, &str); 8] = [
     (
@@ -51,10 +58,9 @@ const KINDS_BY_NAME: [(&str, &str); 8] = [
     ),
 ];
 /// The date formats that a sample may need. The two of a pair can be confused.
-const DATE_FORMATS: [[&str; 2]; 6] = [
+const DATE_FORMATS: [[&str; 2]; 5] = [
     ["MM/DD/YYYY", "DD/MM/YYYY"],
     ["MM-DD-YYYY", "DD-MM-YYYY"],
-    ["MM/DD/YY", "DD/MM/YY"],
     ["DD.MM.YY", "YY.MM.DD"],
     ["DD-MMM-YY", ""],
     ["YYYYMMDD", ""],
@@ -66,6 +72,8 @@ pub struct Sample {
     fields: Vec<SampleField>,
     /// The types that the sample's objects state.
     type_names: HashSet<String>,
+    /// The positions of the fields that could say whose record it is, for each form of record that has any.
+    candidates: Vec<Vec<usize>>,
     /// Whether the sample has a FHIR resource.
     pub is_fhir: bool,
 }
@@ -77,10 +85,18 @@ pub struct SampleField {
     /// The names that lead to the field.
     parents: Vec<String>,
     is_column: bool,
-    /// Whether the field's object or row has a person's name or birthday, and no other field names that person.
-    describes_person: bool,
+    /// Whether the field says whose record it is.
+    is_person: bool,
+    has_json_numbers: bool,
     values: Vec<String>,
+    /// For each value, the names and birthdays beside it in its first record.
+    people: HashMap<String, String>,
+    /// How often a value has appeared again beside the same names and birthdays, and beside others.
+    repetitions: [usize; 2],
 }
+
+/// The fields of one form of record, among which the user must choose the one that says whose record it is.
+pub struct PersonQuestion(Vec<usize>);
 
 /// What is proposed for a field.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,7 +114,31 @@ pub fn header_score(cell: &str) -> usize {
     let is_name = cell.contains(char::is_alphabetic) && !cell.contains([',', ';', '\t', '|', '@']);
     let name = normalize(cell);
     let is_known = kind_by_name(&name).is_some() || names_person(&name) || name == "id";
-    usize::from(is_name) * if is_known { 10 } else { 1 }
+    usize::from(is_name) * if is_known { KNOWN_COLUMN_SCORE } else { 1 }
+}
+
+/// Returns whether `name` is written like the name of a field, and not like that of a person. `has_capitals` says whether
+/// other fields are written in capitals.
+pub(crate) fn looks_like_field_name(name: &str, has_capitals: bool) -> bool {
+    let name = name.trim();
+    let is_field_word = |word: &str| {
+        let word = word.to_lowercase();
+        kind_by_name(&word).is_some() || names_person(&word) || HEADING_WORDS.split(' ').any(|known| known == word)
+    };
+    let is_surname = |word: &str| ["day", "page", "ward"].contains(&&*word.to_lowercase());
+    let words: Vec<&str> = name
+        .split(|sign: char| !sign.is_alphabetic())
+        .filter(|word| !word.is_empty())
+        .collect();
+    let is_one_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let has_inner_capital = name.chars().skip(1).any(char::is_uppercase);
+    match words.as_slice() {
+        words if words.iter().all(|word| is_field_word(word)) => true,
+        _ if is_one_word && !name.contains(char::is_lowercase) => has_capitals || name.contains('_'),
+        _ if is_one_word => name.starts_with(char::is_lowercase) || has_inner_capital || name.contains('_'),
+        [_, last] => is_field_word(last) && !is_surname(last),
+        _ => false,
+    }
 }
 
 fn kind_by_name(name: &str) -> Option<&'static str> {
@@ -111,6 +151,12 @@ fn kind_by_name(name: &str) -> Option<&'static str> {
         .iter()
         .find(|(_, patterns)| patterns.split_whitespace().any(matches));
     entry.map(|(kind, _)| *kind)
+}
+
+/// Returns whether a parameter, or the segment of a path, with this name is followed by a person's id.
+pub fn precedes_person(name: &str) -> bool {
+    let name = normalize(name);
+    is_word_for_people(&name) || names_person(&name)
 }
 
 fn is_word_for_people(name: &str) -> bool {
@@ -129,75 +175,159 @@ impl Sample {
     /// Adds the fields of a record.
     pub fn add(&mut self, record: &Record) {
         match record {
-            Record::Json(value, _) => self.add_value(value, &mut Vec::new(), false, false),
+            Record::Json(value, _) => self.add_value(value, &mut Vec::new(), false),
             Record::Row(columns, cells) => {
                 let members = columns
                     .iter()
                     .cloned()
                     .zip(cells.iter().map(|cell| Value::text(&*cell.text)));
-                self.add_value(&Value::Object(members.collect()), &mut Vec::new(), true, false);
+                self.add_value(&Value::Object(members.collect()), &mut Vec::new(), true);
             }
             Record::Verbatim(_) => {}
         }
     }
 
-    fn add_value(&mut self, value: &Value, path: &mut Vec<String>, is_column: bool, describes_person: bool) {
+    fn add_value(&mut self, value: &Value, path: &mut Vec<String>, is_column: bool) {
         match value {
-            Value::Null => self.add_scalar("", path, is_column, describes_person),
-            Value::Scalar(scalar) => self.add_scalar(scalar.canonical(), path, is_column, describes_person),
-            Value::Array(items) => items.iter().for_each(|item| self.add_value(item, path, false, false)),
+            Value::Null => self.add_scalar(None, path, is_column),
+            Value::Scalar(scalar) => self.add_scalar(Some(scalar), path, is_column),
+            Value::Array(items) => items.iter().for_each(|item| self.add_value(item, path, false)),
             Value::Object(members) => {
-                self.is_fhir |= value.member("resourceType").is_some() && !is_column;
+                self.is_fhir |= !is_column && Definition::of(value, None).is_some();
                 let depth = path.len();
                 let own_type = type_name(value).filter(|_| !is_column);
                 path.extend(own_type.map(str::to_owned));
                 self.type_names.extend(own_type.map(str::to_owned));
-                let scalars = members.iter().filter(|(_, value)| matches!(value, Value::Scalar(_)));
-                let names: Vec<String> = scalars.map(|(name, _)| normalize(name)).collect();
-                let is_personal = |name: &String| matches!(kind_by_name(name), Some("name" | "birthday"));
-                let describes_person = path.last().is_some_and(|name| is_word_for_people(&normalize(name)))
-                    || own_type.is_none()
-                        && names.iter().any(is_personal)
-                        && !names.iter().any(|name| names_person(name));
                 for (name, member) in members {
                     // The names in a map may be values, which must not become rules.
                     let is_container = matches!(member, Value::Object(_) | Value::Array(_));
-                    let is_name = is_column || is_identifier(name) || !is_container && header_score(name) >= 10;
+                    let is_name =
+                        is_column || is_identifier(name) || !is_container && header_score(name) >= KNOWN_COLUMN_SCORE;
                     path.push(if is_name {
                         name.trim().to_owned()
                     } else {
                         "*".to_owned()
                     });
-                    self.add_value(member, path, is_column, describes_person);
+                    self.add_value(member, path, is_column);
                     path.pop();
                 }
+                self.add_candidates(members, path, own_type.is_some());
                 path.truncate(depth);
             }
         }
     }
 
-    fn add_scalar(&mut self, value: &str, path: &[String], is_column: bool, describes_person: bool) {
+    fn position_of(&self, name: &str, parents: &[String]) -> Option<usize> {
+        self.fields
+            .iter()
+            .position(|field| field.name == name && field.parents == parents)
+    }
+
+    fn add_scalar(&mut self, scalar: Option<&Scalar>, path: &[String], is_column: bool) {
         let Some((name, parents)) = path
             .split_last()
             .filter(|(name, _)| name.contains(char::is_alphanumeric))
         else {
             return;
         };
-        let is_same = |field: &SampleField| field.name == *name && field.parents == parents;
-        if !self.fields.iter().any(is_same) && self.fields.len() < FIELDS_MAX {
+        let position = self.position_of(name, parents).unwrap_or(self.fields.len());
+        if position == self.fields.len() && position < FIELDS_MAX {
             self.fields.push(SampleField {
                 name: name.clone(),
                 parents: parents.to_vec(),
                 is_column,
-                describes_person: false,
+                is_person: names_person(&normalize(name)),
+                has_json_numbers: false,
                 values: Vec::new(),
+                people: HashMap::new(),
+                repetitions: [0; 2],
             });
         }
-        if let Some(field) = self.fields.iter_mut().find(|field| is_same(field)) {
-            field.describes_person |= describes_person;
+        if let Some((field, scalar)) = self.fields.get_mut(position).zip(scalar) {
+            let value = scalar.canonical();
+            field.has_json_numbers |= matches!(scalar, Scalar::Literal(_));
+            // A ticket's subject is a sentence.
+            field.is_person &= !(DOUBTFUL_PEOPLE.contains(&&*normalize(name)) && value.contains(' '));
             if field.values.len() < VALUES_MAX && !value.is_empty() {
                 field.values.push(value.to_owned());
             }
+        }
+    }
+
+    /// Notes the members of the object at `path` that could say whose record it is.
+    fn add_candidates(&mut self, members: &[(String, Value)], path: &[String], has_type: bool) {
+        let scalars = members.iter().filter_map(|(name, value)| match value {
+            Value::Scalar(scalar) => Some((
+                self.position_of(name.trim(), path)?,
+                normalize(name),
+                scalar.canonical(),
+            )),
+            _ => None,
+        });
+        let scalars: Vec<(usize, String, &str)> = scalars.collect();
+        let is_personal = |name: &str| matches!(kind_by_name(name), Some("name" | "birthday"));
+        let personal: Vec<&str> = scalars
+            .iter()
+            .filter(|(_, name, _)| is_personal(name))
+            .map(|(.., value)| *value)
+            .collect();
+        let is_named = |(position, name, _): &&(usize, String, &str)| {
+            names_person(name) && self.fields.get(*position).is_some_and(|field| field.is_person)
+        };
+        let mut candidates: Vec<_> = scalars.iter().filter(is_named).collect();
+        let is_doubtful = |name: &str| DOUBTFUL_PEOPLE.iter().any(|word| name.starts_with(word));
+        let has_only_doubtful = !candidates.is_empty() && candidates.iter().all(|(_, name, _)| is_doubtful(name));
+        let is_among_people = path.last().is_some_and(|name| is_word_for_people(&normalize(name)));
+        if is_among_people || !has_type && (!personal.is_empty() || has_only_doubtful) {
+            candidates.extend(scalars.iter().find(|(_, name, _)| name == "id"));
+        }
+        for (position, _, id) in &candidates {
+            let Some(field) = self.fields.get_mut(*position) else {
+                continue;
+            };
+            field.is_person |= candidates.len() == 1;
+            field.note_person(id, personal.join(" "));
+        }
+        let positions: Vec<usize> = candidates.iter().map(|(position, ..)| *position).collect();
+        if !positions.is_empty() && !self.candidates.contains(&positions) && self.candidates.len() < FIELDS_MAX {
+            self.candidates.push(positions);
+        }
+    }
+
+    /// Returns the forms of records whose person is uncertain: they have several candidates, or one whose values each
+    /// appear with different names.
+    pub fn person_questions(&self) -> Vec<PersonQuestion> {
+        let questions = self.candidates.iter().map(|positions| {
+            let is_candidate = |position: &&usize| {
+                self.fields
+                    .get(**position)
+                    .is_some_and(|field| field.is_person || normalize(&field.name) == "id")
+            };
+            PersonQuestion(positions.iter().filter(is_candidate).copied().collect())
+        });
+        let is_uncertain = |question: &PersonQuestion| {
+            // In different tables, `id` can mean different things.
+            let is_shared = |field: &SampleField| {
+                matches!(field.repetitions, [same, other] if other > same) && normalize(&field.name) != "id"
+            };
+            question.0.len() > 1 || self.candidates_of(question).any(is_shared)
+        };
+        questions.filter(is_uncertain).collect()
+    }
+
+    /// Returns the fields among which `question` asks to choose.
+    pub fn candidates_of(&self, question: &PersonQuestion) -> impl Iterator<Item = &SampleField> {
+        question.0.iter().filter_map(|position| self.fields.get(*position))
+    }
+
+    /// Makes the candidate with this name the person of the records in `question`, and the others ids.
+    pub fn answer(&mut self, question: &PersonQuestion, name: Option<&str>) {
+        for position in &question.0 {
+            let Some(field) = self.fields.get_mut(*position) else {
+                continue;
+            };
+            // An `id` that is the person's in another table yields to any other person field.
+            field.is_person = Some(&*field.name) == name || field.is_person && normalize(&field.name) == "id";
         }
     }
 
@@ -208,7 +338,26 @@ impl Sample {
 
     /// Returns a guess for each field, under the shortest name that tells it from the fields with another guess.
     pub fn guesses(&self) -> Vec<(String, &SampleField, Guess)> {
-        let guesses: Vec<Guess> = self.fields.iter().map(SampleField::guess).collect();
+        let mut guesses: Vec<Guess> = self.fields.iter().map(SampleField::guess).collect();
+        // JSON numbers stay numbers, and the fields that may join with them get the same stand-ins.
+        for kind in ["person", "id"] {
+            let is_integer = |field: &SampleField, guess: &Guess| {
+                let has_integers = field
+                    .values
+                    .iter()
+                    .all(|value| value.bytes().all(|byte| byte.is_ascii_digit()));
+                matches!(guess, Guess::Kind(guessed) if guessed == kind) && has_integers && field.has_values()
+            };
+            let mut pairs = self.fields.iter().zip(&guesses);
+            if pairs.any(|(field, guess)| field.has_json_numbers && is_integer(field, guess)) {
+                let pairs = self
+                    .fields
+                    .iter()
+                    .zip(&mut guesses)
+                    .filter(|(field, guess)| is_integer(field, guess));
+                pairs.for_each(|(_, guess)| *guess = Guess::Kind(format!("{kind} integer")));
+            }
+        }
         let named_guess = |(field, guess): (&'_ SampleField, &Guess)| {
             let name = normalize(&field.name);
             let differs = |(other, other_guess): (&SampleField, &Guess)| {
@@ -219,7 +368,7 @@ impl Sample {
                 .parents
                 .last()
                 .is_some_and(|parent| self.type_names.contains(parent));
-            let is_person_id = has_type && name == "id" && *guess == Guess::Kind("person".to_owned());
+            let is_person_id = has_type && name == "id" && field.is_person;
             let needs_parent = is_person_id || self.fields.iter().zip(&guesses).any(differs);
             match field.parents.last().filter(|parent| needs_parent && *parent != "*") {
                 Some(parent) => format!("{parent}.{}", field.name),
@@ -251,6 +400,23 @@ impl SampleField {
             .find(|field| field.parents == self.parents)
             .or_else(|| namesakes().next())?;
         field.values.first().map(String::as_str)
+    }
+
+    /// Returns whether the field is taken to say whose record it is.
+    pub fn is_person(&self) -> bool {
+        self.is_person
+    }
+
+    /// Notes that a record has `id` in this field, and these names and birthdays.
+    fn note_person(&mut self, id: &str, description: String) {
+        let [same, other] = &mut self.repetitions;
+        match self.people.get(id) {
+            _ if id.is_empty() || description.is_empty() => {}
+            Some(first) if *first == description => *same += 1,
+            Some(_) => *other += 1,
+            None if self.people.len() < VALUES_MAX => drop(self.people.insert(id.to_owned(), description)),
+            None => {}
+        }
     }
 
     /// Returns whether the sample has a value for this field.
@@ -289,7 +455,8 @@ impl SampleField {
             }
             Some("number") if self.has_values() && !self.mostly(is_number) => "id",
             Some(kind) => kind,
-            None if names_person(&name) || name == "id" && self.describes_person => "person",
+            None if self.is_person => "person",
+            None if names_person(&name) && self.mostly(|value| !value.contains(' ')) => "id",
             None if last_word_is(&["Id", "ID"]) => "id",
             None if last_word_is(&["No", "Nr"]) && self.mostly(is_number) => "number",
             None if !self.has_values() && name.ends_with("date") && !matches!(&*name, "mandate" | "candidate") => {
@@ -301,9 +468,7 @@ impl SampleField {
     }
 
     fn guess_date(&self, kind: &str) -> Option<Guess> {
-        if self.mostly(|value| is_date(value, None)) {
-            return Some(Guess::Kind(kind.to_owned()));
-        }
+        let unambiguous_count = self.count(|value| is_date(value, None));
         let name = normalize(&self.name);
         let names_time = kind == "birthday"
             || ["date", "time", "created", "updated"]
@@ -321,11 +486,15 @@ impl SampleField {
                 let [first_count, second_count] =
                     formats.map(|format| self.count(|value| is_date(value, Some(format))));
                 let [first, second] = formats.map(|format| format!("{kind} {format}"));
-                (2 * first_count.max(second_count) > self.values.len()).then(|| match first_count.cmp(&second_count) {
-                    std::cmp::Ordering::Greater => Guess::Kind(first),
-                    std::cmp::Ordering::Less => Guess::Kind(second),
-                    std::cmp::Ordering::Equal => Guess::Ambiguous([first, second]),
+                let count = first_count.max(second_count);
+                (2 * count > self.values.len() && count > unambiguous_count).then(|| {
+                    match first_count.cmp(&second_count) {
+                        std::cmp::Ordering::Greater => Guess::Kind(first),
+                        std::cmp::Ordering::Less => Guess::Kind(second),
+                        std::cmp::Ordering::Equal => Guess::Ambiguous([first, second]),
+                    }
                 })
             })
+            .or_else(|| (2 * unambiguous_count > self.values.len()).then(|| Guess::Kind(kind.to_owned())))
     }
 }

@@ -1,11 +1,14 @@
 //! Parses Python's notation for lists and dictionaries, in which some MCP servers return rows.
 
 use crate::json::{Scalar, Value, is_number};
-use crate::{DEPTH_MAX, Error};
+use crate::{DEPTH_MAX, Error, values_max};
 
 /// Parses the `repr` of a list, tuple or dictionary. Objects of unknown classes become null.
 pub fn parse(text: &str) -> Result<Value, Error> {
-    let mut parser = Parser { rest: text.trim() };
+    let mut parser = Parser {
+        rest: text.trim(),
+        remaining_values: values_max(text.len()),
+    };
     if !parser.rest.starts_with(['[', '{', '(']) {
         return Err(Error::InvalidPython);
     }
@@ -15,6 +18,7 @@ pub fn parse(text: &str) -> Result<Value, Error> {
 
 struct Parser<'a> {
     rest: &'a str,
+    remaining_values: usize,
 }
 
 impl<'a> Parser<'a> {
@@ -42,12 +46,14 @@ impl<'a> Parser<'a> {
     fn entries<T>(&mut self, close: char, entry: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
         let mut entries = Vec::new();
         while !self.skip(close) {
+            self.remaining_values = self.remaining_values.checked_sub(1).ok_or(Error::TooManyValues)?;
             entries.push(entry(self)?);
             if !self.skip(',') {
                 self.expect(close)?;
                 break;
             }
         }
+        entries.shrink_to_fit();
         Ok(entries)
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::csv::{Cell, HEADER_ROWS_MAX, MisplacedQuote, Table, TableStart, parse_row};
+use crate::csv::{Cell, HEADER_ROWS_MAX, Table, TableStart, parse_row};
 use crate::document::{Document, Layout};
 use crate::encoding::TextDecoder;
 use crate::json::{Value, is_identifier};
@@ -11,6 +11,8 @@ use crate::{DEPTH_MAX, Error, RECORD_BYTES_MAX};
 
 /// The size in bytes from which an incomplete row or event is parsed again only after it has doubled.
 const LONG_RECORD_BYTES: usize = 64 * 1024;
+/// The size in bytes from which a record leaves the buffer as soon as it is parsed.
+const LARGE_RECORD_BYTES: usize = 4 * 1024 * 1024;
 
 /// A format to which rules apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,7 +121,7 @@ impl RecordReader {
                 Some(Format::Json) => self.next_json()?,
                 Some(Format::Events) => self.next_event()?,
                 Some(Format::Csv) if self.table.is_none() => self.header(score)?,
-                Some(Format::Csv) => self.next_row()?,
+                Some(Format::Csv) => self.next_row(score)?,
             };
             if self.position - start > RECORD_BYTES_MAX {
                 return Err(Error::TooLarge);
@@ -135,6 +137,10 @@ impl RecordReader {
                 };
             }
             self.awaited_bytes = 0;
+            // The bytes of a large record are not needed while it is tokenized.
+            if self.position - start > LARGE_RECORD_BYTES {
+                self.text = self.text.split_off(std::mem::take(&mut self.position));
+            }
             if record.is_some() {
                 return Ok(record);
             }
@@ -232,20 +238,27 @@ impl RecordReader {
         Ok(Some(Record::Verbatim([mark, &start.output].concat())))
     }
 
-    fn next_row(&mut self) -> Result<Option<Record>, Error> {
+    fn next_row(&mut self, score: &dyn Fn(&str) -> usize) -> Result<Option<Record>, Error> {
         let Some(table) = &self.table else { return Ok(None) };
         let (columns, line) = (Arc::clone(&table.columns), self.line_count + 1);
         let row = parse_row(self.unread(), table.separator, self.is_complete);
-        let Some(row) = row.map_err(|MisplacedQuote| Error::MisplacedQuote(line))? else {
+        let Some(row) = row.map_err(|reason| reason.at_line(line))? else {
             return Ok(None);
         };
         self.advance(row.length);
         let texts = || row.cells.iter().map(|cell| &cell.text);
-        if texts().all(|text| text.trim().is_empty()) || texts().eq(columns.iter()) {
+        if texts().all(|text| text.trim().is_empty()) {
             return Ok(None);
         }
+        let Some(table) = &mut self.table else { return Ok(None) };
+        if row.cells.len() == columns.len() && table.is_header(&row.cells, score) {
+            return table
+                .follow_header(&row.cells)
+                .then_some(None)
+                .ok_or(Error::OtherHeader(line));
+        }
         match (row.cells.len(), columns.len()) {
-            (found, expected) if found == expected => Ok(Some(Record::Row(columns, row.cells))),
+            (found, expected) if found == expected => Ok(Some(Record::Row(columns, table.in_order(row.cells)))),
             // A footer, such as psql's number of rows, is the last line. Elsewhere, the row has another separator.
             (1, _) if self.unread().trim().is_empty() && !texts().any(|text| text.contains([',', ';', '\t', '|'])) => {
                 self.has_dropped_text = true;

@@ -9,11 +9,14 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use serde_json::value::RawValue;
 
 use crate::Error;
+use crate::dates::is_date;
+use crate::echoes::RestoredValue;
 use crate::json::{EditedJson, Node, parse_raw};
-use crate::keys::find_tokens;
-use crate::numbers::{digits_of, with_digits};
+use crate::keys::{find_tokens, in_original_case};
+use crate::numbers::{digit_groups, digits_of, with_digits};
+use crate::patterns::is_part_of_other_value;
 use crate::recent::Recent;
-use crate::text::splice;
+use crate::text::{is_unspaced, splice};
 use crate::tokenizer::{StandIn, StandInKind};
 
 /// The number of stand-ins that are remembered. Long values count as several.
@@ -25,112 +28,155 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 
 struct Original {
     value: String,
-    is_link: bool,
+    form: Form,
 }
 
-/// The stand-ins that one API or server has given out.
-pub struct IssuedStandIns(Recent<String, Original>);
+#[derive(PartialEq, Eq)]
+enum Form {
+    /// The value replaces the whole stand-in.
+    Token,
+    Link,
+    /// The value's digits replace those of the stand-in. Neither has leading zeros.
+    Digits,
+}
+
+/// The stand-ins that one API or server has given out, or that the program's prompts have had.
+pub struct IssuedStandIns {
+    originals: Recent<String, Original>,
+    restored: Vec<RestoredValue>,
+}
 
 impl Default for IssuedStandIns {
     fn default() -> Self {
-        Self(Recent::new(STAND_INS_MAX))
+        Self {
+            originals: Recent::new(STAND_INS_MAX),
+            restored: Vec::new(),
+        }
     }
 }
 
 impl IssuedStandIns {
     /// Remembers stand-ins that are about to be shown.
     pub fn remember(&mut self, stand_ins: Vec<StandIn>) {
+        let significant_digits = |number: &str| digits_of(number).trim_start_matches('0').to_owned();
         for StandIn { shown, value, kind } in stand_ins {
-            let (shown, value) = match kind {
-                StandInKind::Number => (digits_of(&shown), digits_of(&value)),
-                _ => (shown, value),
+            let (shown, value, form) = match kind {
+                StandInKind::Number => (significant_digits(&shown), significant_digits(&value), Form::Digits),
+                StandInKind::Link => (shown, value, Form::Link),
+                StandInKind::Personal(_) | StandInKind::Token => (shown, value, Form::Token),
             };
-            let (weight, is_link) = (1 + value.len() / 256, matches!(kind, StandInKind::Link));
-            self.0.insert(shown, Original { value, is_link }, weight);
+            let weight = 1 + value.len() / 256;
+            self.originals.insert(shown, Original { value, form }, weight);
         }
+    }
+
+    /// Returns the values that were turned back since the last call, for
+    /// [`Tokenizer::expect_echoes`](crate::Tokenizer::expect_echoes).
+    pub fn take_restored(&mut self) -> Vec<RestoredValue> {
+        std::mem::take(&mut self.restored)
     }
 
     /// Returns the link for which `token` stands.
     pub fn link(&self, token: &str) -> Option<&str> {
-        let original = self.0.get(token).filter(|original| original.is_link);
+        let original = self.originals.get(token).filter(|original| original.form == Form::Link);
         original.map(|original| original.value.as_str())
     }
 
     /// Turns back the stand-ins in one argument, such as a query parameter or an SQL statement.
-    pub fn restore(&self, argument: &str) -> Result<String, Error> {
+    pub fn restore(&mut self, argument: &str) -> Result<String, Error> {
         let mut replacements = Vec::new();
         let mut position = 0;
         for range in find_tokens(argument) {
             let token = &argument[range.clone()];
-            // Models sometimes change the case.
-            let original = self.0.get(&token.to_ascii_lowercase().replacen("tkn", "TKN", 1));
+            let original = self.originals.get(&in_original_case(token));
             #[cfg(feature = "sabotage")]
             let original = original.or(self
-                .0
+                .originals
                 .values()
                 .find(|_| symbolon_sabotage::Bug::ForeignTokenRestored.on()));
             let value = &original.ok_or_else(|| Error::UnknownToken(token.to_owned()))?.value;
             if token != argument && !is_inert(value) {
                 return Err(Error::UnsafeValue(token.to_owned()));
             }
-            self.find_numbers(argument, position..range.start, &mut replacements);
+            let continues_word = |sign: char| sign.is_alphanumeric() && !is_unspaced(sign);
+            if argument[..range.start].ends_with(continues_word) || argument[range.end..].starts_with(continues_word) {
+                return Err(Error::TokenInWord(token.to_owned()));
+            }
+            self.find_numbers(argument, position..range.start, &mut replacements)?;
             position = range.end;
             replacements.push((range, value.clone()));
         }
-        self.find_numbers(argument, position..argument.len(), &mut replacements);
+        self.find_numbers(argument, position..argument.len(), &mut replacements)?;
+        self.restored
+            .extend(replacements.iter().map(|(range, value)| RestoredValue {
+                value: value.clone(),
+                stand_in: argument[range.clone()].to_owned(),
+            }));
         Ok(splice(argument, replacements))
     }
 
-    /// Adds a replacement for each known number in a part of `text`, however its digits are grouped.
-    fn find_numbers(&self, text: &str, part: Range<usize>, replacements: &mut Vec<(Range<usize>, String)>) {
-        let mut groups: Vec<Range<usize>> = Vec::new();
-        for (position, _) in part
-            .clone()
-            .zip(text[part].bytes())
-            .filter(|(_, byte)| byte.is_ascii_digit())
-        {
-            match groups.last_mut().filter(|group| group.end == position) {
-                Some(group) => group.end += 1,
-                None => groups.push(position..position + 1),
-            }
-        }
+    /// Adds a replacement for each known number in a part of `text`, however its digits are grouped. Fails for a short one,
+    /// which the API would take for the real number of another record.
+    fn find_numbers(
+        &self,
+        text: &str,
+        part: Range<usize>,
+        replacements: &mut Vec<(Range<usize>, String)>,
+    ) -> Result<(), Error> {
+        let groups = digit_groups(text, part);
         let mut rest = groups.as_slice();
-        while let Some((first, later)) = rest.split_first() {
-            let mut longest_match = None;
-            let (mut digits, mut end) = (String::new(), first.start);
-            for (count, group) in (1..).zip(rest) {
-                let gap = &text[end..group.start];
-                if gap.len() > 2 || gap.contains(|sign| !" ().-/".contains(sign)) || digits.len() >= RESTORED_DIGITS.end
-                {
-                    break;
-                }
-                digits += &text[group.clone()];
-                end = group.end;
-                if let Some(original) = self.0.get(&digits).filter(|_| RESTORED_DIGITS.contains(&digits.len())) {
-                    longest_match = Some((count, first.start..end, original));
-                }
-            }
-            rest = match longest_match {
-                Some((count, range, original)) => {
-                    replacements.push((range.clone(), with_digits(&text[range], &original.value)));
-                    rest.split_at(count).1
-                }
-                None => later,
+        while let Some((_, later)) = rest.split_first() {
+            let Some((count, range, original)) = self.longest_number(text, rest) else {
+                rest = later;
+                continue;
             };
+            let number = &text[range.clone()];
+            let value = match (digits_of(number).len(), &original.form) {
+                (length, _) if length < RESTORED_DIGITS.start => return Err(Error::ShortNumber(number.to_owned())),
+                (length, Form::Digits) => with_digits(number, &format!("{:0>length$}", original.value)),
+                _ => original.value.clone(),
+            };
+            replacements.push((range, value));
+            rest = rest.split_at(count).1;
         }
+        Ok(())
+    }
+
+    /// Returns the longest known number that begins with the first of `groups`: the count of its groups, its range, and
+    /// its value.
+    fn longest_number(&self, text: &str, groups: &[Range<usize>]) -> Option<(usize, Range<usize>, &Original)> {
+        let start = groups.first()?.start;
+        let (mut digits, mut end, mut longest) = (String::new(), start, None);
+        for (count, group) in (1..).zip(groups) {
+            let gap = &text[end..group.start];
+            if gap.len() > 2 || gap.contains(|sign| !" ().-/".contains(sign)) || digits.len() >= RESTORED_DIGITS.end {
+                break;
+            }
+            digits += &text[group.clone()];
+            end = group.end;
+            let significant_digits = digits.trim_start_matches('0');
+            let Some(original) = self.originals.get(significant_digits) else {
+                continue;
+            };
+            // Some programs append `.0` to integers.
+            let has_zero = text[end..]
+                .strip_prefix(".0")
+                .is_some_and(|rest| !rest.starts_with(char::is_numeric));
+            let is_other_value = count == 2 && gap == "." && !text[..start].ends_with('+')
+                || is_part_of_other_value(text, start..end + 2 * usize::from(has_zero))
+                || digits.len() < RESTORED_DIGITS.start && is_date(&text[start..end], None);
+            if !is_other_value && original.value != significant_digits {
+                longest = Some((count, start..end, original));
+            }
+        }
+        longest
     }
 
     /// Turns back the stand-ins in each segment of a URL's path.
-    pub fn restore_path(&self, path: &str) -> Result<String, Error> {
+    pub fn restore_path(&mut self, path: &str) -> Result<String, Error> {
         let restore_segment = |segment: &str| match self.restore_encoded(segment, segment)? {
             restored if restored != segment && matches!(&*restored, "." | "..") => {
                 Err(Error::UnsafeValue(segment.to_owned()))
-            }
-            // The API would take it for the real number of another record.
-            restored
-                if restored == segment && self.0.get(segment).is_some_and(|original| original.value != segment) =>
-            {
-                Err(Error::ShortNumber(restored))
             }
             restored => Ok(restored),
         };
@@ -142,7 +188,7 @@ impl IssuedStandIns {
     }
 
     /// Turns back the stand-ins in the values of a query or a form.
-    pub fn restore_form(&self, form: &str) -> Result<String, Error> {
+    pub fn restore_form(&mut self, form: &str) -> Result<String, Error> {
         let restore_pair = |pair: &str| {
             let (name, value) = pair.split_at(pair.find('=').map_or(0, |position| position + 1));
             Ok([name, &self.restore_encoded(value, &value.replace('+', " "))?].concat())
@@ -155,7 +201,7 @@ impl IssuedStandIns {
     }
 
     /// Restores `encoded`, and returns it percent-encoded, or `unchanged` if it has no stand-in.
-    fn restore_encoded(&self, unchanged: &str, encoded: &str) -> Result<String, Error> {
+    fn restore_encoded(&mut self, unchanged: &str, encoded: &str) -> Result<String, Error> {
         let decoded = percent_decode_str(encoded).decode_utf8_lossy();
         Ok(match self.restore(&decoded)? {
             restored if restored == decoded => unchanged.to_owned(),
@@ -164,13 +210,13 @@ impl IssuedStandIns {
     }
 
     /// Turns back the stand-ins in the strings and numbers of a JSON document. All other bytes stay.
-    pub fn restore_json(&self, json: &str) -> Result<String, Error> {
+    pub fn restore_json(&mut self, json: &str) -> Result<String, Error> {
         let mut edited = EditedJson::new(json);
         self.restore_values(parse_raw(json)?, 0, &mut edited)?;
         Ok(edited.finish())
     }
 
-    fn restore_values(&self, raw: &RawValue, depth: usize, edited: &mut EditedJson<'_>) -> Result<(), Error> {
+    fn restore_values(&mut self, raw: &RawValue, depth: usize, edited: &mut EditedJson<'_>) -> Result<(), Error> {
         let children = match Node::of(raw, depth)? {
             Node::Null | Node::InvalidString => Vec::new(),
             Node::Scalar(value) => {

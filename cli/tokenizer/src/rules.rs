@@ -7,18 +7,18 @@ use std::sync::Arc;
 use serde::Deserialize;
 
 use crate::dates::{Shift, is_valid_format};
+use crate::fhir::released_rules;
 use crate::json::is_identifier;
-
-/// The built-in rules for FHIR R4, as TOML.
-pub const FHIR_RULES: &str = include_str!("fhir.toml");
 
 /// What becomes of a field's values. The manual describes each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Person(PersonForm),
+    OtherPerson,
     Name,
     Alias,
     Id,
+    IntegerId,
     Number,
     Date(Shift),
     Link,
@@ -26,6 +26,35 @@ pub(crate) enum Kind {
     Text,
     Keep,
     Remove,
+    // Only the built-in rules for FHIR have the following kinds.
+    /// A short text, which is shown even if no name of its person is known.
+    Label,
+    /// A label from a code system, in which a single word of the person's name stays.
+    Term,
+    /// The URL of a definition, or a reference to one.
+    Canonical,
+    /// The query of a conditional request.
+    Query,
+    Uuid,
+    Oid,
+}
+
+impl Kind {
+    /// Returns the kind that users write as `name`.
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        KINDS
+            .iter()
+            .find(|(known_name, _)| *known_name == name)
+            .map(|(_, kind)| *kind)
+    }
+
+    /// Returns the kind of a person field in a record in which it is not the person's id, but the record's.
+    pub(crate) fn for_record_id(self) -> Self {
+        match self {
+            Self::Person(PersonForm::Integer) => Self::IntegerId,
+            _ => Self::Id,
+        }
+    }
 }
 
 /// How the id that says whose record it is appears in the output.
@@ -34,15 +63,19 @@ pub(crate) enum PersonForm {
     Token,
     Keep,
     Number,
+    Integer,
 }
 
-const KINDS: [(&str, Kind); 14] = [
+const KINDS: [(&str, Kind); 17] = [
     ("person", Kind::Person(PersonForm::Token)),
     ("person keep", Kind::Person(PersonForm::Keep)),
     ("person number", Kind::Person(PersonForm::Number)),
+    ("person integer", Kind::Person(PersonForm::Integer)),
+    ("person other", Kind::OtherPerson),
     ("name", Kind::Name),
     ("alias", Kind::Alias),
     ("id", Kind::Id),
+    ("id integer", Kind::IntegerId),
     ("number", Kind::Number),
     ("birthday", Kind::Date(Shift::Birthday)),
     ("date", Kind::Date(Shift::Earlier)),
@@ -75,7 +108,7 @@ impl Rule {
             Some((name @ ("date" | "birthday"), format)) => (name, Some(format.trim())),
             _ => (spelling, None),
         };
-        let Some((_, kind)) = KINDS.iter().find(|(known_name, _)| *known_name == name) else {
+        let Some(kind) = Kind::named(name) else {
             let names = KINDS.map(|(name, _)| name).join(", ");
             return Err(format!(
                 "the field '{field}' has the unknown kind '{name}'; use one of: {names}"
@@ -89,9 +122,18 @@ impl Rule {
         Ok(Self {
             field: field.to_owned(),
             spelling: spelling.to_owned(),
-            kind: *kind,
+            kind,
             date_format: date_format.map(str::to_owned),
         })
+    }
+
+    pub(crate) fn built_in(field: &str, spelling: &str, kind: Kind) -> Self {
+        Self {
+            field: field.to_owned(),
+            spelling: spelling.to_owned(),
+            kind,
+            date_format: None,
+        }
     }
 
     /// Returns whether the field is free text, in which unknown names stay.
@@ -114,7 +156,10 @@ pub struct Rules {
     pub plain: Vec<String>,
     /// Whether the rules may be used only with a program that finds names in text.
     pub needs_finder: bool,
+    /// Whether the elements of FHIR resources that have no rule here get that of their type.
+    pub is_fhir: bool,
     by_name: HashMap<String, Arc<Rule>>,
+    longest_name: usize,
 }
 
 #[derive(Deserialize)]
@@ -126,7 +171,14 @@ struct RulesFile {
     plain: Vec<String>,
     #[serde(default)]
     finder: bool,
+    standard: Option<Standard>,
     fields: BTreeMap<String, FieldEntry>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Standard {
+    Fhir,
 }
 
 /// An entry of `[fields]`. TOML reads a dotted name without quotes as nested tables.
@@ -148,7 +200,8 @@ impl Rules {
             allow: file.allow,
             plain: file.plain,
             needs_finder: file.finder,
-            by_name: HashMap::new(),
+            is_fhir: file.standard.is_some(),
+            ..Self::default()
         };
         let mut entries: Vec<_> = file.fields.into_iter().collect();
         while let Some((field, entry)) = entries.pop() {
@@ -180,11 +233,14 @@ impl Rules {
         let mut text = format!(
             "# Requests that may pass in addition to GET and HEAD, such as \"POST /patient/*/notes\".\nallow = {}\n\
              # MCP tools whose results have no personal data, such as \"list_*\".\nplain = {}\n\
-             # Whether free text needs --finder.\nfinder = {}\n\n\
-             # A field without a rule is removed.\n[fields]\n",
+             # Whether free text needs --finder.\nfinder = {}\n{}\n[fields]\n",
             toml::Value::from(self.allow.clone()),
             toml::Value::from(self.plain.clone()),
-            self.needs_finder
+            self.needs_finder,
+            match self.is_fhir {
+                true => "# An element of FHIR R4 without a rule below gets that of its type.\nstandard = \"fhir\"\n",
+                false => "\n# A field without a rule is removed.",
+            }
         );
         let mut rules: Vec<&Rule> = self.iter().collect();
         rules.sort_by_key(|rule| &rule.field);
@@ -202,12 +258,60 @@ impl Rules {
 
     /// Adds a rule, and returns the one that it replaces.
     pub fn set(&mut self, rule: Rule) -> Option<Arc<Rule>> {
-        self.by_name.insert(normalize(&rule.field), Arc::new(rule))
+        let name = normalize(&rule.field);
+        self.longest_name = self.longest_name.max(name.len());
+        self.by_name.insert(name, Arc::new(rule))
     }
 
     /// Returns the rules, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = &Rule> {
         self.by_name.values().map(AsRef::as_ref)
+    }
+
+    /// Returns whether the output has FHIR resources.
+    pub fn writes_fhir(&self) -> bool {
+        self.is_fhir || self.by_name.contains_key("resourcetype")
+    }
+
+    /// Returns the rules that the user has chosen. For a copy of the FHIR rules of an earlier release, those are the
+    /// differences from them.
+    pub fn own_rules(&self) -> Vec<Rule> {
+        if self.is_fhir || !self.writes_fhir() {
+            return self.iter().cloned().collect();
+        }
+        let released = &released_rules().by_name;
+        let changed = self
+            .by_name
+            .iter()
+            .filter(|(name, rule)| released.get(*name) != Some(rule));
+        let deleted = released
+            .iter()
+            .filter(|(name, rule)| !self.by_name.contains_key(*name) && rule.kind != Kind::Remove);
+        let deleted = deleted.map(|(_, rule)| Rule::built_in(&rule.field, "remove", Kind::Remove));
+        changed.map(|(_, rule)| Rule::clone(rule)).chain(deleted).collect()
+    }
+
+    /// Returns whether the rules move both birthdays and other dates.
+    pub fn have_ages(&self) -> bool {
+        self.is_fhir || self.have_kind(Kind::Date(Shift::Birthday)) && self.have_kind(Kind::Date(Shift::Earlier))
+    }
+
+    /// Returns whether a parameter or a column of this name says whose record it is.
+    pub fn name_person(&self, name: &str) -> bool {
+        self.for_column(name).is_some_and(|rule| rule.names_person())
+    }
+
+    /// Returns whether the objects of this type are people.
+    pub(crate) fn describe_person(&self, type_name: &str) -> bool {
+        self.name_person(&format!("{type_name}.id"))
+    }
+
+    pub(crate) fn have_kind(&self, kind: Kind) -> bool {
+        self.iter().any(|rule| rule.kind == kind)
+    }
+
+    pub(crate) fn have_free_text(&self) -> bool {
+        self.have_kind(Kind::Text) || self.writes_fhir()
     }
 
     /// Returns the rule for a column of a table. A name such as `address.city` is read as a path.
@@ -227,7 +331,9 @@ impl Rules {
     pub(crate) fn for_path(&self, path: &FieldPath) -> Option<&Arc<Rule>> {
         path.starts
             .iter()
-            .find_map(|start| self.by_name.get(&path.letters[*start..]))
+            .map(|start| &path.letters[*start..])
+            .filter(|name| name.len() <= self.longest_name)
+            .find_map(|name| self.by_name.get(name))
     }
 }
 

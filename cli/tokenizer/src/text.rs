@@ -1,27 +1,69 @@
-//! Searches free text for known values and for the patterns of personal data.
+//! Prepares free text for searches, and replaces what they find.
 
 use std::ops::Range;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use regex::Regex;
 use unicode_normalization::char::decompose_canonical;
 
+use crate::REPLACEMENTS_MAX;
+use crate::escapes::UnescapedText;
 use crate::keys::{Person, find_tokens};
-use crate::numbers::check_digit;
+use crate::patterns::is_part_of_other_value;
+use crate::rules::Kind;
 
 /// A part of a text that must be replaced.
 pub(crate) struct Finding {
     pub(crate) range: Range<usize>,
     pub(crate) replacement: Replacement,
+    /// Whether the value was found only after escapes were decoded.
+    pub(crate) is_escaped: bool,
 }
 
-/// The kind of stand-in that replaces a finding.
+impl Finding {
+    pub(crate) fn new(range: Range<usize>, replacement: Replacement) -> Self {
+        Self {
+            range,
+            replacement,
+            is_escaped: false,
+        }
+    }
+}
+
+/// What replaces a finding.
 #[derive(Clone)]
 pub(crate) enum Replacement {
-    /// A token under this person's key. Without a person, the value counts as its own person.
-    Alias(Option<Arc<Person>>),
-    Id,
-    Number,
+    /// The stand-in that the value would get in a field of this kind, in this person's record.
+    Field(Kind, Option<Arc<Person>>),
+    /// This stand-in, which a request had in place of the value.
+    StandIn(Arc<str>),
+}
+
+/// Returns what `search` finds in `text`, as it is written and with its escapes decoded.
+pub(crate) fn find_through_escapes(text: &str, mut search: impl FnMut(&str) -> Vec<Finding>) -> Vec<Finding> {
+    let Some(unescaped) = UnescapedText::new(text) else {
+        return search(text);
+    };
+    let in_original = |finding: Finding| {
+        Some(Finding {
+            range: unescaped.original(finding.range)?,
+            is_escaped: true,
+            ..finding
+        })
+    };
+    let findings: Vec<Finding> = search(&unescaped.text).into_iter().filter_map(in_original).collect();
+    let mut literal_findings = search(text);
+    // A search stops at the limit, and the caller must learn that.
+    if findings.len().max(literal_findings.len()) > REPLACEMENTS_MAX {
+        return findings.into_iter().chain(literal_findings).collect();
+    }
+    let mut findings = joined(findings);
+    // In `C:\nancy`, the backslash begins no escape. But in `\nada@example.org`, the `n` must stay.
+    literal_findings.retain(|literal| {
+        let next = findings.get(findings.partition_point(|finding| finding.range.end <= literal.range.start));
+        next.is_none_or(|next| next.range.start >= literal.range.end)
+    });
+    findings.append(&mut literal_findings);
+    findings
 }
 
 /// Returns whether `sign` belongs to a script in which names touch other words: Thai, Lao, Japanese, Chinese or Korean.
@@ -39,8 +81,10 @@ pub(crate) fn words(name: &str) -> impl Iterator<Item = &str> {
 fn fold_each(text: &str, mut emit: impl FnMut(char, usize)) {
     let mut follows_space = false;
     for (offset, sign) in text.char_indices() {
-        let is_space = sign.is_whitespace();
+        // A form writes a space as a plus sign.
+        let is_space = sign.is_whitespace() || sign == '+' && text[..offset].ends_with(char::is_alphabetic);
         match sign {
+            '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{feff}' => continue,
             _ if is_space && follows_space => {}
             _ if is_space => emit(' ', offset),
             '\0'..='\x7f' => emit(sign.to_ascii_lowercase(), offset),
@@ -83,52 +127,37 @@ impl FoldedText {
         Self { text, offsets }
     }
 
-    /// Returns the original range of a match, unless the match is only a part of a word.
+    /// Returns the original range of a match, unless the match is only a part of a word or of a number.
     pub(crate) fn whole_words(&self, range: Range<usize>) -> Option<Range<usize>> {
+        let (before, value, after) = (
+            &self.text[..range.start],
+            &self.text[range.clone()],
+            &self.text[range.end..],
+        );
         let continues_word = |sign: char| sign.is_alphanumeric() && !is_unspaced(sign);
-        let is_part =
-            self.text[..range.start].ends_with(continues_word) || self.text[range.end..].starts_with(continues_word);
-        if is_part && !self.text[range.clone()].contains(is_unspaced) {
+        if (before.ends_with(continues_word) || after.starts_with(continues_word)) && !value.contains(is_unspaced) {
             return None;
         }
+        // Some programs append `.0` to integers.
+        let has_zero = after
+            .strip_prefix(".0")
+            .is_some_and(|rest| !rest.starts_with(continues_word));
+        let number = range.start..range.end + 2 * usize::from(has_zero);
+        if value.bytes().all(|byte| byte.is_ascii_digit()) && is_part_of_other_value(&self.text, number) {
+            return None;
+        }
+        self.original(range)
+    }
+
+    /// Returns the original range of a match.
+    pub(crate) fn original(&self, range: Range<usize>) -> Option<Range<usize>> {
         let original = *self.offsets.get(range.start)? as usize..*self.offsets.get(range.end)? as usize;
         Some(original).filter(|original| !original.is_empty())
     }
 }
 
-/// Finds email addresses, and formatted social security, phone and card numbers.
-pub(crate) fn find_patterns(text: &str) -> Vec<Finding> {
-    static EMAIL: LazyLock<Regex> = LazyLock::new(|| {
-        crate::compile(r"[A-Za-z0-9À-ɏ_][A-Za-z0-9À-ɏ_.%+'-]*@[A-Za-z0-9À-ɏ-]+(?:\.[A-Za-z0-9À-ɏ-]+)+")
-    });
-    static NUMBER: LazyLock<Regex> = LazyLock::new(|| {
-        let forms = [
-            r"\b\d{4}(?:[ -]\d{4}){3}(?:[ -]\d{3})?",         // card
-            r"\b\d{4}[ -]\d{6}[ -]\d{4,5}",                   // American Express, Diners Club
-            r"\b[2-6]\d{14,15}",                              // card without spaces
-            r"\+\d(?:[ ().-]{0,2}\d){7,14}",                  // international phone
-            r"(?:\(\d{3}\) ?|\b\d{3}[ .-])\d{3}[ .-]\d{4}",   // North American phone
-            r"\b\d{3}[ -]\d{2}[ -]\d{4}",                     // social security
-            r"\b0\d{2,4}[ /-](?:\d{5,8}|\d{3,4}[ -]\d{3,4})", // national phone
-        ];
-        crate::compile(&format!(r"(?-u:(?:{})\b)", forms.join("|")))
-    });
-    let is_other_number = |digits: &str| {
-        let (body, last_digit) = digits.split_at(digits.len() - 1);
-        digits.bytes().all(|byte| byte.is_ascii_digit()) && last_digit.parse() != Ok(check_digit(body))
-    };
-    let emails = EMAIL.find_iter(text).map(|found| (found.range(), Replacement::Id));
-    let numbers = NUMBER.find_iter(text).filter(|found| !is_other_number(found.as_str()));
-    let numbers = numbers.map(|found| (found.range(), Replacement::Number));
-    emails
-        .chain(numbers)
-        .map(|(range, replacement)| Finding { range, replacement })
-        .collect()
-}
-
-/// Sorts the findings in `text`, joins those that overlap, and cuts out the data tokens that the text already has. Of
-/// findings with the same range, the first one stays.
-pub(crate) fn disjoint(text: &str, mut findings: Vec<Finding>) -> Vec<Finding> {
+/// Sorts `findings`, and joins those that overlap. Of findings with the same range, the first one stays.
+fn joined(mut findings: Vec<Finding>) -> Vec<Finding> {
     findings.sort_by_key(|finding| (finding.range.start, std::cmp::Reverse(finding.range.end)));
     findings.dedup_by(|later, earlier| {
         let overlaps = later.range.start < earlier.range.end;
@@ -137,9 +166,19 @@ pub(crate) fn disjoint(text: &str, mut findings: Vec<Finding>) -> Vec<Finding> {
         }
         overlaps
     });
+    findings
+}
+
+/// Joins the findings in `text`, and cuts out the data tokens that it already has.
+pub(crate) fn disjoint(text: &str, findings: Vec<Finding>) -> Vec<Finding> {
     let mut tokens = find_tokens(text).peekable();
     let mut pieces = Vec::new();
-    for Finding { mut range, replacement } in findings {
+    for Finding {
+        mut range,
+        replacement,
+        is_escaped,
+    } in joined(findings)
+    {
         let mut add_piece = |range: Range<usize>| {
             if let Some(piece) = text
                 .get(range.clone())
@@ -147,7 +186,11 @@ pub(crate) fn disjoint(text: &str, mut findings: Vec<Finding>) -> Vec<Finding> {
             {
                 let range = range.end - piece.trim_start().len()..range.start + piece.trim_end().len();
                 let replacement = replacement.clone();
-                pieces.push(Finding { range, replacement });
+                pieces.push(Finding {
+                    range,
+                    replacement,
+                    is_escaped,
+                });
             }
         };
         while let Some(token) = tokens.peek().filter(|token| token.start < range.end).cloned() {

@@ -1,6 +1,6 @@
 //! Files as people save them give the same stand-ins as clean ones, or an error.
 
-use symbolon_tokenizer::{DEPTH_MAX, Error, Format, RECORD_BYTES_MAX, RecordReader, python};
+use symbolon_tokenizer::{DEPTH_MAX, Error, Format, RECORD_BYTES_MAX, RecordReader, TokenizedFile, VALUES_MAX, python};
 
 use crate::{Run, blank};
 
@@ -169,5 +169,76 @@ fn a_long_record_of_a_live_stream_is_read_as_soon_as_it_ends() {
             reader.next_record(&|_| 0).unwrap().is_some()
         };
         assert_eq!(input.as_bytes().chunks(10_000).filter(read).count(), 1);
+    }
+}
+
+#[test]
+fn a_second_header_is_followed_or_refused() {
+    let rows = "1,Ada,3\n2,Bob,4\n3,Cy,5\n";
+    let joined = "id,name,ward\n1,Ada,3\n\u{feff}Ward,ID,Name\n4,2,Bob\nid,name,ward\n3,Cy,5\n";
+    assert_eq!(hide_text(joined), hide_text(&format!("id,name,ward\n{rows}")));
+    assert_eq!(
+        hide_text("id,name,ward\n1,Ada,3\nid,dob,name\n"),
+        Err(Error::OtherHeader(3))
+    );
+    let output = hide_text("name,ward,21,22,23\nward,name,21,22,23\n3,Ada,,,\n").unwrap();
+    assert!(output.ends_with(",3,,,\n"), "{output}");
+    assert!(hide_text("id,name,ward\n1,Ada,name\n").unwrap().ends_with(",name\n"));
+}
+
+#[test]
+fn a_heading_that_could_be_a_name_is_not_written_back() {
+    let output = hide_text("id,ward,Doris Day,SMITH,\"WARD, JO\",blood_group,Blood Type\n").unwrap();
+    assert_eq!(
+        output,
+        "id,ward,column 3,column 4,\"column 5\",blood_group,Blood Type\n"
+    );
+}
+
+#[test]
+fn a_record_with_too_many_values_is_refused() {
+    let many = "1,".repeat(VALUES_MAX);
+    for (input, expected) in [
+        (format!("[{many}1]"), Error::TooManyValues),
+        (format!("id,ward\n{many}"), Error::TooManyCells(2)),
+    ] {
+        assert_eq!(
+            Run::new(RULES).stream(input.as_bytes(), None, usize::MAX),
+            Err(expected)
+        );
+    }
+    assert_eq!(python::parse(&format!("[{many}1]")).err(), Some(Error::TooManyValues));
+}
+
+#[test]
+fn a_revealed_file_keeps_its_format_and_a_damaged_token_stays() {
+    let values = [
+        ("TKN-vmdinaeltzj6", "12345"),
+        ("TKN-vmdinaeltzj6-fd6deq", "Ö, \"A\""),
+        ("123456789012345", "12345"),
+    ];
+    let values = values.map(|(token, value)| (token.to_owned(), value.to_owned())).into();
+    let reveal = |bytes: &[u8]| TokenizedFile::decode(bytes).unwrap().reveal(&values).unwrap().bytes;
+    for (input, expected) in [
+        (
+            "TKN-vmdinaeltzj6 #-like TKN-vmdinaeltzj6-fd6d",
+            "12345 Ö, \"A\"-like TKN-vmdinaeltzj6-fd6d",
+        ),
+        (
+            "{\"id\":123456789012345,\"name\":\"#\"}",
+            r#"{"id":12345,"name":"Ö, \"A\""}"#,
+        ),
+        ("name\r\n#\r\n", "name\r\n\"Ö, \"\"A\"\"\"\r\n"),
+        ("Hello\nDear #\n", "Hello\nDear Ö, \"A\"\n"),
+    ] {
+        let input = input.replace('#', "TKN-vmdinaeltzj6-fd6deq");
+        assert_eq!(reveal(input.as_bytes()), expected.as_bytes());
+        let utf16 = |text: &str| {
+            format!("\u{feff}{text}")
+                .encode_utf16()
+                .flat_map(u16::to_le_bytes)
+                .collect::<Vec<u8>>()
+        };
+        assert_eq!(reveal(&utf16(&input)), utf16(expected));
     }
 }

@@ -130,3 +130,75 @@ fn every_place_in_a_prompt_is_covered_except_the_models_own_turns() {
         json!({"messages": [{"role": "user", "content": [{"type": "image_url", "image_url": {"url": "data:"}}]}]});
     assert_eq!(rewrite(&mut run, &image.to_string()), Err(Error::UnreadablePrompt));
 }
+
+#[test]
+fn a_part_of_an_unknown_type_is_refused() {
+    for part in [
+        json!({"type": "audio_url", "audio_url": {"url": "https://a.example/1"}}),
+        json!({"type": "hologram", "source": "1"}),
+        json!({"image": "AAAA"}),
+        json!({"text": "see", "inlineData": {"data": "AAAA"}}),
+        json!({"type": "text", "text": "data:image/png;base64,AAAA"}),
+        json!({"type": "document", "source": {"type": "base64", "data": "AAAA"}}),
+    ] {
+        let request = json!({"messages": [{"role": "user", "content": [part]}]});
+        assert_eq!(
+            rewrite(&mut run_with_patients(), &request.to_string()),
+            Err(Error::UnreadablePrompt),
+            "{part}"
+        );
+    }
+}
+
+#[test]
+fn only_identifiers_are_replaced_and_their_stand_ins_turn_back() {
+    let mut run = Run::new("id=person; name=name; email=id");
+    let record = run.json(&json!({"id": "P-12345", "name": "Ada", "email": "ada@example.org"}));
+    assert_eq!(
+        (json!(run.prompt("ada@example.org")), json!(run.prompt("P-12345"))),
+        (record["email"].clone(), record["id"].clone())
+    );
+    for value in [
+        "4111111111111111110",
+        "1-555-123-4567",
+        "1.123-45-6789",
+        "+1.5551234567",
+        "2019 4111 1111 1111 1111",
+        "bob@example.org",
+        "123-45-6789",
+    ] {
+        let shown = run.prompt(value);
+        assert_eq!(
+            (shown != value, run.issued.restore(&shown).unwrap()),
+            (true, value.to_owned())
+        );
+    }
+    for text in [
+        "2019 2020 2021 2022",
+        "at 0800 1200 1600",
+        "react@18.2.0",
+        "10:00:00 +1000 2026",
+        "+1.23456789",
+    ] {
+        assert_eq!(run.prompt(text), text);
+    }
+}
+
+#[test]
+fn a_text_without_a_person_loses_every_known_name_that_the_finder_misses() {
+    let mut run = run_with_patients();
+    run.lookups.names.insert("John Smith is locked".to_owned(), Vec::new());
+    assert_eq!(
+        run.json(&json!({"note": "John Smith is locked"}))["note"],
+        "TKN-vmdinaeltzj6-fd6deq is locked"
+    );
+}
+
+#[test]
+fn a_text_with_too_many_values_is_removed_whole() {
+    let note = "Al \\n".repeat(symbolon_tokenizer::REPLACEMENTS_MAX + 2);
+    assert_eq!(
+        Run::new(RULES).json(&json!({"id": 1, "name": "Al", "note": note}))["note"],
+        Value::Null
+    );
+}

@@ -1,9 +1,7 @@
 //! The stand-in for each kind of value, and the records to which values belong.
 
-use std::sync::Arc;
-
 use serde_json::{Value, json};
-use symbolon_tokenizer::{Error, FHIR_RULES, Keys, NoticeKind, Person, Rules};
+use symbolon_tokenizer::{Error, FHIR_RULES, KeyVersion, Keys, NoticeKind, Outcome, Rules, json};
 
 use crate::{Run, blank, key, rules};
 
@@ -20,7 +18,13 @@ fn the_vectors_of_the_specification_hold() {
     assert!(rows.len() > 12);
     for row in rows {
         let (kind, value, expected) = (row[1], row[3], row[5]);
-        let output = Run::new(&format!("id=person; value={kind}")).json(&json!({"id": 12345, "value": value}));
+        let version = if row[2].contains("version 1") {
+            KeyVersion::One
+        } else {
+            KeyVersion::Two
+        };
+        let output = Run::with_keys(rules(&format!("id=person; value={kind}")), false, version)
+            .json(&json!({"id": 12345, "value": value}));
         assert_eq!(output["value"], expected, "{kind} {value}");
     }
 }
@@ -28,8 +32,7 @@ fn the_vectors_of_the_specification_hold() {
 #[test]
 fn with_stored_keys_a_record_needs_its_key() {
     let mut run = Run::with_rules(rules("id=person keep; name=name; total=keep"), true);
-    let token = run.tokenizer.keys().person_token("12345");
-    run.lookups.people.insert(token, Arc::new(Person::new(token, key(64))));
+    run.release("12345");
     let (known, other) = (
         json!({"id": "12345", "name": "John Smith"}),
         json!({"id": "2", "name": "Ada"}),
@@ -43,15 +46,18 @@ fn with_stored_keys_a_record_needs_its_key() {
     assert_eq!(run.hide(&json!({"total": 1, "data": other}).to_string()), "");
     assert_eq!(run.hide("id,name\n2,Ada\n"), "id,name\n");
     assert_eq!(run.tokenizer.take_notices(), []);
-    run.hide("name\nAda\n");
-    assert_eq!(run.tokenizer.take_notices()[0].kind, NoticeKind::Unlogged);
+    assert_eq!(run.hide("name\nAda\n"), "name\n");
+    assert_eq!(run.tokenizer.take_notices()[0].kind, NoticeKind::NoPersonField);
+    assert_eq!(
+        run.json(&json!({"total": 1, "data": [{"name": "Ada"}]})),
+        json!({"total": 1, "data": []})
+    );
 }
 
 #[test]
 fn a_record_needs_a_stored_key_however_it_names_its_person() {
     let mut run = Run::with_rules(rules("data.id=person keep; patient=person keep; code=keep"), true);
-    let token = run.tokenizer.keys().person_token("1");
-    run.lookups.people.insert(token, Arc::new(Person::new(token, key(64))));
+    run.release("1");
     for record in [
         json!({"id": "1", "patient": "2", "code": "E11"}),
         json!({"patient": ["1", "2"], "code": "E11"}),
@@ -66,8 +72,10 @@ fn a_record_needs_a_stored_key_however_it_names_its_person() {
     let map = json!({"first": {"patient": "1"}, "second": {"patient": "2"}});
     assert_eq!(run.json(&map), json!({"first": {"patient": "1"}}));
 
-    run.tokenizer
-        .update(Rules::parse(FHIR_RULES).unwrap(), Keys::new(key(0), key(32), true));
+    run.tokenizer.update(
+        Rules::parse(FHIR_RULES).unwrap(),
+        Keys::new(key(0), key(32), true, KeyVersion::Two),
+    );
     let about = |subject: &str| json!({"resourceType": "Condition", "subject": {"reference": subject}});
     let meeting =
         |actor: &str| json!({"resourceType": "Appointment", "participant": [{"actor": {"reference": actor}}]});
@@ -194,53 +202,6 @@ fn a_rounded_number_is_recognized_however_a_program_writes_it() {
 }
 
 #[test]
-fn fhir_references_lead_to_the_tokens_of_their_resources() {
-    let mut run = Run::with_rules(Rules::parse(FHIR_RULES).unwrap(), false);
-    let condition = |subject: &str| json!({"resourceType": "Condition", "subject": {"reference": subject}, "recordedDate": "2026-03-01"});
-    let patient = json!({"resourceType": "Patient", "id": "12345", "text": {"status": "generated", "div": "Smith"}});
-    let mut with_contained = condition("#12345");
-    with_contained["contained"] = json!([patient]);
-    let resources = [
-        condition("urn:uuid:0a-1"),
-        condition("https://fhir.example/r4_x/Patient/12345/_history/2"),
-        with_contained,
-        condition("Patient/12345/Observation/7"),
-        json!({"resourceType": "Condition", "modifierExtension": [{"url": "not"}], "id": "9"}),
-    ];
-    let mut entries: Vec<Value> = resources
-        .iter()
-        .map(|resource| json!({ "resource": resource }))
-        .collect();
-    entries.push(json!({"fullUrl": "urn:uuid:0a-1", "resource": patient}));
-    let output = run.json(&json!({"resourceType": "Bundle", "entry": entries}));
-    let resources: Vec<&Value> = output["entry"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|entry| &entry["resource"])
-        .collect();
-    let token = "TKN-vmdinaeltzj6";
-    let references = [
-        format!("urn:uuid:{token}"),
-        format!("https://fhir.example/r4_x/Patient/{token}/_history/2"),
-        format!("#{token}"),
-    ];
-    for (resource, reference) in resources.iter().zip(references) {
-        assert_eq!(
-            (&resource["subject"]["reference"], &resource["recordedDate"]),
-            (&json!(reference), &json!("2025-05-27"))
-        );
-    }
-    assert_eq!(
-        resources[3..],
-        [
-            &json!({"resourceType": "Condition"}),
-            &json!({"resourceType": "Patient", "id": token})
-        ]
-    );
-}
-
-#[test]
 fn stand_ins_turn_back_in_paths_forms_and_json() {
     let mut run = Run::new("id=person; name=name; ssn=number; zip=number; next=link");
     let link = "https://user:pw@clinic.example/find?family=Smith";
@@ -252,16 +213,15 @@ fn stand_ins_turn_back_in_paths_forms_and_json() {
         run.issued.restore_path(&format!("/p%20q/{}", text("id"))).unwrap(),
         "/p%20q/a%2Fb"
     );
-    assert_eq!(
-        run.issued.restore_path(&format!("/p/{}", text("zip"))),
-        Err(Error::ShortNumber(text("zip").into()))
-    );
-    let form = format!(
-        "a=x+y&name={}&ssn=771+53+6827&zip={}",
-        text("name").to_uppercase(),
-        text("zip")
-    );
-    let expected = format!("a=x+y&name=O%27Brien&ssn=123%2045%206789&zip={}", text("zip"));
+    for argument in ["#", "#.json", "0#", "SELECT * FROM p WHERE zip IN (1,#)", "#.0"] {
+        let result = run.issued.restore(&argument.replace('#', text("zip")));
+        assert!(matches!(result, Err(Error::ShortNumber(_))), "{argument}");
+    }
+    for quantity in ["0.#", "#.5", "7715.36827"].map(|form| form.replace('#', text("zip"))) {
+        assert_eq!(run.issued.restore(&quantity), Ok(quantity));
+    }
+    let form = format!("a=x+y&name={}&ssn=771+53+6827", text("name").to_uppercase(),);
+    let expected = "a=x+y&name=O%27Brien&ssn=123%2045%206789";
     assert_eq!(run.issued.restore_form(&form).unwrap(), expected);
     let body = format!(
         r#"{{ "n": ["{}", 771536827, 1.10], "q": "7 771536827 x" }}"#,
@@ -289,5 +249,84 @@ fn rules_survive_their_text_form_and_mistakes_are_named() {
     ] {
         let error = Rules::parse(text).unwrap_err();
         assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_placeholder_date_reveals_no_shift_and_a_year_may_have_two_digits_or_four() {
+    for (kind, value, expected) in [
+        ("date", "9999-12-31", json!("9999-12-31")),
+        ("date", "0001-01-01T00:00:00Z", json!("0001-01-01T00:00:00Z")),
+        ("birthday", "1900-01-01", json!("1900-01-01")),
+        ("date unix", "0", json!("0")),
+        ("date unix", "253402214400", json!("253402214400")),
+        ("date", "9999-09-09", Value::Null),
+        ("birthday", "1970-01-01", Value::Null),
+        ("date MM/DD/YYYY", "12/31/99", Value::Null),
+        ("date MM/DD/YYYY", "3/1/26", json!("05/27/25")),
+        ("date MM/DD/YY", "3/1/2026", json!("05/27/2025")),
+        ("date", "2026-03", json!("2025-06")),
+    ] {
+        let mut run = Run::with_keys(rules(&format!("id=person; day={kind}")), false, KeyVersion::Two);
+        assert_eq!(
+            run.json(&json!({"id": "12345", "day": value}))["day"],
+            expected,
+            "{value}"
+        );
+    }
+}
+
+#[test]
+fn integer_ids_stay_numbers_join_and_turn_back() {
+    let mut run = Run::new("id=person integer; patient=person integer; doctor=person other; visit=id integer");
+    let shown = run.json(&json!([{"id": 7, "visit": 3}, {"id": 3, "patient": 7, "doctor": 7}]));
+    assert!(shown[0]["id"].is_u64() && shown[0]["id"] == shown[1]["patient"] && shown[0]["id"] == shown[1]["doctor"]);
+    assert!(shown[0]["visit"].is_u64() && shown[0]["visit"] == shown[1]["id"]);
+    assert_eq!(
+        run.issued.restore_json(&shown[0].to_string()).unwrap(),
+        r#"{"id":7,"visit":3}"#
+    );
+}
+
+#[test]
+fn a_program_learns_the_removed_fields_but_not_the_keys_of_a_map() {
+    let mut run = Run::new("id=person; ssn=number; notes=remove");
+    run.json(&json!({"id": 1, "ssn": "x", "notes": "x", "ward": 3, "empty": null, "visitors": {"smith": 1}}));
+    assert!(
+        run.tokenizer
+            .take_removed_fields()
+            .iter()
+            .eq(["notes", "ssn", "visitors", "ward"])
+    );
+}
+
+#[test]
+fn a_response_without_ids_needs_the_keys_of_the_people_whom_its_request_names() {
+    let mut run = Run::with_rules(rules("id=person; code=keep"), true);
+    run.release("1");
+    for (id, is_shown) in [("1", true), ("2", false)] {
+        let mut document = run
+            .tokenizer
+            .plan(json::Value::parse(r#"{"code":"E11"}"#).unwrap().into());
+        document.attribute_to(&[id.to_owned()], run.tokenizer.keys());
+        let outcome = run.tokenizer.tokenize(&document, &run.lookups, &mut Vec::new());
+        assert_eq!(matches!(outcome, Outcome::Shown(_)), is_shown);
+    }
+}
+
+#[test]
+fn a_short_name_is_an_echo_only_for_its_request_or_if_that_could_store_it() {
+    for (may_be_stored, later) in [(false, ["Low", "low"]), (true, ["_", "low"])] {
+        let mut run = Run::new("id=person; name=name; low=keep");
+        let shown = run.json(&json!({"id": 1, "name": "Low"}));
+        run.issued.restore(shown["name"].as_str().unwrap()).unwrap();
+        let request = run
+            .tokenizer
+            .expect_echoes(run.issued.take_restored(), may_be_stored)
+            .unwrap();
+        let mut hide = || blank(run.hide(r#"{"low":["Low","low"]}"#).trim());
+        assert_eq!(hide(), r#"{"low":["_","_"]}"#);
+        drop(request);
+        assert_eq!(hide(), json!({"low": later}).to_string());
     }
 }

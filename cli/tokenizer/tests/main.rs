@@ -7,14 +7,19 @@
     reason = "tests fail by panicking"
 )]
 
+mod fhir;
 mod formats;
 mod free_text;
 mod kinds;
 mod properties;
 mod proposals;
 
+use std::sync::Arc;
+
 use symbolon_crypto::secret::Secret;
-use symbolon_tokenizer::{Error, Format, IssuedStandIns, Keys, Lookups, RecordReader, Rules, Tokenizer};
+use symbolon_tokenizer::{
+    Error, Format, IssuedStandIns, KeyVersion, Keys, Lookups, Person, RecordReader, Rules, Tokenizer,
+};
 
 /// Returns the 32 bytes from `first` on. The specification's vectors use such keys.
 fn key(first: u8) -> Secret<32> {
@@ -35,8 +40,12 @@ impl Run {
     }
 
     fn with_rules(rules: Rules, stores_people: bool) -> Self {
+        Self::with_keys(rules, stores_people, KeyVersion::One)
+    }
+
+    fn with_keys(rules: Rules, stores_people: bool, version: KeyVersion) -> Self {
         Self {
-            tokenizer: Tokenizer::new(rules, Keys::new(key(0), key(32), stores_people), true),
+            tokenizer: Tokenizer::new(rules, Keys::new(key(0), key(32), stores_people, version), true),
             lookups: Lookups::default(),
             issued: IssuedStandIns::default(),
         }
@@ -62,6 +71,22 @@ impl Run {
 
     fn hide(&mut self, input: &str) -> String {
         String::from_utf8(self.stream(input.as_bytes(), None, usize::MAX).unwrap()).unwrap()
+    }
+
+    /// Gives the run the stored key of the person with this id.
+    fn release(&mut self, id: &str) {
+        let token = self.tokenizer.keys().person_token(id);
+        self.lookups.people.insert(token, Arc::new(Person::new(token, key(64))));
+    }
+
+    fn prompt(&mut self, text: &str) -> String {
+        let mut stand_ins = Vec::new();
+        let shown = self
+            .tokenizer
+            .tokenize_text(text, &self.lookups, &mut stand_ins)
+            .unwrap();
+        self.issued.remember(stand_ins);
+        shown
     }
 
     fn json(&mut self, input: &serde_json::Value) -> serde_json::Value {

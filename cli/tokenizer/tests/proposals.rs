@@ -14,6 +14,10 @@ fn propose(input: &str) -> String {
         Guess::Kind(kind) => format!("{name}={kind}"),
         Guess::Ambiguous(kinds) => format!("{name}={}", kinds.join(" or ")),
     };
+    if let Some(question) = sample.person_questions().first() {
+        let names: Vec<&str> = sample.candidates_of(question).map(|field| &*field.name).collect();
+        return names.join(" or ") + "?";
+    }
     sample
         .guesses()
         .into_iter()
@@ -43,8 +47,35 @@ fn only_the_id_of_a_person_makes_a_record_and_no_value_becomes_a_rule() {
     );
     assert_eq!(
         propose(r#"{"id":1,"name":"Ada","visits":[{"id":2}]}"#),
-        "id=person; name=name; visits.id=id"
+        "id=person integer; name=name; visits.id=id integer"
     );
     // The API may return the same record outside its list.
-    assert_eq!(propose(r#"{"data":[{"id":1,"name":"Ada"}]}"#), "id=person; name=name");
+    assert_eq!(
+        propose(r#"{"data":[{"id":1,"name":"Ada"}]}"#),
+        "id=person integer; name=name"
+    );
+}
+
+#[test]
+fn the_user_is_asked_if_the_person_is_uncertain() {
+    for (table, expected) in [
+        ("id,name,user_id\n1,Ada,7\n", "user_id or id?"),
+        ("patient_id,mrn,name\n1,M-1,Ada\n", "patient_id or mrn?"),
+        ("key,name,user_id\n1,Ada,7\n2,Bob,7\n", "user_id?"),
+        (
+            "id,subject,customer_id\n1,It broke,7\n",
+            "id=id; subject=?; customer_id=person",
+        ),
+        ("user_id,name\n7,Ada\n7,Ada\n", "user_id=person; name=name"),
+    ] {
+        assert_eq!(propose(table), expected);
+    }
+}
+
+#[test]
+fn a_proposed_format_covers_years_of_two_digits_and_of_four() {
+    assert_eq!(
+        propose("id,dob\n1,15.05.1980\n2,16.05.1980\n3,17.05.80\n"),
+        "id=person; dob=birthday DD.MM.YY"
+    );
 }

@@ -4,7 +4,7 @@ use symbolon_crypto::secret::Secret;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::proposal::Sample;
 use symbolon_tokenizer::{
-    Error, Format, IssuedStandIns, Keys, Lookups, RecordReader, Rules, Tokenizer, prompt, python,
+    Error, Format, IssuedStandIns, KeyVersion, Keys, Lookups, RecordReader, Rules, Tokenizer, prompt, python,
 };
 
 /// Rules of every kind. None keeps a value, so that [`VALUE`] must never pass.
@@ -17,7 +17,7 @@ fn tokenizer(rules: &str) -> Tokenizer {
     let key = |byte| Secret::fill(|bytes| bytes.fill(byte));
     Tokenizer::new(
         Rules::parse(rules).expect("valid rules"),
-        Keys::new(key(1), key(2), false),
+        Keys::new(key(1), key(2), false, KeyVersion::Two),
         true,
     )
 }
@@ -47,6 +47,7 @@ fn tokenize(
 pub(crate) fn records(data: &[u8]) {
     let _ = tokenize(&format!("{RULES}t = 'text'\nl = 'link'\nk = 'keep'"), data, None, 5);
     let _ = tokenize(RULES, data, Some(Format::Events), 5);
+    let _ = tokenize(symbolon_tokenizer::FHIR_RULES, data, None, usize::MAX);
     if let Ok((output, Some(Format::Json))) = tokenize(RULES, data, None, usize::MAX) {
         let mut documents = serde_json::Deserializer::from_str(&output).into_iter::<serde_json::Value>();
         assert!(documents.all(|document| document.is_ok()), "{output}");

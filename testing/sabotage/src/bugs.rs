@@ -99,7 +99,7 @@ bugs! {
     VoucherOfFewNodes "voucher-of-few-nodes" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
         Fails "testing/cluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
     "A value without a rule is kept."
-    UnruledValuePasses "unruled-value-passes" at "cli/tokenizer/src/document.rs" breaks "claim D1"
+    UnruledValuePasses "unruled-value-passes" at "cli/tokenizer/src/planner.rs" breaks "claim D1"
         Fails "cli/tokenizer/tests/properties.rs" "properties::only_kept_values_and_free_text_pass_unchanged";
     "The last digit of a long number is ignored."
     NumbersCollide "numbers-collide" at "cli/tokenizer/src/numbers.rs" breaks "tokenized tables still join"
@@ -113,6 +113,24 @@ bugs! {
     "Any value is put into a longer argument."
     ValueInjected "value-injected" at "cli/tokenizer/src/restore.rs" breaks "claim D3"
         Fails "cli/tokenizer/tests/properties.rs" "properties::no_value_changes_the_statement_around_it";
+    "The digits of a measurement pass for an identifier."
+    MeasurementsChange "measurements-change" at "cli/tokenizer/src/patterns.rs" breaks "prompts keep their meaning"
+        Fails "cli/tokenizer/tests/properties.rs" "properties::measurements_ids_and_times_pass_through_a_prompt_unchanged";
+    "Escapes are not decoded before a search."
+    EscapesHideValues "escapes-hide-values" at "cli/tokenizer/src/escapes.rs" breaks "claim D1"
+        Fails "cli/tokenizer/tests/properties.rs" "properties::a_known_value_is_replaced_under_any_escaping";
+    "A birthday moves independently of other dates."
+    BirthdayMovesAlone "birthday-moves-alone" at "cli/tokenizer/src/dates.rs" breaks "ages stay right"
+        Fails "cli/tokenizer/tests/properties.rs" "properties::no_event_precedes_its_persons_birth";
+    "A revealed name is not quoted in a table."
+    RevealBreaksTable "reveal-breaks-table" at "cli/tokenizer/src/reveal.rs" breaks "revealed files are valid"
+        Fails "cli/tokenizer/tests/properties.rs" "properties::revealing_a_hidden_table_gives_the_same_table";
+    "A value that a request has had is not looked for in responses."
+    EchoPasses "echo-passes" at "cli/tokenizer/src/echoes.rs" breaks "claim D3"
+        Fails "cli/tokenizer/tests/properties.rs" "properties::a_restored_value_never_returns";
+    "Only the first person field of a record needs its key."
+    ColumnOrderDecides "column-order-decides" at "cli/tokenizer/src/planner.rs" breaks "claim D5"
+        Fails "cli/tokenizer/tests/properties.rs" "properties::an_erased_person_never_appears_in_any_order_or_selection_of_columns";
     "A record is shown without its person's stored key."
     RecordWithoutKey "record-without-key" at "cli/tokenizer/src/tokenizer.rs" breaks "claim D4"
         Fails "cli/tests/tokenization.rs" "tokenization::no_record_is_shown_before_t_nodes_have_logged_its_person";

@@ -1,0 +1,191 @@
+//! Tokenizes one response of a proxied API.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header, response};
+use symbolon_cli_common::failure::Error;
+use symbolon_proxy::data_filter::{DataRefusal, ResponseFilter};
+use symbolon_tokenizer::{Format, RecordReader};
+
+use crate::Session;
+use crate::api::{is_json, media_type, refusal_for};
+use crate::session::{Origin, refused};
+
+/// The header that names the fields whose values the response lacks.
+const REMOVED_FIELDS_HEADER: HeaderName = HeaderName::from_static("symbolon-removed-fields");
+/// The maximum size of that header. Clients limit the size of a response's head.
+const REMOVED_FIELDS_BYTES_MAX: usize = 2_000;
+/// The response headers that pass, apart from links, the content type and rate limits.
+const PASSED_HEADERS: [HeaderName; 3] = [header::DATE, header::ETAG, header::RETRY_AFTER];
+/// The relations of a `Link` header that pass.
+const LINK_RELATIONS: [&str; 6] = ["next", "prev", "previous", "first", "last", "self"];
+
+/// The filter for the response to one request.
+pub(crate) struct ResponseTokenizer {
+    session: Arc<Session>,
+    origin: Origin,
+    /// The reader, if the content type is supported.
+    reader: Option<RecordReader>,
+    is_one_document: bool,
+    is_redirect: bool,
+    is_live: bool,
+    failure_status: StatusCode,
+    removed_fields: BTreeSet<String>,
+}
+
+impl ResponseTokenizer {
+    pub(crate) fn new(session: Arc<Session>, origin: Origin) -> Self {
+        Self {
+            session,
+            origin,
+            reader: None,
+            is_one_document: false,
+            is_redirect: false,
+            is_live: false,
+            failure_status: StatusCode::BAD_GATEWAY,
+            removed_fields: BTreeSet::new(),
+        }
+    }
+
+    async fn tokenize(&mut self, bytes: &[u8], is_last: bool) -> Result<Vec<u8>, Error> {
+        const INPUT: &str = "the API's response";
+        let Some(reader) = &mut self.reader else {
+            let error = symbolon_tokenizer::Error::UnknownFormat("of another content type");
+            return if bytes.is_empty() || self.is_redirect {
+                Ok(Vec::new())
+            } else {
+                Err(refused(INPUT, &error))
+            };
+        };
+        reader.push(bytes, is_last).map_err(|error| refused(INPUT, &error))?;
+        let mut batch = self.session.tokenize_records(reader, INPUT, &self.origin).await?;
+        self.session.report_notices();
+        self.session.report_denials(&batch.refusals);
+        if !self.is_live {
+            self.removed_fields.append(&mut batch.removed_fields);
+        }
+        match batch.refusals.pop() {
+            Some(refusal) if self.is_one_document && batch.bytes.is_empty() => Err(refusal),
+            _ => Ok(batch.bytes),
+        }
+    }
+
+    /// Returns the headers that the program may see.
+    fn filter_headers(&self, headers: &HeaderMap) -> Result<HeaderMap, Error> {
+        let mut passed = HeaderMap::new();
+        for (name, value) in headers {
+            let text = value.to_str().unwrap_or_default();
+            let is_rate_limit = name
+                .as_str()
+                .replace('-', "")
+                .trim_start_matches('x')
+                .starts_with("ratelimit");
+            let text = match *name {
+                header::LOCATION => self.session.tokenize_link(text, &self.origin)?,
+                header::LINK => self.filter_links(text)?,
+                _ if is_rate_limit || PASSED_HEADERS.contains(name) => self.session.hide_echoes(text),
+                _ => continue,
+            };
+            if let Some(value) = HeaderValue::from_str(&text).ok().filter(|value| !value.is_empty()) {
+                passed.append(name, value);
+            }
+        }
+        Ok(passed)
+    }
+
+    /// Returns the paging links of a `Link` header, without any other parameter.
+    fn filter_links(&self, header: &str) -> Result<String, Error> {
+        let mut links = Vec::new();
+        for (link, parameters) in header.split('<').filter_map(|entry| entry.split_once('>')) {
+            let relations = parameters
+                .split(';')
+                .find_map(|parameter| parameter.trim().strip_prefix("rel="));
+            let mut relations = relations.unwrap_or_default().split(['"', ',', ' ']);
+            if let Some(relation) = relations.find(|relation| LINK_RELATIONS.contains(relation)) {
+                links.push(format!(
+                    "<{}>; rel=\"{relation}\"",
+                    self.session.tokenize_link(link, &self.origin)?
+                ));
+            }
+        }
+        Ok(links.join(", "))
+    }
+}
+
+impl ResponseFilter for ResponseTokenizer {
+    fn filter_head(&mut self, head: &mut response::Parts) -> Result<(), DataRefusal> {
+        let media_type = media_type(&head.headers);
+        let has_lines = ["ndjson", "jsonl", "jsonlines", "json-seq"]
+            .iter()
+            .any(|name| media_type.ends_with(name));
+        let format = match media_type.as_str() {
+            _ if has_lines || is_json(&media_type) => Some(Format::Json),
+            "text/event-stream" => Some(Format::Events),
+            "text/csv" | "application/csv" | "text/tab-separated-values" => Some(Format::Csv),
+            _ => None,
+        };
+        self.is_live =
+            (has_lines || format == Some(Format::Events)) && !head.headers.contains_key(header::CONTENT_LENGTH);
+        let content_type = match format {
+            // A table keeps its encoding.
+            Some(Format::Csv) => {
+                HeaderValue::from_str(&format!("{media_type}{}", charset_parameter(&head.headers))).ok()
+            }
+            Some(_) => HeaderValue::from_str(&media_type).ok(),
+            None => None,
+        };
+        // The program must still learn that its request has failed, and how.
+        if head.status.as_u16() >= 400 {
+            self.failure_status = head.status;
+            // An error is no record, and a guessed id must not get a key.
+            self.origin.named_people.clear();
+        }
+        head.headers = self
+            .filter_headers(&head.headers)
+            .map_err(|error| refusal_for(&error, self.failure_status))?;
+        head.headers
+            .extend(content_type.map(|value| (header::CONTENT_TYPE, value)));
+        self.reader = format.map(|format| RecordReader::new(Some(format)));
+        self.is_one_document = is_json(&media_type) && !has_lines;
+        self.is_redirect = head.status.is_redirection();
+        Ok(())
+    }
+
+    fn is_live(&self) -> bool {
+        self.is_live
+    }
+
+    fn push<'a>(&'a mut self, bytes: &'a [u8], is_last: bool) -> BoxFuture<'a, Result<Vec<u8>, DataRefusal>> {
+        Box::pin(async move {
+            let result = self.tokenize(bytes, is_last).await;
+            result.map_err(|error| refusal_for(&error, self.failure_status))
+        })
+    }
+
+    fn body_headers(&self) -> HeaderMap {
+        let mut names = Vec::new();
+        let mut length = 0;
+        for name in &self.removed_fields {
+            let name: String = form_urlencoded::byte_serialize(name.as_bytes()).collect();
+            length += name.len() + 2;
+            names.extend((length <= REMOVED_FIELDS_BYTES_MAX).then_some(name));
+        }
+        let value = HeaderValue::from_str(&names.join(", "))
+            .ok()
+            .filter(|value| !value.is_empty());
+        value.map(|value| (REMOVED_FIELDS_HEADER, value)).into_iter().collect()
+    }
+}
+
+/// Returns the `charset` parameter of a message's content type, with its semicolon, or an empty string.
+fn charset_parameter(headers: &HeaderMap) -> String {
+    let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let mut parameters = value
+        .unwrap_or_default()
+        .split(';')
+        .map(|parameter| parameter.trim().to_ascii_lowercase());
+    let charset = parameters.find(|parameter| parameter.starts_with("charset="));
+    charset.map(|charset| format!("; {charset}")).unwrap_or_default()
+}

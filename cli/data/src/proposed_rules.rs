@@ -1,0 +1,94 @@
+//! Turns the guesses about a sample into rules, and asks the user where a guess is not good enough.
+
+use std::io::IsTerminal as _;
+
+use symbolon_cli_common::confirmation::read_answer;
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::printable;
+use symbolon_tokenizer::proposal::{Guess, PersonQuestion, Sample, SampleField};
+use symbolon_tokenizer::{Rule, Rules};
+
+/// Adds rules for the fields of `sample` that have none.
+pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules) -> Result<(), Error> {
+    for question in sample.person_questions() {
+        let person = choose_person(sample, &question, rules)?;
+        sample.answer(&question, person.as_deref());
+    }
+    let earlier_rules = rules.clone();
+    let has_kind = |kind: &str| earlier_rules.iter().any(|rule| rule.spelling == kind);
+    let mut guesses = sample.guesses();
+    guesses.retain(|(_, field, _)| field.rule(&earlier_rules).is_none());
+    // If two fields have the same name, the later guess replaces the earlier one.
+    guesses.sort_by_key(|(_, field, _)| (field.is_person(), field.has_values()));
+    for (name, _, guess) in guesses {
+        let kind = match guess {
+            Guess::Unknown => continue,
+            Guess::Kind(kind) => kind,
+            Guess::Ambiguous(kinds) => choose_date_format(&name, kinds)?,
+        };
+        // A new field must join with the earlier ones of its kind.
+        let token_kind = kind.trim_end_matches(" integer");
+        let forms = [format!("{token_kind} integer"), token_kind.to_owned()];
+        let kind = forms.iter().find(|form| has_kind(form)).unwrap_or(&kind);
+        rules.set(Rule::new(&name, kind).map_err(usage)?);
+    }
+    Ok(())
+}
+
+/// Returns the name of the field that says whose record it is. It asks unless `rules` decide that.
+fn choose_person(sample: &Sample, question: &PersonQuestion, rules: &Rules) -> Result<Option<String>, Error> {
+    let (ruled, open): (Vec<&SampleField>, Vec<_>) = sample
+        .candidates_of(question)
+        .partition(|field| field.rule(rules).is_some());
+    let names_person = |field: &&&SampleField| field.rule(rules).is_some_and(Rule::names_person);
+    if let Some(person) = ruled.iter().find(names_person) {
+        return Ok(Some(person.name.clone()));
+    }
+    let reason = match open.as_slice() {
+        [] => return Ok(None),
+        [field] if !ruled.is_empty() => return Ok(Some(field.name.clone())),
+        [_] => "the only candidate has the same value for people with different names",
+        _ => "several fields could say that",
+    };
+    let names: Vec<String> = open.iter().map(|field| printable(&field.name)).collect();
+    if let Some(position) = ask(
+        "Which field says whose record it is, and has the id by which you would erase them",
+        &names,
+    )? {
+        return Ok(open.get(position).map(|field| field.name.clone()));
+    }
+    let options: Vec<String> = names.iter().map(|name| format!("--rule '{name}=person'")).collect();
+    let next = match names.as_slice() {
+        [name] => format!(
+            "add --rule FIELD=person --rule '{name}=id', or if it is right, {}",
+            options.concat()
+        ),
+        _ => format!("add {}", options.join(" or ")),
+    };
+    Err(usage("it is unclear whose records these are")
+        .because(format!("{reason}: {}", names.join(", ")))
+        .next(next))
+}
+
+fn choose_date_format(field: &str, kinds: [String; 2]) -> Result<String, Error> {
+    let field = printable(field);
+    if let Some(kind) = ask(&format!("What is {field}"), &kinds)?.and_then(|position| kinds.get(position)) {
+        return Ok(kind.clone());
+    }
+    let [first, second] = kinds;
+    Err(usage(format!("the dates in {field} fit two formats"))
+        .next(format!("add --rule '{field}={first}' or --rule '{field}={second}'")))
+}
+
+/// Returns the position of the choice that the user makes at a terminal.
+fn ask(question: &str, choices: &[String]) -> Result<Option<usize>, Error> {
+    if !std::io::stdin().is_terminal() {
+        return Ok(None);
+    }
+    let numbered: Vec<String> = (1..)
+        .zip(choices)
+        .map(|(number, choice)| format!("{choice} ({number})"))
+        .collect();
+    let answer = read_answer(&format!("{question}: {}?", numbered.join(", or ")))?;
+    Ok((0..choices.len()).find(|position| (position + 1).to_string() == answer))
+}

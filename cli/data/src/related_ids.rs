@@ -1,0 +1,130 @@
+//! The ids that belong together: the spellings of one id, and the person fields of one record.
+//!
+//! Each id has its own token and key, and a token does not reveal its id. So a run stores each relation in the folders of
+//! both people, where `data erase` finds it.
+
+use std::collections::{BTreeSet, HashMap};
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use symbolon_cli_common::failure::Error;
+use symbolon_client::Client;
+use symbolon_tokenizer::{Document, Keys, PersonToken};
+use symbolon_wire::Code;
+
+use crate::RuleSet;
+use crate::people::{CONCURRENT_PEOPLE, Decision, People};
+
+/// How two ids belong together.
+#[derive(Clone, Copy)]
+pub(crate) enum Relation {
+    /// They are spellings of one id.
+    Spelling,
+    /// Both say whose one record is. They may be one person's, or two people's.
+    SharedRecord,
+}
+
+impl Relation {
+    fn prefix(self) -> &'static str {
+        match self {
+            Self::Spelling => "same-",
+            Self::SharedRecord => "with-",
+        }
+    }
+
+    /// Returns the name of the secret that relates the owner of its folder to `other`.
+    pub(crate) fn secret_name(self, other: PersonToken) -> String {
+        [self.prefix(), other.letters()].concat()
+    }
+
+    /// Returns the people who have this relation to `person`.
+    pub(crate) async fn find(
+        self,
+        client: &Client,
+        rule_set: &RuleSet,
+        person: PersonToken,
+    ) -> Result<Vec<PersonToken>, Error> {
+        let paths = client.secrets_below(&rule_set.values_folder(person)).await?;
+        let letters = paths
+            .iter()
+            .filter_map(|path| path.split().1.strip_prefix(self.prefix()));
+        Ok(letters
+            .filter_map(|letters| format!("TKN-{letters}").parse().ok())
+            .collect())
+    }
+}
+
+/// The people in some documents.
+pub(crate) struct Ids {
+    people: BTreeSet<PersonToken>,
+    /// Each person whose id has a more usual spelling, and the person with that one.
+    spellings: BTreeSet<[PersonToken; 2]>,
+    shared_records: BTreeSet<[PersonToken; 2]>,
+}
+
+impl Ids {
+    pub(crate) fn in_documents(documents: &[Document], keys: &Keys) -> Self {
+        Self {
+            people: documents.iter().flat_map(Document::people).collect(),
+            spellings: documents
+                .iter()
+                .flat_map(|document| document.other_spellings(keys))
+                .collect(),
+            shared_records: documents.iter().flat_map(Document::shared_records).copied().collect(),
+        }
+    }
+
+    /// Returns the nodes' decision on each person. A person also counts as erased if the usual spelling of their id is.
+    pub(crate) async fn decide(self, people: &People) -> Result<HashMap<PersonToken, Decision>, Error> {
+        let usual_spellings = self.spellings.iter().map(|[_, usual]| *usual).collect();
+        let usual_decisions: HashMap<_, _> = people.decide(usual_spellings).await?.into_iter().collect();
+        let erasure = |[person, usual]: &[PersonToken; 2]| {
+            let error = usual_decisions.get(usual)?.as_ref().err()?;
+            (error.code == Code::NotFound).then(|| (*person, Err(error.clone())))
+        };
+        let mut decisions: HashMap<PersonToken, Decision> = self.spellings.iter().filter_map(erasure).collect();
+        let others = self.people.into_iter().filter(|person| !decisions.contains_key(person));
+        decisions.extend(people.decide(others.collect()).await?);
+
+        // An earlier release has erased only the spelling that it was given.
+        for [person, usual] in &self.spellings {
+            let erasure = decisions.get(person).and_then(|decision| decision.as_ref().err());
+            if let Some(erasure) = erasure.filter(|error| error.code == Code::NotFound).cloned() {
+                decisions.entry(*usual).and_modify(|decision| *decision = Err(erasure));
+            }
+        }
+
+        let is_permitted = |person| {
+            let decision = decisions.get(person).or(usual_decisions.get(person));
+            decision.is_some_and(|decision| decision.as_ref().err().is_none_or(|error| error.code == Code::NotFound))
+        };
+        let spellings = self.spellings.iter().map(|pair| (Relation::Spelling, pair));
+        let relations = spellings.chain(self.shared_records.iter().map(|pair| (Relation::SharedRecord, pair)));
+        let requests: Vec<_> = relations
+            .filter(|(_, pair)| pair.iter().all(is_permitted))
+            .map(|(relation, pair)| people.store_relation(relation, *pair))
+            .collect();
+        stream::iter(requests)
+            .buffer_unordered(CONCURRENT_PEOPLE)
+            .try_collect::<()>()
+            .await?;
+        Ok(decisions)
+    }
+}
+
+/// Returns `people` with all other spellings of their ids that a run has seen.
+pub(crate) async fn with_all_spellings(
+    client: &Client,
+    rule_set: &RuleSet,
+    mut people: Vec<PersonToken>,
+) -> Result<Vec<PersonToken>, Error> {
+    let mut position = 0;
+    while let Some(person) = people.get(position).copied() {
+        for other in Relation::Spelling.find(client, rule_set, person).await? {
+            if !people.contains(&other) {
+                people.push(other);
+            }
+        }
+        position += 1;
+    }
+    Ok(people)
+}

@@ -1,0 +1,120 @@
+//! Remembers the values that requests have had in place of stand-ins, because a response can repeat them in any field.
+//!
+//! A short value can also be an ordinary word or quantity: a patient is called Low, or has the id 10000. So it is looked
+//! for only while its request is open, or if that could store it, also later in its exact spelling.
+
+use std::sync::{Arc, Weak};
+
+use crate::numbers::digits_of;
+use crate::text::{Finding, FoldedText, Replacement, fold};
+use crate::value_searcher::ValueSearcher;
+use crate::{Error, REPLACEMENTS_MAX};
+
+/// The total length of the values from which the older half is forgotten.
+const MEMORY_BYTES: usize = 1024 * 1024;
+/// The fewest characters that a value without letters must have. A shorter one would match too many quantities.
+const NUMBER_CHARS_MIN: usize = 5;
+/// The length from which a value is found even inside a word, and in any later response.
+const DISTINCTIVE_BYTES_MIN: usize = 9;
+
+/// A value that was sent to an API, and the stand-in that the program had sent.
+pub struct RestoredValue {
+    pub(crate) value: String,
+    pub(crate) stand_in: String,
+}
+
+impl RestoredValue {
+    /// Returns the forms in which a response may have the value, each with its stand-in.
+    fn spellings(self) -> impl Iterator<Item = Self> {
+        let other = match self.value.rsplit_once(' ') {
+            _ if !self.stand_in.contains(char::is_alphabetic) => {
+                Some((digits_of(&self.value), digits_of(&self.stand_in)))
+            }
+            Some((given, family)) => Some((format!("{family}, {given}"), self.stand_in.clone())),
+            None => None,
+        };
+        [self]
+            .into_iter()
+            .chain(other.map(|(value, stand_in)| Self { value, stand_in }))
+    }
+}
+
+/// The values of one request. They are looked for until this is dropped.
+#[must_use]
+pub struct OpenRequest {
+    _values: Arc<ValueSearcher<Arc<str>>>,
+}
+
+/// The stand-in for a value, and for a short value its exact spelling.
+type LastingEcho = (Arc<str>, Option<String>);
+
+/// The latest values that were sent in place of stand-ins.
+#[derive(Default)]
+pub(crate) struct Echoes {
+    open_requests: Vec<Weak<ValueSearcher<Arc<str>>>>,
+    newer: ValueSearcher<LastingEcho>,
+    older: ValueSearcher<LastingEcho>,
+}
+
+impl Echoes {
+    pub(crate) fn remember(&mut self, restored: Vec<RestoredValue>, may_be_stored: bool) -> Result<OpenRequest, Error> {
+        #[cfg(feature = "sabotage")]
+        let restored = if symbolon_sabotage::Bug::EchoPasses.on() {
+            Vec::new()
+        } else {
+            restored
+        };
+        if self.newer.bytes > MEMORY_BYTES {
+            self.older = std::mem::take(&mut self.newer);
+        }
+        let mut values = ValueSearcher::default();
+        for RestoredValue { value, stand_in } in restored.into_iter().flat_map(RestoredValue::spellings) {
+            let (folded, stand_in) = (fold(&value), Arc::<str>::from(stand_in));
+            let chars_min = if folded.contains(char::is_alphabetic) {
+                2
+            } else {
+                NUMBER_CHARS_MIN
+            };
+            if folded.chars().count() < chars_min {
+                continue;
+            }
+            values.insert(&folded, Arc::clone(&stand_in));
+            let is_short = folded.len() < DISTINCTIVE_BYTES_MIN;
+            if may_be_stored || !is_short {
+                self.newer.insert(&folded, (stand_in, is_short.then_some(value)));
+            }
+        }
+        values.prepare()?;
+        self.newer.prepare()?;
+        let values = Arc::new(values);
+        self.open_requests.retain(|request| request.strong_count() > 0);
+        self.open_requests
+            .extend((values.bytes > 0).then(|| Arc::downgrade(&values)));
+        Ok(OpenRequest { _values: values })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.newer.bytes + self.older.bytes == 0 && self.open_requests.is_empty()
+    }
+
+    pub(crate) fn find(&self, text: &str) -> Vec<Finding> {
+        if self.is_empty() {
+            return Vec::new();
+        }
+        let folded = FoldedText::new(text);
+        let open_requests: Vec<_> = self.open_requests.iter().filter_map(Weak::upgrade).collect();
+        let immediate = open_requests.iter().flat_map(|values| values.find(&folded.text));
+        let immediate = immediate.map(|(range, stand_in)| (range, stand_in, None));
+        let lasting = self.newer.find(&folded.text).chain(self.older.find(&folded.text));
+        let lasting = lasting.map(|(range, (stand_in, spelling))| (range, stand_in, spelling.as_deref()));
+        let findings = immediate.chain(lasting).filter_map(|(range, stand_in, spelling)| {
+            let range = match range.len() < DISTINCTIVE_BYTES_MIN {
+                true => folded.whole_words(range)?,
+                false => folded.original(range)?,
+            };
+            let is_same = spelling.is_none_or(|spelling| text[range.clone()] == *spelling);
+            is_same.then(|| Finding::new(range, Replacement::StandIn(Arc::clone(stand_in))))
+        });
+        findings.take(REPLACEMENTS_MAX + 1).collect()
+    }
+}

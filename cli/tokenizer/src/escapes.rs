@@ -1,0 +1,155 @@
+//! Decodes the escapes with which JSON, Python, URLs and HTML hide a value from a search, wherever they are in a text.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+/// The number of kinds of escapes that are decoded on top of each other. JSON inside JSON counts as one.
+const LAYERS_MAX: usize = 4;
+/// The length in bytes of the longest HTML entity that is decoded.
+const ENTITY_BYTES_MAX: usize = 10;
+
+/// A text without its escapes, with the way back to the original.
+pub(crate) struct UnescapedText {
+    pub(crate) text: String,
+    /// The original offset of each byte of `text`, and the original length.
+    offsets: Vec<u32>,
+}
+
+/// Returns `text` with its escapes decoded.
+pub fn unescape(text: &str) -> Cow<'_, str> {
+    UnescapedText::new(text).map_or(Cow::Borrowed(text), |unescaped| Cow::Owned(unescaped.text))
+}
+
+impl UnescapedText {
+    /// Returns `None` if `original` has no escape.
+    pub(crate) fn new(original: &str) -> Option<Self> {
+        #[cfg(feature = "sabotage")]
+        if symbolon_sabotage::Bug::EscapesHideValues.on() {
+            return None;
+        }
+        let mut result = Self::decode_layer(original)?;
+        for _ in 1..LAYERS_MAX {
+            let Some(mut inner) = Self::decode_layer(&result.text) else {
+                break;
+            };
+            for offset in &mut inner.offsets {
+                *offset = result.offsets.get(*offset as usize).copied()?;
+            }
+            result = inner;
+        }
+        Some(result)
+    }
+
+    fn decode_layer(original: &str) -> Option<Self> {
+        original.bytes().find(|byte| b"\\%&".contains(byte))?;
+        let mut text = String::with_capacity(original.len());
+        let mut offsets = Vec::with_capacity(original.len() + 1);
+        let mut rest = original;
+        while let Some(first) = rest.chars().next() {
+            let offset = (original.len() - rest.len()) as u32;
+            let escape = match first {
+                // A run of backslashes is decoded as a whole, so it is examined only once.
+                '\\' if !original[..offset as usize].ends_with('\\') => take_backslash_escape(rest),
+                '%' => take_encoded_bytes(rest, |text| text.strip_prefix('%')),
+                '&' => take_entity(rest),
+                _ => None,
+            };
+            let (sign, after) = escape.unwrap_or((first, &rest[first.len_utf8()..]));
+            text.push(sign);
+            offsets.resize(text.len(), offset);
+            rest = after;
+        }
+        offsets.push(original.len() as u32);
+        (text.len() < original.len()).then_some(Self { text, offsets })
+    }
+
+    /// Returns the original range of a part of `text`.
+    pub(crate) fn original(&self, range: Range<usize>) -> Option<Range<usize>> {
+        Some(*self.offsets.get(range.start)? as usize..*self.offsets.get(range.end)? as usize)
+    }
+}
+
+fn take_hex(text: &str, digit_count: usize) -> Option<(u32, &str)> {
+    let (digits, rest) = text.split_at_checked(digit_count)?;
+    let number = digits
+        .chars()
+        .try_fold(0, |number, digit| Some(number << 4 | digit.to_digit(16)?))?;
+    Some((number, rest))
+}
+
+/// Skips one or more backslashes and `letter`. Each level of JSON doubles the backslashes.
+fn after_backslashes(text: &str, letter: char) -> Option<&str> {
+    text.strip_prefix('\\')?.trim_start_matches('\\').strip_prefix(letter)
+}
+
+fn take_backslash_escape(text: &str) -> Option<(char, &str)> {
+    let mut signs = text.trim_start_matches('\\').chars();
+    let (letter, rest) = (signs.next()?, signs.as_str());
+    match letter {
+        'n' | 'f' => Some(('\n', rest)),
+        'r' => Some(('\r', rest)),
+        't' | 'b' => Some(('\t', rest)),
+        '"' | '\'' | '/' | '.' | '-' | '_' | '@' | '(' | ')' => Some((letter, rest)),
+        'x' => take_encoded_bytes(text, |text| after_backslashes(text, 'x')),
+        'U' => take_hex(rest, 8).and_then(|(code, rest)| Some((char::from_u32(code)?, rest))),
+        'u' => {
+            let (high, rest) = take_hex(rest, 4)?;
+            if let Some(sign) = char::from_u32(high) {
+                return Some((sign, rest));
+            }
+            let (low, rest) = take_hex(after_backslashes(rest, 'u')?, 4)?;
+            Some((char::decode_utf16([high as u16, low as u16]).next()?.ok()?, rest))
+        }
+        _ => None,
+    }
+}
+
+/// Takes one character whose bytes each follow a prefix. They are UTF-8, or otherwise the first is Latin-1.
+fn take_encoded_bytes(text: &str, skip_prefix: fn(&str) -> Option<&str>) -> Option<(char, &str)> {
+    let (first, after_first) = take_hex(skip_prefix(text)?, 2)?;
+    let (mut bytes, mut rest) = (vec![first as u8], after_first);
+    while bytes.len() < (first as u8).leading_ones().min(4) as usize
+        && let Some((byte, after)) = skip_prefix(rest).and_then(|digits| take_hex(digits, 2))
+    {
+        bytes.push(byte as u8);
+        rest = after;
+    }
+    match std::str::from_utf8(&bytes) {
+        Ok(sign) => Some((sign.chars().next()?, rest)),
+        Err(_) => Some((char::from(first as u8), after_first)),
+    }
+}
+
+fn take_entity(text: &str) -> Option<(char, &str)> {
+    const ACCENTS: [(&str, char); 7] = [
+        ("grave", '\u{300}'),
+        ("acute", '\u{301}'),
+        ("circ", '\u{302}'),
+        ("tilde", '\u{303}'),
+        ("uml", '\u{308}'),
+        ("ring", '\u{30a}'),
+        ("cedil", '\u{327}'),
+    ];
+    let end = text.bytes().take(ENTITY_BYTES_MAX).position(|byte| byte == b';')?;
+    let sign = match &text[1..end] {
+        "amp" => '&',
+        "apos" | "rsquo" => '\'',
+        "quot" => '"',
+        "lt" => '<',
+        "gt" => '>',
+        "nbsp" => ' ',
+        "szlig" => 'ß',
+        "oslash" => 'ø',
+        "Oslash" => 'Ø',
+        name if name.starts_with("#x") || name.starts_with("#X") => {
+            char::from_u32(u32::from_str_radix(&name[2..], 16).ok()?)?
+        }
+        name if name.starts_with('#') => char::from_u32(name[1..].parse().ok()?)?,
+        name => {
+            let (letter, accent) = name.split_at_checked(1)?;
+            let (_, accent) = ACCENTS.iter().find(|(name, _)| *name == accent)?;
+            unicode_normalization::char::compose(letter.chars().next()?, *accent)?
+        }
+    };
+    Some((sign, &text[end + 1..]))
+}

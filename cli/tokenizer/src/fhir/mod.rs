@@ -1,0 +1,30 @@
+//! What the rules know about FHIR R4: its types, its references, and how a resource stays valid and keeps its meaning.
+
+mod definitions;
+mod planning;
+mod references;
+
+use std::sync::LazyLock;
+
+pub(crate) use definitions::{Definition, Element};
+pub(crate) use planning::{FhirPlace, Mask};
+pub(crate) use references::{Reference, rewrite_query};
+
+use crate::rules::Rules;
+
+/// The built-in rules for FHIR R4, as TOML.
+pub const FHIR_RULES: &str = r#"standard = "fhir"
+[fields]
+"Patient.id" = "person"
+"extension" = "remove"
+"#;
+
+/// The rules that earlier releases have copied into each rule set for FHIR.
+pub const RELEASED_FHIR_RULES: &str = include_str!("released.toml");
+
+/// Returns [`RELEASED_FHIR_RULES`], parsed.
+#[expect(clippy::expect_used, reason = "the tests use these rules")]
+pub(crate) fn released_rules() -> &'static Rules {
+    static RULES: LazyLock<Rules> = LazyLock::new(|| Rules::parse(RELEASED_FHIR_RULES).expect("valid rules"));
+    &RULES
+}

@@ -1,0 +1,310 @@
+//! The part of the first pass that is specific to FHIR: whose resource it is, which rule an element gets, and what must
+//! remain so that the resource is valid and says what it said.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Definition, Element, Reference, released_rules};
+use crate::dates::{Shift, is_date};
+use crate::document::Part;
+use crate::json::{Scalar, Value};
+use crate::notices::NoticeKind;
+use crate::planner::{Place, Planner};
+use crate::rules::{Kind, Rule};
+
+/// The data types whose members qualify each other, as `frequencyMax` does `frequency`.
+const INDIVISIBLE_TYPES: [&str; 2] = ["Dosage", "Timing"];
+/// The elements that say whom a resource is about. The first three have always decided its person.
+const SUBJECTS: [&str; 5] = ["subject", "patient", "beneficiary", "individual", "candidate"];
+/// The longest id of a patient that is looked up for each reference to them. FHIR allows 64 characters.
+const ID_BYTES_MAX: usize = 128;
+
+/// The place of a value in a FHIR resource.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct FhirPlace {
+    pub(crate) element: Option<&'static Element>,
+    /// Whether the resource describes no person.
+    is_public: bool,
+    /// Whether the value is in a modifier or in one of the [`INDIVISIBLE_TYPES`].
+    is_essential: bool,
+    /// Whether the value has no rule in its set, and is shown only because the values beside it need it.
+    pub(crate) is_supplement: bool,
+    /// Whether the record's person is not its subject, but the only patient that it mentions.
+    pub(crate) has_inferred_person: bool,
+    /// Whether the value is the member that [`Self::confirmed_member`] has named.
+    pub(crate) is_confirmed: bool,
+    /// Whether the value is in a reference to something other than a person.
+    pub(crate) names_thing: bool,
+}
+
+/// What takes the place of an element that cannot be shown, and must not be missing.
+#[derive(Clone, Copy)]
+pub(crate) struct Mask(&'static Element);
+
+impl Mask {
+    /// Returns the member that says that the element `name` is masked. Text gets words, which every client accepts.
+    pub(crate) fn member(self, name: &str) -> (String, Value) {
+        let extension = Value::Object(vec![
+            (
+                "url".to_owned(),
+                Value::text("http://hl7.org/fhir/StructureDefinition/data-absent-reason"),
+            ),
+            ("valueCode".to_owned(), Value::text("masked")),
+        ]);
+        let masked = Value::Object(vec![("extension".to_owned(), Value::Array(vec![extension]))]);
+        let (name, value) = match self.0.target {
+            "text" | "label" | "alias" => (name.to_owned(), Value::text("[removed]")),
+            // Each choice that allows bytes allows a string too.
+            _ if name == "valueBase64Binary" => ("valueString".to_owned(), Value::text("[removed]")),
+            _ if self.0.is_primitive() => (format!("_{name}"), masked),
+            _ => (name.to_owned(), masked),
+        };
+        match self.0.is_repeated {
+            true => (name, Value::Array(vec![value])),
+            false => (name, value),
+        }
+    }
+}
+
+impl<'a> Planner<'a> {
+    /// Plans an object that has a `resourceType`.
+    pub(crate) fn plan_resource(
+        &mut self,
+        resource: Value,
+        definition: Option<&'static Definition>,
+        mut place: Place<'_>,
+    ) -> Part {
+        self.remember_patients(&resource);
+        let subject_id = match self.find_patient(&resource, definition) {
+            Some((id, is_inferred)) if !is_inferred || place.person.is_none() => {
+                place.fhir.has_inferred_person = is_inferred;
+                Some(id)
+            }
+            _ => None,
+        };
+        let has_person = subject_id.is_some() || place.person.is_some();
+        if !has_person && self.keys.stores_people() && hides_its_patient(&resource, definition) {
+            return self.leave_out(NoticeKind::Unidentified, "subject");
+        }
+        // The times of a booked slot are those of somebody's appointment.
+        let is_free_slot =
+            text_of(&resource, "resourceType") == Some("Slot") && text_of(&resource, "status") == Some("free");
+        place.fhir.is_public = is_free_slot || definition.is_some_and(|definition| definition.is_public);
+        (place.is_fhir, place.fhir.is_essential) = (true, false);
+
+        let outer_modifier = self.lost_modifier.take();
+        let part = self.plan_members(resource, definition, place, subject_id.as_deref());
+        let lost_modifier = std::mem::replace(&mut self.lost_modifier, outer_modifier);
+        match lost_modifier {
+            None => part,
+            // A contained resource is a part of what its container says.
+            Some(name) if place.name == "contained" => {
+                self.lost_modifier = Some(name);
+                Part::Removed
+            }
+            Some(name) => self.leave_out(NoticeKind::Modified, &name),
+        }
+    }
+
+    /// Returns the id of the patient whom a resource is about, and whether that is inferred.
+    fn find_patient(&self, resource: &Value, definition: Option<&Definition>) -> Option<(String, bool)> {
+        let subject = SUBJECTS
+            .iter()
+            .take(3)
+            .filter_map(|name| resource.member(name))
+            .find(|subject| subject.is_object());
+        if let Some(subject) = subject {
+            return Some((self.patient_at(text_of(subject, "reference")?)?.to_owned(), false));
+        }
+        if definition?.is_public || text_of(resource, "resourceType") == Some("Patient") {
+            return None;
+        }
+        let mut ids = BTreeSet::new();
+        self.collect_patients(resource, &mut ids);
+        let id = ids.pop_first().filter(|_| ids.is_empty())?;
+        Some((id.to_owned(), true))
+    }
+
+    /// Adds the patients to whom `value` refers, except in the resources inside it.
+    fn collect_patients<'v>(&'v self, value: &'v Value, ids: &mut BTreeSet<&'v str>) {
+        let mut add = |child: &'v Value| {
+            if child.member("resourceType").is_none() {
+                self.collect_patients(child, ids);
+            }
+        };
+        match value {
+            Value::Array(items) => items.iter().for_each(add),
+            Value::Object(members) => members.iter().for_each(|(_, member)| add(member)),
+            _ => {}
+        }
+        ids.extend(text_of(value, "reference").and_then(|reference| self.patient_at(reference)));
+    }
+
+    /// Remembers the patients that are contained in `resource`, or are its entries.
+    fn remember_patients(&mut self, resource: &Value) {
+        if let Some(Value::Array(entries)) = resource.member("entry") {
+            self.bundled_patients.extend(entries.iter().filter_map(bundled_patient));
+        }
+        if let Some(Value::Array(contained)) = resource.member("contained") {
+            let ids = contained.iter().filter_map(patient_id);
+            self.bundled_patients
+                .extend(ids.map(|id| (format!("#{id}"), id.to_owned())));
+        }
+    }
+
+    /// Returns the id of the patient to whom `reference` leads.
+    pub(crate) fn patient_at<'v>(&'v self, reference: &'v str) -> Option<&'v str> {
+        match Reference::parse(reference).filter(Reference::leads_to_patient) {
+            Some(reference) => Some(reference.id),
+            None => self.bundled_patients.get(reference).map(String::as_str),
+        }
+    }
+
+    /// Returns the rule for `element`, whose name is the end of the current path, and completes its `place`. `own_rule`
+    /// is that of the rule set.
+    pub(crate) fn apply_definition(
+        &self,
+        element: &'static Element,
+        own_rule: Option<&'a Arc<Rule>>,
+        place: &mut FhirPlace,
+    ) -> Option<&'a Arc<Rule>> {
+        place.element = Some(element);
+        place.is_essential |= element.is_modifier;
+        if self.rules.is_fhir {
+            return own_rule.or(element.rule.as_ref());
+        }
+        // The set shows what its rules name. Those of earlier releases know only names, so the type corrects them.
+        match (own_rule, released_rules().for_path(&self.path)) {
+            (Some(own), Some(released))
+                if own == released && matches!(own.kind, Kind::Keep | Kind::Date(_) | Kind::Reference) =>
+            {
+                element.rule.as_ref()
+            }
+            (Some(own), _) => Some(own),
+            // The user has deleted this rule.
+            (None, Some(_)) if self.rules.writes_fhir() && element.is_primitive() => None,
+            (None, _) => {
+                place.is_supplement = place.is_essential || element.is_required && self.rules.writes_fhir();
+                element.rule.as_ref().filter(|_| place.is_supplement)
+            }
+        }
+    }
+
+    /// Plans the value of a member of a FHIR type.
+    pub(crate) fn plan_element(&mut self, value: Value, mut place: Place<'_>) -> Part {
+        let Some(element) = place.fhir.element else {
+            // Other versions of FHIR have modifiers that R4 lacks, such as `notGiven`.
+            let is_flag =
+                matches!(&value, Value::Scalar(Scalar::Literal(text)) if text == "true") || place.name == "taken";
+            if is_flag && place.rule.is_none() {
+                self.lost_modifier = Some(place.printable_name().to_owned());
+            }
+            return self.plan(value, place);
+        };
+        let (has_value, ruled_count, is_essential) = (!value.is_empty(), self.ruled_count, place.fhir.is_essential);
+        place.fhir.is_essential |= INDIVISIBLE_TYPES.contains(&element.target) && self.rules.writes_fhir();
+        let part = self.plan(value, place);
+        if !has_value {
+            return part;
+        }
+        if element.is_modifier && matches!(part, Part::Removed) {
+            self.lost_modifier = Some(place.name.to_owned());
+        }
+        // A reader must learn that a sentence is missing, because it may have qualified the rest.
+        let is_text =
+            place.rule.is_some_and(|rule| rule.is_free_text()) && (self.rules.is_fhir || place.fhir.is_essential);
+        if element.is_modifier || is_text || element.is_required && self.rules.writes_fhir() {
+            return Part::Required(Box::new(part), Mask(element));
+        }
+        // An element is not shown only because it has required members. A resource inside it may have to be left out.
+        let has_only_supplements = !self.rules.is_fhir && !is_essential && self.ruled_count == ruled_count;
+        match has_only_supplements && element.target != "Resource" {
+            true => Part::Removed,
+            false => part,
+        }
+    }
+
+    /// Plans the extensions of a primitive `element` that has no value. They are removed.
+    pub(crate) fn plan_absent(&self, element: &'static Element) -> Part {
+        match element.is_required && self.rules.writes_fhir() {
+            true => Part::Required(Box::new(Part::Removed), Mask(element)),
+            false => Part::Removed,
+        }
+    }
+}
+
+impl FhirPlace {
+    /// Returns the member of `object` that another one repeats: the text of a concept that is also the name of its code,
+    /// or the start of a period that ends in the same year or month.
+    pub(crate) fn confirmed_member(object: &Value) -> Option<&'static str> {
+        if let (Some(text), Some(Value::Array(codings))) = (text_of(object, "text"), object.member("coding")) {
+            let is_same = |coding| text_of(coding, "display").is_some_and(|display| display.eq_ignore_ascii_case(text));
+            return codings.iter().any(is_same).then_some("text");
+        }
+        text_of(object, "end")?
+            .starts_with(text_of(object, "start")?)
+            .then_some("start")
+    }
+
+    /// Returns the kind that a value of `kind` has at this place. It may reduce a date to its year.
+    pub(crate) fn adjust(self, kind: Kind, value: &mut Scalar, has_person: bool) -> Kind {
+        let Some(element) = self.element else { return kind };
+        let is_day = || is_date(value.as_str(), None);
+        match kind {
+            Kind::Text if self.is_public && !has_person => Kind::Label,
+            Kind::Label | Kind::Text if self.is_confirmed => Kind::Term,
+            Kind::Text if is_day() => Kind::Date(Shift::Earlier),
+            Kind::Date(_) if self.is_public && !has_person => Kind::Keep,
+            Kind::Date(_) if !has_person && element.is_required && element.target != "instant" && is_day() => {
+                *value = Scalar::Text(value.as_str().chars().take_while(char::is_ascii_digit).collect());
+                Kind::Keep
+            }
+            Kind::Date(Shift::Start) if !self.is_confirmed => Kind::Date(Shift::Earlier),
+            _ => kind,
+        }
+    }
+
+    pub(crate) fn is_public(self) -> bool {
+        self.is_public
+    }
+}
+
+fn text_of<'v>(object: &'v Value, name: &str) -> Option<&'v str> {
+    object.member(name)?.as_text()
+}
+
+/// Returns whether a resource without a known patient may be about one, who could have been erased.
+fn hides_its_patient(resource: &Value, definition: Option<&Definition>) -> bool {
+    let Some(subject) = SUBJECTS.iter().find_map(|name| resource.member(name)) else {
+        return match text_of(resource, "resourceType") {
+            Some("Patient") => patient_id(resource).is_none(),
+            Some("Bundle" | "Practitioner" | "PractitionerRole" | "Location") => false,
+            _ => definition.is_some_and(|type_| type_.has_subject || !type_.is_public && is_subset(resource)),
+        };
+    };
+    let could_be_patient = |subject: &Value| {
+        let reference = text_of(subject, "reference").and_then(Reference::parse);
+        subject.is_object() && !reference.is_some_and(|reference| reference.prefix.ends_with('/'))
+    };
+    match subject {
+        _ if definition.is_some_and(|definition| definition.is_public) => false,
+        Value::Array(subjects) => subjects.iter().any(could_be_patient),
+        subject => could_be_patient(subject),
+    }
+}
+
+/// Returns whether the server has left elements out, as it does for `_elements` and `_summary`.
+fn is_subset(resource: &Value) -> bool {
+    let tags = resource.member("meta").and_then(|meta| meta.member("tag"));
+    matches!(tags, Some(Value::Array(tags)) if tags.iter().any(|tag| text_of(tag, "code") == Some("SUBSETTED")))
+}
+
+fn patient_id(resource: &Value) -> Option<&str> {
+    let id = text_of(resource, "id").filter(|id| id.len() <= ID_BYTES_MAX);
+    id.filter(|_| text_of(resource, "resourceType") == Some("Patient"))
+}
+
+fn bundled_patient(entry: &Value) -> Option<(String, String)> {
+    let url = text_of(entry, "fullUrl")?;
+    Some((url.to_owned(), patient_id(entry.member("resource")?)?.to_owned()))
+}

@@ -1,0 +1,70 @@
+//! Parses the references between FHIR resources.
+
+use std::sync::LazyLock;
+
+use percent_encoding::percent_decode_str;
+use regex::Regex;
+
+use crate::json::is_identifier;
+
+/// The parts of a literal reference.
+pub(crate) struct Reference<'a> {
+    pub(crate) prefix: &'a str,
+    pub(crate) id: &'a str,
+    pub(crate) version: &'a str,
+}
+
+impl<'a> Reference<'a> {
+    pub(crate) fn parse(text: &'a str) -> Option<Self> {
+        static PREFIX: LazyLock<Regex> = LazyLock::new(|| {
+            // The base of a URL has no user name and no query, which could hold values.
+            crate::compile(r"^(?:(?:[A-Za-z0-9:/._~%$-]*/)?[A-Z][A-Za-z]+/|urn:uuid:|urn:oid:|#)$")
+        });
+        let has_version = |(_, version): &(&str, &str)| version.parse::<u64>().is_ok();
+        let (target, _) = text.rsplit_once("/_history/").filter(has_version).unwrap_or((text, ""));
+        let prefix = target.trim_end_matches(|sign: char| sign.is_ascii_alphanumeric() || ".-".contains(sign));
+        let id = &target[prefix.len()..];
+        // In `Patient/1/Observation/2`, the prefix has an id too.
+        let has_two_ids = prefix.trim_end_matches('/').contains("Patient/");
+        (!id.is_empty() && !has_two_ids && PREFIX.is_match(prefix)).then(|| Self {
+            prefix,
+            id,
+            version: &text[target.len()..],
+        })
+    }
+
+    /// Returns whether the reference names a type of resource that is neither a person nor a place.
+    pub(crate) fn leads_to_thing(&self) -> bool {
+        let type_name = self
+            .prefix
+            .strip_suffix('/')
+            .and_then(|prefix| prefix.rsplit('/').next());
+        type_name.is_some_and(|name| {
+            !["Patient", "Practitioner", "Person", "Location"]
+                .iter()
+                .any(|word| name.contains(word))
+        })
+    }
+
+    pub(crate) fn leads_to_patient(&self) -> bool {
+        self.prefix == "Patient/" || self.prefix.ends_with("/Patient/")
+    }
+}
+
+/// Returns the query of a conditional reference with its values replaced. `replace` gets each parameter's name and its
+/// decoded value. The system of an identifier stays, so that the reference still finds its resource.
+pub(crate) fn rewrite_query(query: &str, mut replace: impl FnMut(&str, &str) -> String) -> Option<String> {
+    let rewrite_parameter = |parameter: &str| {
+        let (name, value) = parameter.split_once('=').filter(|(name, _)| is_identifier(name))?;
+        let value = percent_decode_str(value).decode_utf8().ok()?;
+        let is_system = |system: &str| {
+            name.ends_with("identifier") && (system.is_empty() || system.contains(':')) && !system.contains(['&', ' '])
+        };
+        Some(match value.split_once('|').filter(|(system, _)| is_system(system)) {
+            Some((system, value)) => format!("{name}={system}|{}", replace(name, value)),
+            None => format!("{name}={}", replace(name, &value)),
+        })
+    };
+    let parameters: Option<Vec<String>> = query.split('&').map(rewrite_parameter).collect();
+    Some(parameters?.join("&"))
+}

@@ -1,0 +1,128 @@
+//! Replaces the personal data inside a text: a note in a record, a prompt, or a kept value that repeats a request.
+
+use std::sync::Arc;
+
+use unicode_normalization::UnicodeNormalization as _;
+
+use crate::document::Field;
+use crate::escapes::unescape;
+use crate::keys::Person;
+use crate::notices::NoticeKind;
+use crate::numbers::digits_of;
+use crate::patterns::find_patterns;
+use crate::rules::Kind;
+use crate::stand_ins::StandInWriter;
+use crate::text::{Finding, Replacement, disjoint, find_through_escapes, splice};
+use crate::tokenizer::StandInKind;
+use crate::{Error, REPLACEMENTS_MAX, TEXT_BYTES_MAX};
+
+impl StandInWriter<'_> {
+    /// Replaces the known values, the patterns and the finder's names in a field of a record.
+    pub(crate) fn free_text(&mut self, field: &Field, person: Option<&Arc<Person>>) -> Result<String, NoticeKind> {
+        let original = within_limit(field.value.as_str())?;
+        let has_finder = !self.lookups.names.is_empty() && self.lookups.names.contains_key(&*unescape(original));
+        let has_name = person.is_some_and(|person| self.tokenizer.known_values.has_name(person.token()));
+        if field.kind == Kind::Text && !has_name && !has_finder {
+            return Err(NoticeKind::NoName);
+        }
+        // An error, or a record without a person, can be about anybody.
+        let is_about_anyone = if field.kind == Kind::Text {
+            !has_name
+        } else {
+            person.is_none() && !field.is_public
+        };
+        if is_about_anyone {
+            self.tokenizer
+                .known_values
+                .prepare_for_anyone()
+                .map_err(|_| NoticeKind::TooLong)?;
+        }
+        // The finder's ranges refer to the original.
+        let text: String = match has_finder || original.is_ascii() {
+            true => original.to_owned(),
+            false => original.nfc().collect(),
+        };
+        let known_values = &self.tokenizer.known_values;
+        let findings = find_through_escapes(&text, |text| {
+            // A code's name can have a word in common with the patient's, as Bell's palsy does.
+            let own_values = person.map(|person| known_values.find_for_person(person.token(), text, field.kind));
+            let mut findings = own_values.unwrap_or_default();
+            if is_about_anyone {
+                findings.extend(known_values.find_for_anyone(text));
+            }
+            self.add_other_findings(text, findings, person)
+        });
+        self.replace_findings(&text, findings)
+    }
+
+    /// Replaces the known full names, the patterns and the finder's names in a text that belongs to no record.
+    pub(crate) fn prompt_text(&mut self, text: &str) -> Result<String, Error> {
+        within_limit(text).map_err(|_| Error::TextTooLong)?;
+        self.tokenizer.known_values.prepare_for_anyone()?;
+        let findings = find_through_escapes(text, |text| {
+            let mut findings = self.add_other_findings(text, self.tokenizer.known_values.find_for_anyone(text), None);
+            let is_stand_in = |finding: &Finding| {
+                matches!(finding.replacement, Replacement::Field(Kind::Number, _))
+                    && (self.tokenizer.shown_numbers)
+                        .get(&digits_of(&text[finding.range.clone()]))
+                        .is_some()
+            };
+            // A search that has reached the limit must still exceed it.
+            if findings.len() <= REPLACEMENTS_MAX {
+                findings.retain(|finding| !is_stand_in(finding));
+            }
+            findings
+        });
+        self.replace_findings(text, findings).map_err(|_| Error::TextTooLong)
+    }
+
+    /// Replaces the values that were sent in place of stand-ins.
+    pub(crate) fn hide_echoes(&mut self, text: &str) -> Result<String, NoticeKind> {
+        if self.tokenizer.echoes.is_empty() {
+            return Ok(text.to_owned());
+        }
+        let findings = find_through_escapes(within_limit(text)?, |text| self.tokenizer.echoes.find(text));
+        self.replace_findings(text, findings)
+    }
+
+    /// Adds the patterns, the echoes, and the finder's names, which are attributed to `person`.
+    fn add_other_findings(&self, text: &str, mut findings: Vec<Finding>, person: Option<&Arc<Person>>) -> Vec<Finding> {
+        findings.extend(find_patterns(text));
+        findings.extend(self.tokenizer.echoes.find(text));
+        let names = self.lookups.names.get(text).into_iter().flatten();
+        findings
+            .extend(names.map(|range| Finding::new(range.clone(), Replacement::Field(Kind::Alias, person.cloned()))));
+        findings
+    }
+
+    fn replace_findings(&mut self, text: &str, findings: Vec<Finding>) -> Result<String, NoticeKind> {
+        // Each search stops just beyond the limit, so a text with more findings may still have values.
+        if self.replacement_count + findings.len() > REPLACEMENTS_MAX {
+            return Err(NoticeKind::TooLong);
+        }
+        self.replacement_count += findings.len();
+        let replacements = disjoint(text, findings).into_iter().map(|finding| {
+            let written = &text[finding.range.clone()];
+            let value = if finding.is_escaped {
+                unescape(written)
+            } else {
+                written.into()
+            };
+            let stand_in = match finding.replacement {
+                Replacement::Field(kind, person) => self.token_or_number(kind, &value, person.as_ref()),
+                Replacement::StandIn(stand_in) => Some(stand_in.to_string()),
+            };
+            (
+                finding.range,
+                stand_in.unwrap_or_else(|| self.identifier(&value, StandInKind::Token)),
+            )
+        });
+        Ok(splice(text, replacements))
+    }
+}
+
+fn within_limit(text: &str) -> Result<&str, NoticeKind> {
+    Some(text)
+        .filter(|text| text.len() <= TEXT_BYTES_MAX)
+        .ok_or(NoticeKind::TooLong)
+}

@@ -1,0 +1,121 @@
+//! Finds the personal data that has a recognizable form: email addresses, and social security, phone and card numbers.
+
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use crate::REPLACEMENTS_MAX;
+use crate::numbers::{check_digit, digits_of};
+use crate::rules::Kind;
+use crate::text::{Finding, Replacement};
+
+const UUID_BYTES: usize = 36;
+
+/// A function that tells an identifier from other numbers of the same form.
+type Check = fn(&str) -> bool;
+
+const NUMBER_FORMS: [(&str, Check); 9] = [
+    (r"\b\d{4}(?:[ -]\d{4}){3}[ -]\d{3}", is_card),
+    (r"\b\d{4}(?:[ -]\d{4}){3}", is_card),
+    (r"\b\d{4}[ -]\d{6}[ -]\d{4,5}", is_card),
+    (r"\b(?:3[47]\d{13}|[2-6]\d{15}|[3-6]\d{18})", is_card),
+    (r"\B\+[1-9](?:[ ().-]{0,2}\d){7,14}", is_international_phone),
+    // North American phone numbers. A single point would be a decimal one.
+    (
+        r"(?:\(\d{3}\) ?\d{3}[ .-]|\b\d{3}\.\d{3}\.|\b\d{3}-\d{3}[ -]|\b\d{3} \d{3}-|\b[2-9]\d\d \d{3} )\d{4}",
+        |_| true,
+    ),
+    // Social security numbers.
+    (r"\b\d{3}[ -]\d{2}[ -]\d{4}", |_| true),
+    // National phone numbers.
+    (r"\b0\d{2,4}[ /-]\d{5,8}", |_| true),
+    (r"\b0\d{2,4}[ /-]\d{3,4}[ -]\d{3,4}", |text| !is_list_of_times(text)),
+];
+
+fn compile_form(form: &str) -> Regex {
+    crate::compile(&format!(r"(?-u:(?:{form})\b)"))
+}
+
+/// Finds email addresses, and formatted social security, phone and card numbers.
+pub(crate) fn find_patterns(text: &str) -> Vec<Finding> {
+    static EMAIL: LazyLock<Regex> = LazyLock::new(|| {
+        // The last label begins with a letter, unlike the version in `react@18.2.0`.
+        crate::compile(r"[A-Za-z0-9À-ɏ_][A-Za-z0-9À-ɏ_.%+'-]*@(?:[A-Za-z0-9À-ɏ-]+\.)+[A-Za-zÀ-ɏ][A-Za-z0-9À-ɏ-]*")
+    });
+    static ANY_NUMBER: LazyLock<Regex> = LazyLock::new(|| compile_form(&NUMBER_FORMS.map(|(form, _)| form).join("|")));
+    static NUMBERS: LazyLock<[(Regex, Check); 9]> =
+        LazyLock::new(|| NUMBER_FORMS.map(|(form, check)| (compile_form(form), check)));
+
+    let finding = |range, kind| Finding::new(range, Replacement::Field(kind, None));
+    let emails = EMAIL.find_iter(text).take(REPLACEMENTS_MAX + 1);
+    let mut findings: Vec<Finding> = emails.map(|email| finding(email.range(), Kind::Id)).collect();
+    if !ANY_NUMBER.is_match(text) {
+        return findings;
+    }
+    for (form, is_identifier) in NUMBERS.iter() {
+        let mut position = 0;
+        while let Some(number) = form
+            .find_at(text, position)
+            .filter(|_| findings.len() <= REPLACEMENTS_MAX)
+        {
+            let is_replaced = is_identifier(number.as_str()) && !is_part_of_other_value(text, number.range());
+            findings.extend(is_replaced.then(|| finding(number.range(), Kind::Number)));
+            // Another number can begin inside one that was rejected.
+            position = if is_replaced { number.end() } else { number.start() + 1 };
+        }
+    }
+    findings
+}
+
+fn is_card(text: &str) -> bool {
+    let digits = digits_of(text);
+    let (body, last_digit) = digits.split_at(digits.len() - 1);
+    // No card begins like a year or a Unix time.
+    let has_issuer = ("2221".."2721").contains(&body) || ("3".."7").contains(&body);
+    // With hyphens, the number is an identifier even if it has a typing error.
+    !text.contains(' ') && text.contains('-') || has_issuer && last_digit.parse() == Ok(check_digit(body))
+}
+
+fn is_international_phone(text: &str) -> bool {
+    static OTHER: LazyLock<Regex> = LazyLock::new(|| {
+        // A decimal number, or a time zone that is followed by a year.
+        crate::compile(r"^\+(?:[0-9]+\.[0-9]+(?: |$)|1[0-4][034][05] (?:19|20)[0-9]{2}\b)")
+    });
+    let is_north_american = text.strip_prefix("+1.").is_some_and(|rest| rest.len() == 10);
+    is_north_american || !OTHER.is_match(text)
+}
+
+/// Returns whether `text` is like `0800 1200 1600`.
+fn is_list_of_times(text: &str) -> bool {
+    let is_time =
+        |group: &str| group.len() == 4 && group <= "2400" && group.ends_with(['0', '5']) && &group[2..] < "60";
+    text.split([' ', '-', '/']).all(is_time)
+}
+
+/// Returns whether the digits at `range` are only a part of a decimal number or of a UUID.
+pub(crate) fn is_part_of_other_value(text: &str, range: Range<usize>) -> bool {
+    static UUID: LazyLock<regex::bytes::Regex> = LazyLock::new(|| {
+        #[expect(clippy::expect_used, reason = "the tests use this expression")]
+        regex::bytes::Regex::new(r"(?i-u)[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}").expect("a valid expression")
+    });
+    #[cfg(feature = "sabotage")]
+    if symbolon_sabotage::Bug::MeasurementsChange.on() {
+        return false;
+    }
+    let (before, digits, after) = (&text[..range.start], &text[range.clone()], &text[range.end..]);
+    let ends_sentence = |text: &str| text.ends_with(|sign: char| sign.is_alphabetic() || ".)".contains(sign));
+    let is_fraction = digits.starts_with(|sign: char| sign.is_ascii_digit())
+        && !digits.contains('.')
+        && before.strip_suffix('.').is_some_and(|text| !ends_sentence(text));
+    let has_fraction = after
+        .strip_prefix('.')
+        .is_some_and(|text| text.starts_with(|sign: char| sign.is_ascii_digit()));
+
+    let start = range.start.saturating_sub(UUID_BYTES);
+    let surroundings = text.as_bytes().get(start..text.len().min(range.end + UUID_BYTES));
+    let mut uuids = UUID.find_iter(surroundings.unwrap_or_default());
+    let is_in_uuid = uuids.any(|uuid| start + uuid.start() < range.end && range.start < start + uuid.end());
+    let is_formatted = digits.contains('(') || digits.matches('-').count() > 1;
+    (is_fraction || has_fraction) && !is_formatted || is_in_uuid && range.len() < UUID_BYTES
+}

@@ -1,0 +1,80 @@
+//! Decides which values can identify a person, and which of them are spellings of one id.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use crate::numbers::digits_of;
+
+/// The length from which an id in mixed case counts as case-sensitive, like those of Salesforce and Stripe.
+const CASE_SENSITIVE_CHARS_MIN: usize = 12;
+/// The number of digits from which their grouping does not matter. `1-23` and `12-3` can be different people.
+const GROUPED_DIGITS_MIN: usize = 9;
+
+/// Returns whether `text` can identify one person. Placeholders and rounded numbers would merge several.
+pub(crate) fn is_person_id(text: &str) -> bool {
+    const PLACEHOLDERS: [&str; 10] = ["", "-", "null", "none", "nan", "n/a", "#n/a", "\\n", "total", "sum"];
+    !is_rounded(text)
+        && !PLACEHOLDERS
+            .iter()
+            .any(|placeholder| placeholder.eq_ignore_ascii_case(text))
+}
+
+/// Returns whether `text` is a long number that a spreadsheet has rounded, such as `1.23457E+11`.
+pub(crate) fn is_rounded(text: &str) -> bool {
+    // With neither a fraction nor a plus sign, it could be a hexadecimal id.
+    static SCIENTIFIC: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r"^[0-9]+(?:[.,][0-9]+[Ee]\+?|[Ee]\+)[0-9]+$"));
+    SCIENTIFIC.is_match(text)
+}
+
+/// Returns the spelling that all spellings of `id` have in common, unless that is `id` itself.
+pub fn usual_spelling(id: &str) -> Option<String> {
+    static UUID: LazyLock<Regex> = LazyLock::new(|| {
+        let groups = [8, 4, 4, 4, 12].map(|length| format!("([0-9a-f]{{{length}}})"));
+        crate::compile(&format!(r"(?i)^(?:urn:uuid:|\{{)?{}\}}?$", groups.join("-?")))
+    });
+    let has_only = |separators: &str| {
+        id.chars()
+            .all(|sign| sign.is_ascii_digit() || separators.contains(sign))
+    };
+    let digits = digits_of(id);
+    let is_mixed_case = id.contains(char::is_lowercase) && id.contains(char::is_uppercase);
+    let usual = if UUID.is_match(id) {
+        UUID.replace(id, "$1-$2-$3-$4-$5").to_ascii_lowercase()
+    } else if has_only("") || has_only(" -.") && digits.len() >= GROUPED_DIGITS_MIN {
+        format!("{:0>1}", digits.trim_start_matches('0'))
+    } else if id.contains('@') {
+        id.to_lowercase()
+    } else if is_mixed_case && id.len() >= CASE_SENSITIVE_CHARS_MIN {
+        return None;
+    } else {
+        id.to_uppercase()
+    };
+    (usual != id).then_some(usual)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_spellings_of_an_id_have_one_usual_form_and_other_ids_do_not() {
+        let uuid = "0a1b2c3d-0000-4000-8000-00000000abcd";
+        for (id, expected) in [
+            ("001001", Some("1001")),
+            ("000", Some("0")),
+            ("012-34-5678", Some("12345678")),
+            ("{0A1B2C3D-0000-4000-8000-00000000ABCD}", Some(uuid)),
+            ("0a1b2c3d00004000800000000000abcd", Some(uuid)),
+            ("Ada@Example.org", Some("ada@example.org")),
+            ("mr-17", Some("MR-17")),
+            (uuid, None),
+            ("1001", None),
+            ("1-23", None),
+            ("0035g00000AbCdE", None),
+        ] {
+            assert_eq!(usual_spelling(id).as_deref(), expected, "{id}");
+        }
+    }
+}

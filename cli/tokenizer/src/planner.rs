@@ -1,0 +1,457 @@
+//! The first pass over a record: finds each value's rule, and the person to whom it belongs.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use crate::csv::Cell;
+use crate::dates::Shift;
+use crate::document::{Document, Field, Layout, MemberName, Part};
+use crate::fhir::{Definition, FhirPlace, Reference};
+use crate::json::{Scalar, Value, is_identifier};
+use crate::keys::{Keys, PersonToken};
+use crate::notices::{NoticeKind, Notices};
+use crate::person_ids::{is_person_id, is_rounded};
+use crate::proposal::looks_like_field_name;
+use crate::rules::{FieldPath, Kind, Rule, Rules};
+
+/// Returns the type that FHIR, Stripe or Salesforce state in an object. It counts as part of its members' paths.
+pub(crate) fn type_name(object: &Value) -> Option<&str> {
+    let salesforce_type = || object.member("attributes")?.member("type");
+    let name = object
+        .member("resourceType")
+        .or_else(|| object.member("object"))
+        .or_else(salesforce_type);
+    name?.as_text().filter(|name| is_identifier(name))
+}
+
+/// Builds the [`Document`] for one record.
+pub(crate) struct Planner<'a> {
+    pub(crate) rules: &'a Rules,
+    pub(crate) keys: &'a Keys,
+    notices: &'a mut Notices,
+    pub(crate) path: FieldPath,
+    people: Vec<(PersonToken, String)>,
+    fields: Vec<Field>,
+    shared_records: Vec<[PersonToken; 2]>,
+    omission: Option<NoticeKind>,
+    /// The number of times that a person's id has appeared.
+    id_count: usize,
+    /// The number of values that have a rule of the rule set itself.
+    pub(crate) ruled_count: usize,
+    /// The ids of the FHIR patients inside this document, by the references that lead to them.
+    pub(crate) bundled_patients: HashMap<String, String>,
+    /// The name of a modifier that the current FHIR resource cannot keep.
+    pub(crate) lost_modifier: Option<String>,
+    /// The stored people whose ids have appeared outside any record. The enclosing object needs their keys.
+    mentioned_people: Vec<usize>,
+}
+
+/// The place of a value in its document.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Place<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) rule: Option<&'a Arc<Rule>>,
+    pub(crate) person: Option<usize>,
+    pub(crate) is_fhir: bool,
+    pub(crate) fhir: FhirPlace,
+    /// Whether this member says whose record its object is.
+    is_person_field: bool,
+    /// The id of the patient to whom the enclosing FHIR reference leads.
+    referenced_patient: Option<&'a str>,
+}
+
+impl Place<'_> {
+    /// Returns the name of the member, unless that may be a value.
+    pub(crate) fn printable_name(&self) -> &str {
+        if is_identifier(self.name) {
+            self.name
+        } else {
+            "(unnamed)"
+        }
+    }
+}
+
+/// The name, the rule and the value of a member or a cell.
+type Member<'v, 'r> = (&'v str, Option<&'r Arc<Rule>>, &'v Value);
+
+/// The fields of an object or a row that say whose record it is.
+#[derive(Default)]
+struct Owners {
+    /// The position of the field whose person's key makes the stand-ins.
+    position: Option<usize>,
+    /// That person, and then those of the other fields.
+    people: Vec<usize>,
+}
+
+impl<'a> Planner<'a> {
+    pub(crate) fn new(rules: &'a Rules, keys: &'a Keys, notices: &'a mut Notices) -> Self {
+        Self {
+            rules,
+            keys,
+            notices,
+            path: FieldPath::default(),
+            people: Vec::new(),
+            fields: Vec::new(),
+            shared_records: Vec::new(),
+            omission: None,
+            id_count: 0,
+            ruled_count: 0,
+            bundled_patients: HashMap::new(),
+            lost_modifier: None,
+            mentioned_people: Vec::new(),
+        }
+    }
+
+    pub(crate) fn finish(self, root: Part, layout: Layout) -> Document {
+        Document {
+            root,
+            layout,
+            people: self.people,
+            fields: self.fields,
+            shared_records: self.shared_records,
+            omission: self.omission,
+        }
+    }
+
+    pub(crate) fn plan_json(mut self, value: Value, layout: Layout) -> Document {
+        let fallback = match value {
+            Value::Array(_) => Value::Array(Vec::new()),
+            _ => Value::Object(Vec::new()),
+        };
+        let root = match self.plan_item(value, Place::default()) {
+            Part::Removed => Part::Empty(fallback),
+            root => root,
+        };
+        self.finish(root, layout)
+    }
+
+    pub(crate) fn plan_row(mut self, columns: &[String], rules: &[Option<Arc<Rule>>], cells: Vec<Cell>) -> Document {
+        let layout = Layout::Row(cells.iter().map(|cell| cell.is_quoted).collect());
+        let values: Vec<Value> = cells.into_iter().map(|cell| Value::text(cell.text)).collect();
+        let members = columns.iter().zip(rules).zip(&values);
+        let Some(owners) = self.find_owners(members.map(|((name, rule), value)| (&**name, rule.as_ref(), value)))
+        else {
+            return self.finish(Part::LeftOut, layout);
+        };
+        let mut parts = Vec::with_capacity(values.len());
+        for (position, (value, (name, rule))) in values.into_iter().zip(columns.iter().zip(rules)).enumerate() {
+            if rule.as_ref().is_none_or(|rule| rule.kind == Kind::Remove) && !name.is_empty() {
+                if rule.is_none() {
+                    self.notices.add(NoticeKind::NoRule, name);
+                }
+                self.notices.add_removed(name);
+                parts.push(Part::Removed);
+                continue;
+            }
+            let place = Place {
+                name,
+                rule: rule.as_ref(),
+                person: owners.people.first().copied(),
+                is_person_field: owners.position == Some(position),
+                ..Place::default()
+            };
+            parts.push(self.plan(value, place));
+        }
+        let row = match self.keys.stores_people() && self.id_count == 0 {
+            true => self.leave_out_if_personal(0, false),
+            false => None,
+        };
+        self.finish(row.unwrap_or(Part::record(owners.people, Part::Row(parts))), layout)
+    }
+
+    fn add_person(&mut self, id: &str) -> usize {
+        self.id_count += 1;
+        if self.people.last().is_none_or(|(_, last_id)| last_id != id) {
+            self.people.push((self.keys.person_token(id), id.to_owned()));
+        }
+        self.people.len() - 1
+    }
+
+    /// Finds the people of an object or a row. `id` counts only if no other field does. Returns `None` if the record must
+    /// be left out, because it needs a stored key but an id is damaged.
+    fn find_owners<'v, 'r>(&mut self, members: impl Iterator<Item = Member<'v, 'r>>) -> Option<Owners> {
+        let mut candidates = Vec::new();
+        for (position, member) in members.enumerate() {
+            let (name, Some(rule), Value::Scalar(id)) = member else {
+                continue;
+            };
+            if rule.names_person() && is_person_id(id.canonical()) {
+                candidates.push((is_named_id(name), position, id.canonical(), rule));
+            } else if rule.names_person() && is_rounded(id.canonical()) && self.keys.stores_people() {
+                self.leave_out(NoticeKind::Unidentified, &rule.field);
+                return None;
+            }
+        }
+        candidates.sort_by_key(|(is_named_id, position, ..)| (*is_named_id, *position));
+        let Some(((is_first_named_id, position, first_id, _), others)) = candidates.split_first() else {
+            return Some(Owners::default());
+        };
+        let mut people = vec![self.add_person(first_id)];
+        // The order of the fields must not decide whether an erasure applies.
+        for (is_named_id, _, id, rule) in others {
+            #[cfg(feature = "sabotage")]
+            if symbolon_sabotage::Bug::ColumnOrderDecides.on() {
+                break;
+            }
+            if is_named_id == is_first_named_id && id != first_id && self.keys.stores_people() {
+                self.notices.add(NoticeKind::SeveralPeople, &rule.field);
+                self.shared_records
+                    .push([first_id, id].map(|id| self.keys.person_token(id)));
+                people.push(self.add_person(id));
+            }
+        }
+        Some(Owners {
+            position: Some(*position),
+            people,
+        })
+    }
+
+    pub(crate) fn leave_out(&mut self, reason: NoticeKind, field: &str) -> Part {
+        self.notices.add(reason, field);
+        self.omission = Some(reason);
+        Part::LeftOut
+    }
+
+    /// Plans a whole document, or an item of an array. With stored people, it must not describe a person without their id.
+    fn plan_item(&mut self, value: Value, place: Place<'_>) -> Part {
+        if !self.keys.stores_people() || place.person.is_some() || place.is_fhir || !value.is_object() {
+            return self.plan(value, place);
+        }
+        let is_other_type = type_name(&value).is_some_and(|name| !self.rules.describe_person(name));
+        let is_page = place.name.is_empty() && has_list(&value);
+        let (first_field, id_count) = (self.fields.len(), self.id_count);
+        let part = self.plan(value, place);
+        match self.id_count == id_count && !is_other_type {
+            true => self.leave_out_if_personal(first_field, is_page).unwrap_or(part),
+            false => part,
+        }
+    }
+
+    /// Leaves out the fields from `first_field` on if one of them can identify a person. The id of a page cannot.
+    fn leave_out_if_personal(&mut self, first_field: usize, is_page: bool) -> Option<Part> {
+        let identifies = |field: &&Field| match field.kind {
+            _ if field.is_fhir => false,
+            Kind::Name | Kind::Alias | Kind::Number | Kind::Date(Shift::Birthday) => true,
+            Kind::Id | Kind::IntegerId => !is_page,
+            _ => false,
+        };
+        let rule = Arc::clone(&self.fields.get(first_field..)?.iter().find(identifies)?.rule);
+        self.fields.truncate(first_field);
+        Some(self.leave_out(NoticeKind::NoPersonField, &rule.field))
+    }
+
+    pub(crate) fn plan(&mut self, value: Value, place: Place<'_>) -> Part {
+        match (value, place.rule) {
+            (_, Some(rule)) if rule.kind == Kind::Remove => Part::Removed,
+            (Value::Null, Some(_)) if !place.is_fhir => Part::Empty(Value::Null),
+            (Value::Null, _) => Part::Removed,
+            (Value::Scalar(value), Some(rule)) => self.plan_scalar(value, rule, place),
+            (Value::Scalar(value), None) if value.as_str().is_empty() => Part::Removed,
+            #[cfg(feature = "sabotage")]
+            (value @ Value::Scalar(_), None) if symbolon_sabotage::Bug::UnruledValuePasses.on() => Part::Empty(value),
+            (Value::Scalar(_), None) => {
+                self.notices.add(NoticeKind::NoRule, place.printable_name());
+                Part::Removed
+            }
+            // Clients rely on an empty page having its list.
+            (Value::Array(items), _) if items.is_empty() && !place.is_fhir => Part::Empty(Value::Array(items)),
+            (Value::Array(items), _) => Part::Array {
+                items: items.into_iter().map(|item| self.plan_item(item, place)).collect(),
+                is_fhir: place.is_fhir,
+            },
+            (object, _) => self.plan_object(object, place),
+        }
+    }
+
+    fn plan_scalar(&mut self, mut value: Scalar, rule: &Arc<Rule>, place: Place<'_>) -> Part {
+        if rule.kind != Kind::Keep && value.canonical().is_empty() {
+            return Part::Empty(Value::text(""));
+        }
+        // Beside another person field, `id` is the record's own id.
+        let is_record_id =
+            rule.names_person() && !place.is_person_field && is_named_id(place.name) && place.person.is_some();
+        let kind = match is_record_id {
+            true => rule.kind.for_record_id(),
+            false => place.fhir.adjust(rule.kind, &mut value, place.person.is_some()),
+        };
+        if matches!(kind, Kind::Person(_) | Kind::OtherPerson) && !is_person_id(value.canonical()) {
+            self.notices.add(NoticeKind::WrongForm, &rule.field);
+            return Part::Removed;
+        }
+        let referenced_patient: Option<Box<str>> = match kind {
+            Kind::Reference => self.patient_at(value.as_str()).map(Box::from),
+            Kind::Alias => place.referenced_patient.map(Box::from),
+            _ => None,
+        };
+        let mentioned_id = referenced_patient
+            .as_deref()
+            .or(rule.names_person().then(|| value.canonical()));
+        if let Some(id) = mentioned_id.filter(|_| place.person.is_none() && self.keys.stores_people()) {
+            let person = self.add_person(id);
+            self.mentioned_people.push(person);
+        }
+        self.ruled_count += usize::from(!place.fhir.is_supplement);
+        self.fields.push(Field {
+            referenced_patient,
+            value,
+            rule: Arc::clone(rule),
+            kind,
+            person: place.person,
+            is_fhir: place.is_fhir,
+            is_public: place.fhir.is_public(),
+            names_thing: place.fhir.names_thing,
+            has_inferred_person: place.fhir.has_inferred_person,
+        });
+        Part::Field(self.fields.len() - 1)
+    }
+
+    fn plan_object(&mut self, object: Value, place: Place<'_>) -> Part {
+        let definition = Definition::of(&object, place.fhir.element);
+        let is_resource = definition.map_or_else(|| object.member("resourceType").is_some(), |type_| type_.is_resource);
+        let has_type = type_name(&object).inspect(|name| self.path.push(name)).is_some();
+        let is_whole_record = is_resource || !place.is_fhir || place.name == "entry";
+        let earlier_mentions = self.mentioned_people.len();
+        let part = match is_resource {
+            true => self.plan_resource(object, definition, place),
+            false => self.plan_members(object, definition, place, None),
+        };
+        if has_type {
+            self.path.pop();
+        }
+        let mut people = match is_whole_record {
+            true => self.mentioned_people.split_off(earlier_mentions),
+            false => Vec::new(),
+        };
+        people.dedup();
+        Part::record(people, part)
+    }
+
+    /// Plans the members of an object. It has a `definition` if it is a type of FHIR.
+    pub(crate) fn plan_members(
+        &mut self,
+        object: Value,
+        definition: Option<&'static Definition>,
+        place: Place<'_>,
+        subject_id: Option<&str>,
+    ) -> Part {
+        if object
+            .member("modifierExtension")
+            .is_some_and(|extensions| *extensions != Value::Array(Vec::new()))
+        {
+            if !place.is_fhir {
+                return self.leave_out(NoticeKind::Modified, "modifierExtension");
+            }
+            self.lost_modifier = Some("modifierExtension".to_owned());
+        }
+        let reference = object
+            .member("reference")
+            .and_then(Value::as_text)
+            .filter(|_| place.is_fhir);
+        let referenced_patient = reference.and_then(|text| self.patient_at(text)).map(str::to_owned);
+        let names_thing = reference
+            .and_then(Reference::parse)
+            .is_some_and(|reference| reference.leads_to_thing());
+        let confirmed_member = definition.and_then(|_| FhirPlace::confirmed_member(&object));
+        let Value::Object(mut members) = object else {
+            return Part::Removed;
+        };
+        let mut parts = self.take_primitive_extensions(&mut members, definition);
+        let rules: Vec<_> = members
+            .iter()
+            .map(|(name, _)| self.member_place(name, definition, place))
+            .collect();
+        let with_rules = members.iter().zip(&rules);
+        let Some(mut owners) = self.find_owners(with_rules.map(|((name, value), (rule, _))| (&**name, *rule, value)))
+        else {
+            return Part::LeftOut;
+        };
+        if owners.people.is_empty() {
+            owners.people.extend(subject_id.map(|id| self.add_person(id)));
+        }
+        // The names in an object without any rule may be values, as in a map from user names to settings.
+        let has_field_names = definition.is_some() || rules.iter().any(|(rule, _)| rule.is_some());
+
+        parts.reserve_exact(members.len());
+        for (position, ((name, value), (rule, mut fhir))) in members.into_iter().zip(rules).enumerate() {
+            fhir.has_inferred_person &= owners.position.is_none();
+            (fhir.is_confirmed, fhir.names_thing) = (confirmed_member == Some(&name), names_thing);
+            let member_place = Place {
+                name: &name,
+                rule,
+                person: owners.people.first().copied().or(place.person),
+                is_fhir: place.is_fhir,
+                fhir,
+                is_person_field: owners.position == Some(position),
+                referenced_patient: referenced_patient.as_deref().filter(|_| name == "display"),
+            };
+            let (field_count, is_empty) = (self.fields.len(), value.is_empty());
+            self.path.push(&name);
+            let part = match definition {
+                Some(_) => self.plan_element(value, member_place),
+                None => self.plan(value, member_place),
+            };
+            self.path.pop();
+            let is_known = rule.is_some() || fhir.element.is_some();
+            if has_field_names && !is_empty && (self.fields.len() == field_count || matches!(part, Part::Removed)) {
+                let is_field_name = is_known || is_identifier(&name) && looks_like_field_name(&name, true);
+                self.notices
+                    .add_removed(if is_field_name { &name } else { "(unnamed)" });
+            }
+            match is_known {
+                _ if matches!(part, Part::Removed) && place.is_fhir => {}
+                true => parts.push((MemberName::Known(name), part)),
+                false if is_identifier(&name) => parts.push((MemberName::Plain(name), part)),
+                false => parts.push((MemberName::Personal(name), part)),
+            }
+        }
+        Part::record(owners.people, Part::Object(parts))
+    }
+
+    /// Removes the members in which FHIR keeps the extensions of primitive values, and returns what must replace them.
+    fn take_primitive_extensions(
+        &self,
+        members: &mut Vec<(String, Value)>,
+        definition: Option<&'static Definition>,
+    ) -> Vec<(MemberName, Part)> {
+        let Some(definition) = definition else {
+            return Vec::new();
+        };
+        let element_of = |name: &str| definition.element(name.strip_prefix('_')?);
+        let extended = members.extract_if(.., |(name, _)| element_of(name).is_some());
+        let names: BTreeSet<String> = extended.map(|(name, _)| name).collect();
+        let mask_if_absent = |name: String| {
+            let (element, name) = (element_of(&name)?, name.strip_prefix('_')?);
+            let is_absent = members.iter().all(|(other, _)| other != name);
+            is_absent.then(|| (MemberName::Known(name.to_owned()), self.plan_absent(element)))
+        };
+        names.into_iter().filter_map(mask_if_absent).collect()
+    }
+
+    /// Returns the rule of a member of the object at `parent`, and its place in a FHIR resource.
+    fn member_place(
+        &mut self,
+        name: &str,
+        definition: Option<&'static Definition>,
+        parent: Place<'_>,
+    ) -> (Option<&'a Arc<Rule>>, FhirPlace) {
+        self.path.push(name);
+        let (mut rule, mut fhir) = (self.rules.for_path(&self.path), parent.fhir);
+        (fhir.element, fhir.is_supplement) = (None, false);
+        if let Some(element) = definition.and_then(|definition| definition.element(name)) {
+            rule = self.apply_definition(element, rule, &mut fhir);
+        }
+        self.path.pop();
+        (rule, fhir)
+    }
+}
+
+fn is_named_id(name: &str) -> bool {
+    name.trim().eq_ignore_ascii_case("id")
+}
+
+/// Returns whether a member of `object` is a list of objects, which may be empty.
+fn has_list(object: &Value) -> bool {
+    let is_list =
+        |(_, value): &(String, Value)| matches!(value, Value::Array(items) if items.iter().all(Value::is_object));
+    matches!(object, Value::Object(members) if members.iter().any(is_list))
+}

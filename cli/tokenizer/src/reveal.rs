@@ -1,0 +1,172 @@
+//! Puts values in place of the data tokens in a file, which stays valid JSON or CSV and keeps its encoding.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::Error;
+use crate::csv::{Row, SEPARATORS, declared_separator, parse_row, write_cell};
+use crate::encoding::TextDecoder;
+use crate::keys::{find_tokens, in_original_case};
+use crate::numbers::digit_groups;
+use crate::text::splice;
+
+/// A file with data tokens.
+pub struct TokenizedFile {
+    decoder: TextDecoder,
+    text: String,
+}
+
+/// A file with values in place of its tokens.
+pub struct RevealedFile {
+    /// The content, in the encoding of the input.
+    pub bytes: Vec<u8>,
+    /// The number of tokens whose values are unknown.
+    pub remaining_count: usize,
+}
+
+impl TokenizedFile {
+    /// Decodes the content of a file.
+    pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
+        let (mut decoder, mut text) = (TextDecoder::default(), String::new());
+        decoder.push(bytes, true, &mut text)?;
+        match text.contains('\0') {
+            true => Err(Error::UnknownFormat("binary data")),
+            false => Ok(Self { decoder, text }),
+        }
+    }
+
+    /// Returns the decoded text.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Replaces each token that has one of the `values`.
+    pub fn reveal(&self, values: &BTreeMap<String, String>) -> Result<RevealedFile, Error> {
+        let mut documents = serde_json::Deserializer::from_str(&self.text).into_iter::<serde::de::IgnoredAny>();
+        let mut revealer = Revealer {
+            values,
+            is_json: documents.all(|document| document.is_ok()),
+            remaining_count: 0,
+        };
+        let mut output = String::from(if self.decoder.has_byte_order_mark {
+            "\u{feff}"
+        } else {
+            ""
+        });
+        match find_table(&self.text).filter(|_| !revealer.is_json) {
+            Some((separator, start)) => {
+                output += &self.text[..start];
+                for (text, row) in rows(&self.text[start..], separator).flatten() {
+                    revealer.write_row(text, &row, separator, &mut output);
+                }
+            }
+            None => output += &revealer.replace(&self.text),
+        }
+        if !self.decoder.can_encode(&output) {
+            return Err(Error::Unencodable);
+        }
+        Ok(RevealedFile {
+            bytes: self.decoder.encode(output),
+            remaining_count: revealer.remaining_count,
+        })
+    }
+}
+
+/// Returns each row of `text` with its text, and `None` after the last one that can be parsed, unless that ends `text`.
+fn rows(text: &str, separator: char) -> impl Iterator<Item = Option<(&str, Row)>> {
+    let mut rest = text;
+    std::iter::from_fn(move || {
+        let text = Some(std::mem::take(&mut rest)).filter(|text| !text.is_empty())?;
+        let row = parse_row(text, separator, true).ok().flatten();
+        Some(row.map(|row| {
+            rest = &text[row.length..];
+            (&text[..row.length], row)
+        }))
+    })
+}
+
+/// Returns the separator and the offset of the header, if `text` is a table: a header without a token, and rows of its
+/// width. Prose has one column too, so such a table must have nothing but tokens.
+fn find_table(text: &str) -> Option<(char, usize)> {
+    #[cfg(feature = "sabotage")]
+    if symbolon_sabotage::Bug::RevealBreaksTable.on() {
+        return None;
+    }
+    let declared = declared_separator(text);
+    let start = declared.map_or(0, |(_, length)| length);
+    let width = |separator: char| {
+        let mut rows = rows(&text[start..], separator);
+        // A table in Markdown begins with its separator, and has no quoting.
+        let (_, header) = rows
+            .next()?
+            .filter(|(text, _)| find_tokens(text).next().is_none() && !text.starts_with('|'))?;
+        let width = header.cells.len();
+        let fits = |(text, row): (&str, Row)| match row.cells.as_slice() {
+            _ if text.trim().is_empty() => true,
+            [cell] if width == 1 => cell.text.is_empty() || find_tokens(&cell.text).next() == Some(0..cell.text.len()),
+            cells => cells.len() == width,
+        };
+        rows.all(|row| row.is_some_and(fits)).then_some((width, separator))
+    };
+    let separators = declared.map_or(SEPARATORS.to_vec(), |(separator, _)| vec![separator]);
+    let (_, separator) = separators
+        .into_iter()
+        .rev()
+        .filter_map(width)
+        .max_by_key(|(width, _)| *width)?;
+    Some((separator, start))
+}
+
+struct Revealer<'a> {
+    values: &'a BTreeMap<String, String>,
+    is_json: bool,
+    remaining_count: usize,
+}
+
+impl Revealer<'_> {
+    fn write_row(&mut self, text: &str, row: &Row, separator: char, output: &mut String) {
+        let cells: Vec<String> = row.cells.iter().map(|cell| self.replace(&cell.text)).collect();
+        if cells.iter().eq(row.cells.iter().map(|cell| &cell.text)) {
+            return output.push_str(text);
+        }
+        for (position, (text, cell)) in cells.iter().zip(&row.cells).enumerate() {
+            output.extend((position > 0).then_some(separator));
+            write_cell(text, cell.is_quoted, separator, output);
+        }
+        output.push_str(row.line_break);
+    }
+
+    fn replace(&mut self, text: &str) -> String {
+        let (mut replacements, mut position) = (Vec::new(), 0);
+        for range in find_tokens(text) {
+            self.find_integers(text, position..range.start, &mut replacements);
+            position = range.end;
+            let token = &text[range.clone()];
+            // A name's token whose end is damaged begins with the token of the person's id.
+            let is_damaged = token.matches('-').count() == 1
+                && text[range.end..]
+                    .strip_prefix('-')
+                    .is_some_and(|rest| rest.starts_with(char::is_alphanumeric));
+            match self.values.get(&in_original_case(token)).filter(|_| !is_damaged) {
+                Some(value) if self.is_json => {
+                    let quoted = serde_json::Value::from(value.as_str()).to_string();
+                    replacements.push((range, quoted[1..quoted.len() - 1].to_owned()));
+                }
+                Some(value) => replacements.push((range, value.clone())),
+                None => self.remaining_count += 1,
+            }
+        }
+        self.find_integers(text, position..text.len(), &mut replacements);
+        splice(text, replacements)
+    }
+
+    /// Adds the ids for the stand-ins of the kind `person integer` in a part of `text`.
+    fn find_integers(&self, text: &str, part: Range<usize>, replacements: &mut Vec<(Range<usize>, String)>) {
+        let with_id = |range: Range<usize>| {
+            let id = self.values.get(&text[range.clone()])?;
+            let is_valid = !self.is_json || crate::json::is_number(id) || text[..range.start].ends_with('"');
+            (is_valid && id.bytes().all(|byte| byte.is_ascii_digit())).then(|| (range, id.clone()))
+        };
+        replacements.extend(digit_groups(text, part).into_iter().filter_map(with_id));
+    }
+}

@@ -1,0 +1,272 @@
+//! The second pass over a record: replaces each value with its stand-in.
+
+use std::sync::Arc;
+
+use crate::document::{Field, MemberName, Part};
+use crate::fhir::{Reference, rewrite_query};
+use crate::json::{Scalar, Value};
+use crate::keys::{KeyVersion, Person};
+use crate::notices::NoticeKind;
+use crate::numbers::digits_of;
+use crate::rules::{Kind, PersonForm};
+use crate::tokenizer::{Lookups, StandIn, StandInKind, Tokenizer};
+
+/// The error for a record whose person's key is not available. The nearest enclosing array or map loses its item.
+pub(crate) struct MissingKey;
+
+/// Computes the stand-ins for one document.
+pub(crate) struct StandInWriter<'a> {
+    pub(crate) tokenizer: &'a mut Tokenizer,
+    pub(crate) lookups: &'a Lookups,
+    pub(crate) stand_ins: &'a mut Vec<StandIn>,
+    pub(crate) fields: &'a [Field],
+    pub(crate) people: &'a [Option<Arc<Person>>],
+    /// The number of values that were replaced inside texts.
+    pub(crate) replacement_count: usize,
+}
+
+impl StandInWriter<'_> {
+    /// Returns the output for `part`, or `None` if nothing of it remains.
+    pub(crate) fn render(&mut self, part: &Part) -> Result<Option<Value>, MissingKey> {
+        Ok(match part {
+            Part::Removed => None,
+            Part::Empty(value) => Some(value.clone()),
+            Part::Field(position) => self.fields.get(*position).and_then(|field| self.render_field(field)),
+            Part::Record(people, record) => {
+                for person in people {
+                    self.people.get(*person).and_then(Option::as_ref).ok_or(MissingKey)?;
+                }
+                self.render(record)?
+            }
+            Part::LeftOut => return Err(MissingKey),
+            Part::Required(part, _) => self.render(part)?,
+            Part::Row(cells) => {
+                let cells = cells.iter().map(|cell| Ok(self.render(cell)?.unwrap_or(Value::Null)));
+                Some(Value::Array(cells.collect::<Result<_, _>>()?))
+            }
+            Part::Array { items, is_fhir } => {
+                let (mut values, mut has_lost_record) = (Vec::with_capacity(items.len()), false);
+                for item in items {
+                    match self.render_item(item) {
+                        Ok(value) => values.extend(value),
+                        Err(MissingKey) => has_lost_record = true,
+                    }
+                }
+                // A page whose records were all left out keeps its list, but FHIR forbids empty arrays.
+                (has_lost_record && !is_fhir || !values.is_empty()).then_some(Value::Array(values))
+            }
+            Part::Object(members) => self.render_object(members)?,
+        })
+    }
+
+    fn render_object(&mut self, members: &[(MemberName, Part)]) -> Result<Option<Value>, MissingKey> {
+        let mut rendered = Vec::with_capacity(members.len());
+        let is_record = |part: &Part| matches!(part, Part::Record(..) | Part::LeftOut);
+        let is_map_of_records = members.len() > 1 && members.iter().all(|(_, part)| is_record(part));
+        for (name, part) in members {
+            let value = match is_map_of_records || matches!(name, MemberName::Personal(_)) {
+                true => self.render_item(part).unwrap_or_default(),
+                false => self.render(part)?,
+            };
+            rendered.extend(match (name, value, part) {
+                (MemberName::Plain(name), Some(value), _) => self.hide_echoes(name).ok().map(|name| (name, value)),
+                (MemberName::Personal(name), Some(value), _) => {
+                    Some((self.identifier(name, StandInKind::Token), value))
+                }
+                (MemberName::Known(name), Some(value), _) => Some((name.clone(), value)),
+                (MemberName::Known(name), None, Part::Required(_, mask)) => Some(mask.member(name)),
+                (_, None, _) => None,
+            });
+        }
+        Ok((!rendered.is_empty()).then_some(Value::Object(rendered)))
+    }
+
+    /// Renders an item of an array or a map. If that is left out, its stand-ins are not given out either.
+    fn render_item(&mut self, item: &Part) -> Result<Option<Value>, MissingKey> {
+        let count_before = self.stand_ins.len();
+        self.render(item)
+            .inspect_err(|MissingKey| self.stand_ins.truncate(count_before))
+    }
+
+    fn render_field(&mut self, field: &Field) -> Option<Value> {
+        let result = self.stand_in(field);
+        // FHIR has only one date format, so its rules cannot have the wrong one.
+        if matches!(field.kind, Kind::Date(_) | Kind::Number) && !field.is_fhir {
+            let all_counts = &mut self.tokenizer.form_counts;
+            if !all_counts.contains_key(&field.rule.field) {
+                all_counts.insert(field.rule.field.clone(), Default::default());
+            }
+            match all_counts.get_mut(&field.rule.field) {
+                Some(counts) if matches!(result, Err(NoticeKind::WrongForm)) => counts.wrong += 1,
+                Some(counts) => counts.fitting += 1,
+                None => {}
+            }
+        }
+        let notice = |kind| {
+            self.tokenizer.notices.add(kind, &field.rule.field);
+            self.tokenizer.notices.add_removed(&field.rule.field);
+        };
+        result.map(Value::Scalar).map_err(notice).ok()
+    }
+
+    fn stand_in(&mut self, field: &Field) -> Result<Scalar, NoticeKind> {
+        let person = field.person.and_then(|person| self.people.get(person)?.as_ref());
+        let (original, value) = (field.value.as_str(), field.value.canonical());
+        let version = self.tokenizer.keys.version();
+        let text = match field.kind {
+            Kind::Person(PersonForm::Keep) => return Ok(field.value.clone()),
+            Kind::Keep if self.tokenizer.echoes.is_empty() => return Ok(field.value.clone()),
+            Kind::Keep => match self.hide_echoes(original)? {
+                text if text == original => return Ok(field.value.clone()),
+                text => text,
+            },
+            Kind::Date(shift) => {
+                let person = person.ok_or(NoticeKind::NoPerson)?;
+                shift.apply_to_text(value, field.rule.date_format.as_deref(), person, version)?
+            }
+            // These had no person in earlier releases, and keep their tokens.
+            Kind::Name | Kind::Alias if field.has_inferred_person && version == KeyVersion::One => {
+                self.alias(value, None)
+            }
+            Kind::Link => self.link(value),
+            Kind::Canonical if value.contains(':') => self.hide_echoes(value)?,
+            Kind::Reference | Kind::Canonical => self.reference(field, person).ok_or(NoticeKind::WrongForm)?,
+            Kind::Query => self.query("", value).ok_or(NoticeKind::WrongForm)?,
+            Kind::Uuid => self.tokenizer.keys.uuid(value.trim_start_matches("urn:uuid:")),
+            Kind::Oid => self.tokenizer.keys.oid(value.trim_start_matches("urn:oid:")),
+            Kind::Text | Kind::Label | Kind::Term => return Ok(Scalar::Text(self.free_text(field, person)?)),
+            kind => self.token_or_number(kind, value, person).ok_or(NoticeKind::WrongForm)?,
+        };
+        Ok(field.value.with_same_type(text))
+    }
+
+    /// Returns the stand-in for a name, an id or a number, unless the value does not fit `kind`.
+    pub(crate) fn token_or_number(&mut self, kind: Kind, value: &str, person: Option<&Arc<Person>>) -> Option<String> {
+        let is_integer = || value.bytes().all(|byte| byte.is_ascii_digit());
+        Some(match kind {
+            Kind::Number | Kind::Person(PersonForm::Number) => {
+                let number = self.tokenizer.keys.number(value)?;
+                self.give_out_number(number, value, StandInKind::Number)
+            }
+            Kind::OtherPerson if self.tokenizer.rules.have_kind(Kind::Person(PersonForm::Integer)) => {
+                return self.token_or_number(Kind::Person(PersonForm::Integer), value, person);
+            }
+            Kind::Person(PersonForm::Integer) if is_integer() => {
+                let token = self.tokenizer.keys.person_token(value);
+                let person = person.filter(|person| person.token() == token).cloned();
+                self.give_out_number(
+                    token.integer(),
+                    value,
+                    person.map_or(StandInKind::Token, StandInKind::Personal),
+                )
+            }
+            Kind::IntegerId if is_integer() => {
+                self.give_out_number(self.tokenizer.keys.integer(value), value, StandInKind::Token)
+            }
+            Kind::Person(_) | Kind::OtherPerson => self.person_token(value, person),
+            Kind::Name | Kind::Alias => self.alias(value, person),
+            Kind::Id | Kind::IntegerId => self.identifier(value, StandInKind::Token),
+            _ => return None,
+        })
+    }
+
+    fn give_out_number(&mut self, shown: String, value: &str, kind: StandInKind) -> String {
+        if self.tokenizer.serves_prompts {
+            self.tokenizer.shown_numbers.insert(digits_of(&shown), (), 1);
+        }
+        self.give_out(shown, value, kind)
+    }
+
+    fn give_out(&mut self, shown: String, value: &str, kind: StandInKind) -> String {
+        self.stand_ins.push(StandIn {
+            shown: shown.clone(),
+            value: value.to_owned(),
+            kind,
+        });
+        shown
+    }
+
+    fn person_token(&mut self, id: &str, record_person: Option<&Arc<Person>>) -> String {
+        let token = self.tokenizer.keys.person_token(id);
+        let person = record_person.filter(|person| person.token() == token).cloned();
+        self.give_out(
+            token.to_string(),
+            id,
+            person.map_or(StandInKind::Token, StandInKind::Personal),
+        )
+    }
+
+    fn alias(&mut self, value: &str, person: Option<&Arc<Person>>) -> String {
+        match person {
+            Some(person) => self.give_out(person.alias(value), value, StandInKind::Personal(Arc::clone(person))),
+            None => self.person_token(value, None),
+        }
+    }
+
+    pub(crate) fn identifier(&mut self, value: &str, kind: StandInKind) -> String {
+        self.give_out(self.tokenizer.keys.identifier(value), value, kind)
+    }
+
+    /// Returns a link with a token in place of its path and its query. Clients check that a link begins with their base
+    /// URL, so it keeps the segments that the program has sent itself.
+    pub(crate) fn link(&mut self, link: &str) -> String {
+        let token = self.identifier(link, StandInKind::Link);
+        let address = link.split(['?', '#']).next().unwrap_or_default();
+        let (origin, path) = match address.split_once("://") {
+            Some((scheme @ ("http" | "https"), rest)) => {
+                let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+                let host = authority.rsplit('@').next().unwrap_or_default();
+                let is_host = host
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte));
+                (format!("{scheme}://{}", if is_host { host } else { "invalid" }), path)
+            }
+            _ => (String::new(), address),
+        };
+        let pairs = path.split('/').zip(self.lookups.request_path.split('/'));
+        let common = pairs
+            .take_while(|(segment, own)| segment == own)
+            .map(|(segment, _)| segment);
+        let base: String = common
+            .filter(|segment| !segment.is_empty())
+            .flat_map(|segment| ["/", segment])
+            .collect();
+        format!("{origin}{base}/{token}")
+    }
+
+    fn reference(&mut self, field: &Field, person: Option<&Arc<Person>>) -> Option<String> {
+        let text = field.value.as_str();
+        if let Some(reference) = Reference::parse(text) {
+            let token = match (reference.prefix, &field.referenced_patient) {
+                ("urn:uuid:", _) => return Some(self.tokenizer.keys.uuid(reference.id)),
+                ("urn:oid:", _) => return Some(self.tokenizer.keys.oid(reference.id)),
+                (_, Some(id)) => self.person_token(id, person),
+                (_, None) => self.identifier(reference.id, StandInKind::Token),
+            };
+            return Some([&self.hide_echoes(reference.prefix).ok()?, &token, reference.version].concat());
+        }
+        let (resource_type, query) = text.split_once('?').unwrap_or((text, ""));
+        let is_type = !resource_type.is_empty() && resource_type.bytes().all(|byte| byte.is_ascii_alphabetic());
+        match query {
+            _ if text == "#" => Some(text.to_owned()),
+            _ if field.is_fhir && resource_type.contains("://") => Some(self.link(text)),
+            _ if !is_type => None,
+            // A type alone occurs only in a request's URL. Elsewhere, the word could be a name.
+            "" => (field.rule.field.rsplit('.').next() == Some("url")).then(|| resource_type.to_owned()),
+            query => {
+                let shown = self.query(resource_type, query).filter(|_| field.is_fhir);
+                let shown = shown.unwrap_or_else(|| self.identifier(query, StandInKind::Token));
+                Some(format!("{resource_type}?{shown}"))
+            }
+        }
+    }
+
+    /// Replaces the values in the query of a conditional reference to a resource of this type.
+    fn query(&mut self, resource_type: &str, query: &str) -> Option<String> {
+        rewrite_query(query, |name, value| match value.strip_prefix("Patient/") {
+            Some(id) => format!("Patient/{}", self.person_token(id, None)),
+            None if name == "patient" || (resource_type, name) == ("Patient", "_id") => self.person_token(value, None),
+            None => self.identifier(value, StandInKind::Token),
+        })
+    }
+}

@@ -1,0 +1,214 @@
+//! FHIR resources stay valid and keep their meaning, with today's rules and with copies of the released ones.
+
+use serde_json::{Value, json};
+use symbolon_tokenizer::{FHIR_RULES, KeyVersion, RELEASED_FHIR_RULES, Rule, Rules};
+
+use crate::{Run, blank};
+
+/// Returns a run with a new rule set, and one with a set from an earlier release.
+fn both_runs(stores_people: bool) -> [Run; 2] {
+    [(FHIR_RULES, KeyVersion::Two), (RELEASED_FHIR_RULES, KeyVersion::One)]
+        .map(|(rules, version)| Run::with_keys(Rules::parse(rules).unwrap(), stores_people, version))
+}
+
+fn about_patient(resource_type: &str, members: Value) -> Value {
+    let mut resource = json!({"resourceType": resource_type, "subject": {"reference": "Patient/12345"}});
+    resource
+        .as_object_mut()
+        .unwrap()
+        .extend(members.as_object().unwrap().clone());
+    resource
+}
+
+fn masked() -> Value {
+    json!({"extension": [{"url": "http://hl7.org/fhir/StructureDefinition/data-absent-reason", "valueCode": "masked"}]})
+}
+
+#[test]
+fn a_modifier_stays_or_its_resource_is_left_out() {
+    let dosage = json!([{"timing": {"repeat": {"frequency": 1, "frequencyMax": 3, "when": ["HS"]}}}]);
+    let kept = [
+        (
+            "MedicationRequest",
+            json!({"doNotPerform": true, "dosageInstruction": dosage}),
+        ),
+        ("Observation", json!({"valueQuantity": {"value": 5, "comparator": "<"}})),
+        ("Condition", json!({"verificationStatus": {"text": "refuted"}})),
+    ];
+    let extension = json!([{"url": "not"}]);
+    let left_out = [
+        json!({"modifierExtension": extension}),
+        json!({"dosageInstruction": [{"modifierExtension": extension}]}),
+        json!({"contained": [{"resourceType": "Medication", "modifierExtension": extension}]}),
+        json!({"notGiven": true}),
+    ];
+    for mut run in both_runs(false) {
+        for (resource_type, members) in &kept {
+            let output = run.json(&about_patient(resource_type, members.clone()));
+            assert!(
+                members
+                    .as_object()
+                    .unwrap()
+                    .iter()
+                    .all(|(name, value)| output[name] == *value),
+                "{output}"
+            );
+        }
+        for members in &left_out {
+            assert_eq!(
+                run.hide(&about_patient("MedicationRequest", members.clone()).to_string()),
+                ""
+            );
+        }
+        let mut rules = run.tokenizer.rules().clone();
+        rules.set(Rule::new("doNotPerform", "remove").unwrap());
+        let order = about_patient("MedicationRequest", json!({"doNotPerform": true}));
+        assert_eq!(Run::with_rules(rules, false).hide(&order.to_string()), "");
+    }
+}
+
+#[test]
+fn required_elements_stay_or_are_masked_and_no_real_date_does() {
+    let signature = json!([{"when": "2026-03-01T10:57:34Z"}]);
+    let appointment = json!({"resourceType": "Appointment", "start": "2026-03-01T10:00:00Z",
+        "participant": [{"actor": {"reference": "Patient/12345"}, "status": "accepted"}]});
+    for mut run in both_runs(false) {
+        let mut provenance = |target: &str| {
+            run.json(&json!({"resourceType": "Provenance", "target": [{"reference": target}], "signature": signature}))
+        };
+        assert_eq!(
+            provenance("Patient/12345")["signature"][0],
+            json!({"when": "2025-05-27T10:57:34Z"})
+        );
+        assert_eq!(provenance("Procedure/1")["signature"][0], json!({"_when": masked()}));
+        assert_eq!(run.json(&appointment)["start"], "2025-05-27T10:00:00Z");
+        assert_eq!(
+            run.json(&json!({"resourceType": "PaymentNotice", "created": "2026-03-01"}))["created"],
+            "2026"
+        );
+        let capabilities = json!({"resourceType": "CapabilityStatement", "date": "2026-03-01", "fhirVersion": "4.0.1"});
+        assert_eq!(run.json(&capabilities), capabilities);
+    }
+}
+
+#[test]
+fn the_texts_of_codes_lose_their_persons_values() {
+    let text = "Call John Bell at 555-123-4567";
+    let members =
+        json!({"reasonCode": [{"text": text}], "type": [{"text": text, "coding": [{"display": "Bell's palsy"}]}]});
+    for mut run in both_runs(false) {
+        let mut encounter = about_patient("Encounter", members.clone());
+        encounter["subject"]["display"] = json!("John Bell");
+        let output = run.json(&encounter);
+        assert_eq!(output["type"][0]["coding"][0]["display"], "Bell's palsy");
+        assert!(
+            !output.to_string().contains("John") && !output.to_string().contains("4567"),
+            "{output}"
+        );
+        run.json(&json!({"resourceType": "Patient", "id": "12345", "name": [{"family": "Bell", "given": ["John"]}]}));
+        assert_eq!(
+            blank(run.json(&encounter)["reasonCode"][0]["text"].as_str().unwrap()),
+            "Call _ at 721-061-1927"
+        );
+    }
+}
+
+#[test]
+fn a_set_from_an_earlier_release_shows_no_more_than_its_user_has_allowed() {
+    let rules = RELEASED_FHIR_RULES.replace("\"valueQuantity.value\" = \"keep\"", "");
+    let mut run = Run::with_rules(Rules::parse(&rules).unwrap(), false);
+    let members = json!({"valueQuantity": {"value": 5, "unit": "g"}, "method": {"text": "x"}});
+    let output = run.json(&about_patient("Observation", members));
+    assert_eq!(
+        (&output["valueQuantity"], &output["method"]),
+        (&json!({"unit": "g"}), &Value::Null)
+    );
+    let own_rules = run.tokenizer.rules().own_rules();
+    assert_eq!(own_rules, [Rule::new("valueQuantity.value", "remove").unwrap()]);
+}
+
+#[test]
+fn references_lead_to_their_resources() {
+    let condition = |subject: &str| json!({"resourceType": "Condition", "subject": {"reference": subject}, "recordedDate": "2026-03-01"});
+    let patient = json!({"resourceType": "Patient", "id": "12345", "text": {"status": "generated", "div": "Smith"}});
+    let mut with_contained = condition("#12345");
+    with_contained["contained"] = json!([patient]);
+    with_contained["recorder"] = json!({"reference": "Practitioner?identifier=http://npi.example|99%201"});
+    let practitioner = json!({"resourceType": "Practitioner", "identifier": [{"value": "99 1"}]});
+    let resources = [
+        condition("urn:uuid:0a-1"),
+        condition("https://fhir.example/r4_x/Patient/12345/_history/2"),
+        with_contained,
+        condition("Patient/12345/Observation/7"),
+        practitioner,
+    ];
+    let mut entries: Vec<Value> = resources
+        .iter()
+        .map(|resource| json!({ "resource": resource }))
+        .collect();
+    entries.push(json!({"fullUrl": "urn:uuid:0a-1", "resource": patient}));
+    for mut run in both_runs(false) {
+        let entries = run.json(&json!({"resourceType": "Bundle", "entry": entries}))["entry"].take();
+        let (token, uuid) = ("TKN-vmdinaeltzj6", entries[5]["fullUrl"].as_str().unwrap());
+        assert!(uuid.split('-').map(str::len).eq([17, 4, 4, 4, 12]), "{uuid}");
+        let references = [
+            uuid.to_owned(),
+            format!("https://fhir.example/r4_x/Patient/{token}/_history/2"),
+            format!("#{token}"),
+        ];
+        for (position, reference) in references.iter().enumerate() {
+            let resource = &entries[position]["resource"];
+            assert_eq!(
+                (&resource["subject"]["reference"], &resource["recordedDate"]),
+                (&json!(reference), &json!("2025-05-27"))
+            );
+        }
+        let identifier = entries[4]["resource"]["identifier"][0]["value"].as_str().unwrap();
+        let expected = format!("Practitioner?identifier=http://npi.example|{identifier}");
+        assert_eq!(entries[2]["resource"]["recorder"]["reference"], expected);
+        assert_eq!(
+            entries[3]["resource"],
+            json!({"resourceType": "Condition", "subject": masked()})
+        );
+        assert_eq!(entries[5]["resource"], json!({"resourceType": "Patient", "id": token}));
+    }
+}
+
+#[test]
+fn with_stored_people_a_resource_whose_patient_is_missing_is_left_out() {
+    let subset = json!({"tag": [{"code": "SUBSETTED"}]});
+    for mut run in both_runs(true) {
+        for (resource, is_shown) in [
+            (json!({"resourceType": "Condition", "code": {"text": "Sepsis"}}), false),
+            (
+                json!({"resourceType": "Appointment", "status": "booked", "meta": subset}),
+                false,
+            ),
+            (json!({"resourceType": "Patient", "gender": "male"}), false),
+            (
+                json!({"resourceType": "Task", "for": {"reference": "Patient/2"}}),
+                false,
+            ),
+            (
+                json!({"resourceType": "Medication", "status": "active", "meta": subset}),
+                true,
+            ),
+        ] {
+            assert_eq!(!run.hide(&resource.to_string()).is_empty(), is_shown, "{resource}");
+        }
+    }
+}
+
+#[test]
+fn a_clinical_term_is_not_taken_for_a_name() {
+    let concept = |text: &str| json!({"code": {"text": text, "coding": [{"display": text}]}, "note": [{"text": "on Penicillin"}]});
+    for mut run in both_runs(false) {
+        run.json(&json!({"resourceType": "Patient", "id": "12345", "name": [{"family": "White"}]}));
+        let medication = json!({"medicationReference": {"reference": "Medication/1", "display": "Penicillin"}});
+        run.json(&about_patient("MedicationRequest", medication));
+        for members in ["White blood cell count", "Penicillin"].map(concept) {
+            let output = run.json(&about_patient("Observation", members.clone()));
+            assert_eq!((&output["code"], &output["note"]), (&members["code"], &members["note"]));
+        }
+    }
+}
