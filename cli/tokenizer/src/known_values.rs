@@ -120,7 +120,7 @@ pub(crate) struct KnownValues {
     people: Recent<PersonToken, KnownPerson>,
     /// Everyone's distinctive values. Those of `changed_people` are added when they are needed.
     searcher: Option<ValueSearcher<Replacement>>,
-    /// The size from which the searcher is built anew, because it still has the values of people who were forgotten.
+    /// The size from which the searcher is rebuilt, because it still has the values of people who were forgotten.
     searcher_bytes_max: usize,
     changed_people: HashSet<PersonToken>,
 }
