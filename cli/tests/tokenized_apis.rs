@@ -161,7 +161,12 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
 
     // Stand-ins turn back, and links can be followed.
     let link = after(&response, &format!("<http://127.0.0.1:{}", api.port));
-    agent.expect(&format!("$clinic{link}?n=2"), ["200 OK", name]);
+    agent.expect(&format!("$clinic'{link}&n=2'"), ["200 OK", name]);
+    let query = link.split_once('?').unwrap().1;
+    agent.expect(
+        &format!("-H 'Range: 0-9' $clinic/patient/all?{query}"),
+        ["200 OK", name],
+    );
     agent.expect(
         &format!(r#"--json '{{"for":"{name}"}}' $clinic/notes/{ssn}"#),
         ["200 OK", name],
@@ -169,6 +174,8 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
     let requests = api.take_requests();
     for expected in [
         "GET /patient/all?family=Smith&n=2 ",
+        "GET /patient/all?family=Smith ",
+        "range: 0-9",
         "POST /notes/123-45-6789 ",
         r#"{"for":"John Smith"}"#,
     ] {
@@ -209,6 +216,14 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
         &format!("$clinic/find?name={name}"),
         [&format!("etag: {name}"), &format!("no {name}")],
     );
+
+    api.respond("201 Created\r\ncontent-type: text/plain", b"Smith");
+    agent.expect("--json '{}' $clinic/notes/1", ["201", "has accepted the request"]);
+    api.respond(
+        "200 OK\r\ncontent-type: application/json; charset=windows-1251",
+        b"{\"diagnosis\":\"\xe4\xe0\"}",
+    );
+    agent.expect("$clinic/patient/1", ["200", "да"]);
 
     // Whatever cannot be tokenized is refused.
     let deep = "[".repeat(100) + "\"Smith\"";
@@ -415,6 +430,8 @@ async fn an_mcp_server_returns_only_stand_ins() {
             "no such user TKN-",
         ),
         (text("Error: no user JOHN SMITH 2"), "Error: no user TKN-"),
+        (json!({"resultType": "input_required"}), "it is not complete"),
+        (text("[{'avg': 3}]"), "(unnamed)"),
         (text("| Smith |"), "withheld its result"),
         (
             json!({"content": [{"type": "image", "data": "Smith"}]}),

@@ -10,10 +10,12 @@ use symbolon_cli_common::json::Members;
 use symbolon_proxy::data_filter::{DataFilter, DataRefusal, FilteredRequest, parameters_of};
 use symbolon_proxy::host::{HTTPS_PORT, Target};
 use symbolon_proxy::rules::AllowRule;
+use symbolon_tokenizer::LINK_PARAMETER;
 use symbolon_wire::Code;
 
+use crate::Origin;
 use crate::api_response::ResponseTokenizer;
-use crate::session::{Origin, is_outage};
+use crate::session::is_outage;
 use crate::{Session, SharedStandIns, named_people};
 
 /// The request headers with which some servers change the method.
@@ -98,13 +100,22 @@ impl ApiFilter {
             return Err(refusal(StatusCode::FORBIDDEN, "a request must not override its method"));
         }
         let own_path = head.uri.path().to_owned();
+        let link_token = take_link_parameter(head)?;
         let mut origin = Origin::new(&self.issued, !matches!(head.method, Method::GET | Method::HEAD));
         let (link, uri) = self
             .session
             .restore(&mut origin, |issued| {
                 let link = issued
-                    .link(own_path.rsplit('/').next().unwrap_or_default())
+                    .link(
+                        link_token
+                            .as_deref()
+                            .or(own_path.rsplit('/').next())
+                            .unwrap_or_default(),
+                    )
                     .map(str::to_owned);
+                if let (None, Some(token)) = (&link, &link_token) {
+                    return Err(symbolon_tokenizer::Error::UnknownToken(token.clone()));
+                }
                 let query = issued.restore_form(head.uri.query().unwrap_or_default())?;
                 let uri = match &link {
                     Some(link) => follow_link(link, &query, target),
@@ -113,9 +124,7 @@ impl ApiFilter {
                 Ok((link, uri))
             })
             .map_err(bad_request)?;
-        let uri: Uri = uri?
-            .parse()
-            .map_err(|_| refusal(StatusCode::BAD_REQUEST, "the request's address is not valid"))?;
+        let uri = parse_address(&uri?)?;
         let parameters = parameters_of(head, Some(&body));
         for path in link.is_none().then_some(&*own_path).into_iter().chain([uri.path()]) {
             self.check_allowed(&head.method, path, &parameters)
@@ -130,15 +139,22 @@ impl ApiFilter {
         }
         named_people::in_path(uri.path(), &mut origin.named_people);
         self.note_people_in_form(uri.query().unwrap_or_default(), uri.path(), &mut origin);
-        origin.path = own_path;
+        (origin.path, origin.api_path) = (own_path, uri.path().to_owned());
         let request = FilteredRequest {
             body: self.restore_body(head, body, &mut origin)?,
             follows_link: link.is_some(),
+            parameters,
             response_filter: Some(Box::new(ResponseTokenizer::new(Arc::clone(&self.session), origin))),
         };
         head.uri = uri;
-        // A part of a document cannot be parsed.
-        head.headers.remove(header::RANGE);
+        // A part of a document cannot be parsed. Other units select records.
+        if head
+            .headers
+            .get(header::RANGE)
+            .is_some_and(|range| range.as_bytes().to_ascii_lowercase().starts_with(b"bytes"))
+        {
+            head.headers.remove(header::RANGE);
+        }
         Ok(request)
     }
 
@@ -169,6 +185,24 @@ impl ApiFilter {
     }
 }
 
+/// Removes the parameter that repeats the token of a link from a request, and returns the token.
+fn take_link_parameter(head: &mut request::Parts) -> Result<Option<String>, DataRefusal> {
+    let token_in = |parameter: &str| Some(parameter.strip_prefix(LINK_PARAMETER)?.strip_prefix('=')?.to_owned());
+    let parameters = || head.uri.query().unwrap_or_default().split('&');
+    let Some(token) = parameters().find_map(token_in) else {
+        return Ok(None);
+    };
+    let others: Vec<&str> = parameters().filter(|parameter| token_in(parameter).is_none()).collect();
+    head.uri = parse_address(&join_query(head.uri.path(), &others.join("&")))?;
+    Ok(Some(token))
+}
+
+fn parse_address(address: &str) -> Result<Uri, DataRefusal> {
+    address
+        .parse()
+        .map_err(|_| refusal(StatusCode::BAD_REQUEST, "the request's address is not valid"))
+}
+
 fn join_query(address: &str, query: &str) -> String {
     match (query, address.contains('?')) {
         ("", _) => address.to_owned(),
@@ -181,16 +215,21 @@ fn follow_link(link: &str, query: &str, target: &Target) -> Result<String, DataR
     let link = link.split('#').next().unwrap_or_default().replace(' ', "%20");
     let path = match link.split_once("://").filter(|_| !link.starts_with('/')) {
         Some((scheme, rest)) => {
-            let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+            let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+            let path = if path.starts_with('/') {
+                path.to_owned()
+            } else {
+                format!("/{path}")
+            };
             let default_port = if scheme == "http" { 80 } else { HTTPS_PORT };
             // Behind a load balancer, some servers name themselves with http.
             let is_target = |port| Target::parse(authority, port).as_ref() == Ok(target);
             Some(path).filter(|_| is_target(default_port) || is_target(HTTPS_PORT))
         }
-        None => Some(link.as_str()),
+        None => Some(link.clone()),
     };
     match path.filter(|path| path.starts_with('/') && !path.starts_with("//")) {
-        Some(path) => Ok(join_query(path, query)),
+        Some(path) => Ok(join_query(&path, query)),
         None => Err(refusal(
             StatusCode::FORBIDDEN,
             "that link does not lead to a path of this API",

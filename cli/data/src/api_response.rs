@@ -9,9 +9,10 @@ use symbolon_cli_common::failure::Error;
 use symbolon_proxy::data_filter::{DataRefusal, ResponseFilter};
 use symbolon_tokenizer::{Format, RecordReader};
 
+use crate::Origin;
 use crate::Session;
 use crate::api::{is_json, media_type, refusal_for};
-use crate::session::{Origin, refused};
+use crate::session::refused;
 
 /// The header that names the fields whose values the response lacks.
 const REMOVED_FIELDS_HEADER: HeaderName = HeaderName::from_static("symbolon-removed-fields");
@@ -32,6 +33,8 @@ pub(crate) struct ResponseTokenizer {
     is_redirect: bool,
     is_live: bool,
     failure_status: StatusCode,
+    /// The status with which the API has accepted a request that can write.
+    write_status: Option<StatusCode>,
     removed_fields: BTreeSet<String>,
 }
 
@@ -45,6 +48,7 @@ impl ResponseTokenizer {
             is_redirect: false,
             is_live: false,
             failure_status: StatusCode::BAD_GATEWAY,
+            write_status: None,
             removed_fields: BTreeSet::new(),
         }
     }
@@ -72,6 +76,20 @@ impl ResponseTokenizer {
         }
     }
 
+    /// Returns the refusal for the body. It must not make the program repeat a request that has created something.
+    fn refuse_body(&self, error: &Error) -> DataRefusal {
+        let mut refusal = refusal_for(error, self.failure_status);
+        if let Some(status) = self.write_status {
+            refusal.reason = format!("the API has accepted the request with {status}, but {}", refusal.reason);
+            refusal.status = if status == StatusCode::OK {
+                refusal.status
+            } else {
+                status
+            };
+        }
+        refusal
+    }
+
     /// Returns the headers that the program may see.
     fn filter_headers(&self, headers: &HeaderMap) -> Result<HeaderMap, Error> {
         let mut passed = HeaderMap::new();
@@ -84,6 +102,14 @@ impl ResponseTokenizer {
                 .starts_with("ratelimit");
             let text = match *name {
                 header::LOCATION => self.session.tokenize_link(text, &self.origin)?,
+                header::CONTENT_RANGE
+                    if text
+                        .trim_start_matches("items ")
+                        .chars()
+                        .all(|sign| "0123456789-/*".contains(sign)) =>
+                {
+                    text.to_owned()
+                }
                 header::LINK => self.filter_links(text)?,
                 _ if is_rate_limit || PASSED_HEADERS.contains(name) => self.session.hide_echoes(text),
                 _ => continue,
@@ -142,12 +168,17 @@ impl ResponseFilter for ResponseTokenizer {
             // An error is no record, and a guessed id must not get a key.
             self.origin.named_people.clear();
         }
+        let charset = charset_parameter(&head.headers);
         head.headers = self
             .filter_headers(&head.headers)
             .map_err(|error| refusal_for(&error, self.failure_status))?;
         head.headers
             .extend(content_type.map(|value| (header::CONTENT_TYPE, value)));
         self.reader = format.map(|format| RecordReader::new(Some(format)));
+        if let Some((reader, (_, name))) = self.reader.as_mut().zip(charset.split_once('=')) {
+            reader.declare_charset(name.trim_matches('"'));
+        }
+        self.write_status = Some(head.status).filter(|status| self.origin.may_write && status.is_success());
         self.is_one_document = is_json(&media_type) && !has_lines;
         self.is_redirect = head.status.is_redirection();
         Ok(())
@@ -160,7 +191,7 @@ impl ResponseFilter for ResponseTokenizer {
     fn push<'a>(&'a mut self, bytes: &'a [u8], is_last: bool) -> BoxFuture<'a, Result<Vec<u8>, DataRefusal>> {
         Box::pin(async move {
             let result = self.tokenize(bytes, is_last).await;
-            result.map_err(|error| refusal_for(&error, self.failure_status))
+            result.map_err(|error| self.refuse_body(&error))
         })
     }
 

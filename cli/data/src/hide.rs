@@ -13,8 +13,9 @@ use symbolon_client::Client;
 use symbolon_tokenizer::{FormCounts, Format, RecordReader};
 use symbolon_wire::Code;
 
+use crate::Origin;
 use crate::input::Input;
-use crate::session::{Origin, refused};
+use crate::session::refused;
 use crate::{Finder, RuleSet, Session, SessionOptions};
 
 /// The options of `symbolon data hide`.

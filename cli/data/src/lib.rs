@@ -12,6 +12,7 @@ mod finder;
 pub mod hide;
 mod input;
 mod named_people;
+mod origin;
 mod people;
 pub mod policies;
 mod prompts;
@@ -24,7 +25,8 @@ mod session;
 
 pub use api::ApiFilter;
 pub use finder::Finder;
+pub use origin::{Origin, SharedStandIns};
 pub use people::read_key;
 pub use prompts::PromptFilter;
 pub use rule_set::{RuleSet, rekey, rule_set_of_secret};
-pub use session::{Origin, Session, SessionOptions, SharedStandIns, TokenizedValues};
+pub use session::{Session, SessionOptions, TokenizedValues};

@@ -7,6 +7,11 @@ use symbolon_tokenizer::{Rules, unescape};
 /// The maximum number of people that are looked up for one request.
 const PEOPLE_MAX: usize = 100;
 
+/// The words that frameworks put around the name of a field by which they filter.
+const SYNTAX_WORDS: [&str; 10] = [
+    "", "filter", "filters", "_filter", "where", "eq", "_eq", "in", "exact", "Patient",
+];
+
 /// Adds the ids in a path, as in `/patients/7.json`.
 pub(crate) fn in_path(path: &str, ids: &mut Vec<String>) {
     let pairs = path.split('/').zip(path.split('/').skip(1));
@@ -17,6 +22,11 @@ pub(crate) fn in_path(path: &str, ids: &mut Vec<String>) {
             .unwrap_or(id);
         add(&unescape(id), ids);
     }
+    // OData writes `/Patients(7)`.
+    let path = unescape(path);
+    let keys = path.split('/').filter_map(|segment| segment.split_once('('));
+    keys.filter(|(name, _)| precedes_person(name))
+        .for_each(|(_, id)| add(id, ids));
 }
 
 /// Adds the ids in the query or the form of a request for `path`, as in `patient_id=7`.
@@ -26,12 +36,35 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
         .rsplit('/')
         .next()
         .is_some_and(precedes_person);
+    let is_person = |name: &str| match name {
+        "id" | "_id" => is_about_people,
+        name => precedes_person(name) || rules.name_person(name),
+    };
     for (name, values) in form_urlencoded::parse(form.as_bytes()) {
-        let is_person = match name.split(':').next().unwrap_or_default() {
-            "id" | "_id" => is_about_people,
-            name => precedes_person(name) || rules.name_person(name),
-        };
-        values.split(',').filter(|_| is_person).for_each(|id| add(id, ids));
+        let parts = name.split("__").flat_map(|part| part.split(['[', ']', ':', '.']));
+        let parts: Vec<&str> = parts
+            .filter(|part| !SYNTAX_WORDS.contains(&part.trim_start_matches('$')))
+            .collect();
+        match parts.as_slice() {
+            [name] | [name, "id" | "_id"] if is_person(name) => {
+                let list = ["eq.", "in.", "eq:", "in:"]
+                    .iter()
+                    .find_map(|operator| values.strip_prefix(operator));
+                list.unwrap_or(&values).split(',').for_each(|id| add(id, ids));
+            }
+            // A filter such as `patient_id eq 7`, `patient_id=7` or `{"patient_id": 7}`.
+            [] => {
+                let words = values.split(|sign: char| " ()[]{}=:,'\"".contains(sign));
+                let words: Vec<&str> = words
+                    .filter(|word| !SYNTAX_WORDS.contains(&word.trim_start_matches('$')))
+                    .collect();
+                let pairs = words.iter().zip(words.iter().skip(1));
+                pairs
+                    .filter(|(name, _)| is_person(name))
+                    .for_each(|(_, id)| add(id, ids));
+            }
+            _ => {}
+        }
     }
 }
 
@@ -49,9 +82,36 @@ pub(crate) fn in_json(json: &str, rules: &Rules, ids: &mut Vec<String>) {
 }
 
 fn add(id: &str, ids: &mut Vec<String>) {
-    let id = id.rsplit("Patient/").next().unwrap_or(id);
+    let id = id
+        .rsplit("Patient/")
+        .next()
+        .unwrap_or(id)
+        .trim_matches(['(', ')', '\'', '"']);
     // A sentence is no id, and neither is a reference to another type.
     if !id.contains(['/', ' ']) && ids.len() < PEOPLE_MAX {
         ids.push(id.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_usual_ways_to_name_a_person_are_understood() {
+        for (request, expected) in [
+            ("/patients/7.json?page=2", "7"),
+            ("/Patients('7')/Visits?", "7"),
+            ("/Condition?subject:Patient=Patient/7,8", "7 8"),
+            ("/visits?patient_id=in.(7,8)", "7 8"),
+            ("/visits?filter[patient_id][$eq]=7&patient__id__in=8", "7 8"),
+            ("/Visits?$filter=PatientId+eq+7", "7"),
+            ("/wards/7?id=7&patient.name=Ada", ""),
+        ] {
+            let ((path, query), mut ids) = (request.split_once('?').unwrap(), Vec::new());
+            in_path(path, &mut ids);
+            in_form(query, path, &Rules::default(), &mut ids);
+            assert_eq!(ids.join(" "), expected, "{request}");
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Method, StatusCode, header, request};
-use symbolon_proxy::data_filter::{DataFilter, DataRefusal, FilteredRequest};
+use symbolon_proxy::data_filter::{DataFilter, DataRefusal, FilteredRequest, parameters_of};
 use symbolon_proxy::host::Target;
 
 use crate::Session;
@@ -57,6 +57,7 @@ impl DataFilter for PromptFilter {
     ) -> BoxFuture<'a, Result<FilteredRequest, DataRefusal>> {
         Box::pin(async move {
             Ok(FilteredRequest {
+                parameters: parameters_of(head, Some(&body)),
                 body: self.tokenize(head, body).await?,
                 follows_link: false,
                 response_filter: None,

@@ -12,15 +12,15 @@ use symbolon_cli_common::output::printable;
 use symbolon_client::{Client, Rights};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    Document, FormCounts, IssuedStandIns, KeyVersion, Keys, Lookups, NoticeKind, OpenRequest, Outcome, RecordReader,
-    Rules, StandIn, TEXT_BYTES_MAX, Tokenizer, prompt, unescape,
+    Document, FormCounts, IssuedStandIns, KeyVersion, Keys, Lookups, NoticeKind, Outcome, RecordReader, Rules, StandIn,
+    TEXT_BYTES_MAX, Tokenizer, prompt, unescape,
 };
 use symbolon_wire::Code;
 use symbolon_wire::codes::Exit;
 
 use crate::people::{DECISION_LIFETIME, People};
 use crate::related_ids::Ids;
-use crate::{Finder, RuleSet, named_people};
+use crate::{Finder, Origin, RuleSet, SharedStandIns, named_people};
 
 /// The settings of a [`Session`].
 #[derive(Clone)]
@@ -33,33 +33,6 @@ pub struct SessionOptions {
     pub serves_prompts: bool,
     /// The function that shows a message to the user.
     pub print: fn(&str),
-}
-
-/// The stand-ins that one API or server turns back.
-pub type SharedStandIns = Arc<Mutex<IssuedStandIns>>;
-
-/// What is known about the request that some records answer. Files have none.
-#[derive(Default)]
-pub struct Origin {
-    pub(crate) issued: Option<SharedStandIns>,
-    /// The path that the program has sent.
-    pub(crate) path: String,
-    /// The ids of the people whom the request names.
-    pub(crate) named_people: Vec<String>,
-    /// Whether the request can store its values.
-    may_write: bool,
-    restored_values: Vec<OpenRequest>,
-}
-
-impl Origin {
-    /// Begins a request to the API or server that has given out `issued`.
-    pub fn new(issued: &SharedStandIns, may_write: bool) -> Self {
-        Self {
-            issued: Some(Arc::clone(issued)),
-            may_write,
-            ..Self::default()
-        }
-    }
 }
 
 /// A rule set that is in use.
@@ -345,10 +318,7 @@ impl Session {
         batch: &mut Batch,
     ) -> Result<Vec<Outcome>, Error> {
         self.check_open()?;
-        let mut lookups = Lookups {
-            request_path: origin.path.clone(),
-            ..Lookups::default()
-        };
+        let mut lookups = origin.lookups();
         let stores_people = self.tokenizer.lock().keys().stores_people();
         if stores_people {
             let ids = Ids::in_documents(documents, self.tokenizer.lock().keys());
@@ -420,10 +390,7 @@ impl Session {
     /// Returns the stand-in for a link in a header.
     pub(crate) fn tokenize_link(&self, link: &str, origin: &Origin) -> Result<String, Error> {
         self.check_open()?;
-        let lookups = Lookups {
-            request_path: origin.path.clone(),
-            ..Lookups::default()
-        };
+        let lookups = origin.lookups();
         let mut stand_ins = Vec::new();
         let shown = self.tokenizer.lock().tokenize_link(link, &lookups, &mut stand_ins);
         if let Some(issued) = &origin.issued {
@@ -475,7 +442,8 @@ impl Session {
 /// Returns the error for a record that is left out although the nodes deny nobody.
 fn explain_omission(reason: NoticeKind) -> Error {
     match reason {
-        NoticeKind::Modified => Error::new(Code::Denied, "a resource has a modifier that the rules cannot keep"),
+        NoticeKind::Modified => usage("a resource has a modifier that the rules cannot keep")
+            .next("add a rule for a flag that R4 does not define; a modifierExtension cannot be tokenized"),
         _ => Error::new(
             Code::Denied,
             "a record's person cannot be identified; include the field that says whose it is",

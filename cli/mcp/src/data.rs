@@ -113,6 +113,23 @@ impl ToolDataFilter {
             .into_bytes())
     }
 
+    /// Returns a client's valid message without the capabilities whose requests would be dropped, so that the server does
+    /// not wait for their responses.
+    pub(super) fn without_capabilities(line: Vec<u8>) -> Vec<u8> {
+        let mut message: Value = serde_json::from_slice(&line).unwrap_or_default();
+        if message.get("method").is_none_or(|method| method != "initialize") {
+            return line;
+        }
+        let Some(capabilities) = message
+            .pointer_mut("/params/capabilities")
+            .and_then(Value::as_object_mut)
+        else {
+            return line;
+        };
+        capabilities.retain(|name, _| !["elicitation", "sampling", "tasks"].contains(&name.as_str()));
+        encode_line(&message)
+    }
+
     /// Notes how the response to a client's valid message must be treated. Fails if the server must not get it.
     pub(super) fn expect_response(&self, line: &[u8]) -> Result<(), Invalid> {
         let message: Value = serde_json::from_slice(line).unwrap_or_default();
@@ -211,6 +228,11 @@ impl ToolDataFilter {
                 .shorten_error(message.pointer("/error/message").and_then(Value::as_str))
                 .await);
         };
+        if result.get("task").is_some() || result.get("resultType").is_some_and(|kind| kind != "complete") {
+            return Err(withheld(
+                &"it is not complete, and tasks and requests for input cannot be tokenized",
+            ));
+        }
         let content = result.get("content").and_then(Value::as_array).into_iter().flatten();
         let mut texts: Vec<Option<&str>> = content.map(|part| part.get("text").and_then(Value::as_str)).collect();
         let first_text = texts.first().copied().flatten();

@@ -39,6 +39,9 @@ impl LineFilter for Mediator {
         }
         let action = match read(line) {
             Ok(Some(call)) => self.filter_call(&call, line),
+            Ok(None) if self.data.is_some() => {
+                InputAction::Forward(ToolDataFilter::without_capabilities(line.to_vec()))
+            }
             Ok(None) => InputAction::Forward(line.to_vec()),
             Err(invalid) => return self.reject(&invalid),
         };

@@ -41,6 +41,8 @@ pub struct FilteredRequest {
     pub body: Bytes,
     /// Whether the program's own path was only the stand-in for a link, so that `--allow` does not apply to it.
     pub follows_link: bool,
+    /// The program's own parameters, as [`parameters_of`] returns them.
+    pub parameters: String,
     /// The filter for the response. With `None`, that passes unchanged.
     pub response_filter: Option<Box<dyn ResponseFilter>>,
 }
@@ -118,27 +120,37 @@ pub(crate) async fn filter_request(
             );
             refusal(StatusCode::PAYLOAD_TOO_LARGE, reason)
         })?;
-    let (own_path, body) = (head.uri.path().to_owned(), body.to_bytes());
-    let parameters = parameters_of(head, Some(&body));
+    let own_path = head.uri.path().to_owned();
+    let request = filter.filter_request(target, head, body.to_bytes()).await?;
     let is_key = |parameter: &str| {
         let name = parameter.split('=').next().unwrap_or_default();
         !parameter.contains(';') && selected.iter().any(|key| key.is_key_parameter_name(name))
     };
-    let parameters = parameters
+    let parameters: Vec<&str> = request
+        .parameters
         .split('&')
         .filter(|parameter| !is_key(parameter))
-        .collect::<Vec<_>>()
-        .join("&");
-    let request = filter.filter_request(target, head, body).await?;
+        .collect();
     let path = if request.follows_link {
         head.uri.path()
     } else {
         &own_path
     };
     for key in selected {
-        key.bound
+        match key
+            .bound
             .rules
-            .check_allowed(&key.bound.service.name, &head.method, path, &parameters)?;
+            .check_allowed(&key.bound.service.name, &head.method, path, &parameters.join("&"))
+        {
+            // The link's path may hold personal data.
+            Err(Refusal::NotAllowed { service, .. }) if request.follows_link => {
+                let reason = format!(
+                    "no --allow of {service} covers the path to which this link leads; for pages, that is often the API's base path"
+                );
+                return Err(refusal(StatusCode::FORBIDDEN, reason));
+            }
+            result => result?,
+        }
     }
     if head.headers.contains_key(header::CONTENT_LENGTH) {
         head.headers

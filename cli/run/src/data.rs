@@ -157,6 +157,16 @@ impl Assignments {
             serves_prompts: true,
             print: print_or_defer,
         };
+        let for_tools = self.0.get(&None);
+        if let Some((Some(api), rule_set)) = self
+            .0
+            .iter()
+            .find(|(api, rule_set)| api.is_some() && Some(*rule_set) == for_tools)
+        {
+            print_or_defer(&format!(
+                "warning: {rule_set} applies both to {api} and to the server's results, so data from {api} is tokenized twice, and cannot be revealed"
+            ));
+        }
         let mut sessions = Sessions::default();
         for rule_set in self.rule_sets() {
             let session =

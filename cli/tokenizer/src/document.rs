@@ -95,6 +95,8 @@ pub(crate) struct Field {
     pub(crate) rule: Arc<Rule>,
     pub(crate) kind: Kind,
     pub(crate) person: Option<usize>,
+    /// The number of the FHIR resource or the item of a list that has the value.
+    pub(crate) resource: u32,
     pub(crate) is_fhir: bool,
     /// Whether the value is in a FHIR resource that describes no person.
     pub(crate) is_public: bool,

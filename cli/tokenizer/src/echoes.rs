@@ -1,6 +1,6 @@
 //! Remembers the values that requests have had in place of stand-ins, because a response can repeat them in any field.
 //!
-//! A short value can also be an ordinary word or quantity: a patient is called Low, or has the id 10000. So it is looked
+//! A single word or a short number can also be ordinary text: a patient is called Low, or has the id 10000. So it is looked
 //! for only while its request is open, or if that could store it, also later in its exact spelling.
 
 use std::sync::{Arc, Weak};
@@ -14,7 +14,7 @@ use crate::{Error, REPLACEMENTS_MAX};
 const MEMORY_BYTES: usize = 1024 * 1024;
 /// The fewest characters that a value without letters must have. A shorter one would match too many quantities.
 const NUMBER_CHARS_MIN: usize = 5;
-/// The length from which a value is found even inside a word, and in any later response.
+/// The length from which a value is found even inside a word.
 const DISTINCTIVE_BYTES_MIN: usize = 9;
 
 /// A value that was sent to an API, and the stand-in that the program had sent.
@@ -79,9 +79,12 @@ impl Echoes {
                 continue;
             }
             values.insert(&folded, Arc::clone(&stand_in));
-            let is_short = folded.len() < DISTINCTIVE_BYTES_MIN;
-            if may_be_stored || !is_short {
-                self.newer.insert(&folded, (stand_in, is_short.then_some(value)));
+            let digit_count = folded.bytes().filter(u8::is_ascii_digit).count();
+            let is_distinctive =
+                folded.len() >= DISTINCTIVE_BYTES_MIN && (folded.contains([' ', '@']) || digit_count >= 7);
+            if may_be_stored || is_distinctive {
+                self.newer
+                    .insert(&folded, (stand_in, (!is_distinctive).then_some(value)));
             }
         }
         values.prepare()?;

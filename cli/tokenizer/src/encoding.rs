@@ -18,6 +18,13 @@ pub(crate) struct TextDecoder {
 }
 
 impl TextDecoder {
+    /// Uses the encoding with this name. Servers often declare the detectable ones wrongly, so those are still detected.
+    pub(crate) fn declare(&mut self, name: &str) {
+        let encoding = Encoding::for_label_no_replacement(name.as_bytes());
+        let encoding = encoding.filter(|encoding| ![UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252].contains(encoding));
+        self.decoder = encoding.map(Encoding::new_decoder_without_bom_handling);
+    }
+
     /// Appends the text in `bytes` to `output`.
     pub(crate) fn push(&mut self, bytes: &[u8], is_last: bool, output: &mut String) -> Result<(), Error> {
         self.undecoded.extend_from_slice(bytes);

@@ -60,6 +60,8 @@ pub(crate) fn is_number(text: &str) -> bool {
 pub enum Value {
     /// `null`, or a value that cannot be read, such as a string with half a character.
     Null,
+    /// An object of Python that has no form in JSON.
+    Unreadable,
     /// A string, a number or a boolean.
     Scalar(Scalar),
     /// An array.
@@ -116,6 +118,7 @@ impl Value {
     pub(crate) fn is_empty(&self) -> bool {
         match self {
             Self::Null => true,
+            Self::Unreadable => false,
             Self::Scalar(scalar) => scalar.as_str().is_empty(),
             Self::Array(items) => items.is_empty(),
             Self::Object(members) => members.is_empty(),
@@ -141,7 +144,7 @@ impl Value {
     /// Appends the value as JSON: indented by `depth` levels, or without that, on one line.
     pub(crate) fn write(&self, output: &mut String, depth: Option<usize>) {
         match self {
-            Self::Null => output.push_str("null"),
+            Self::Null | Self::Unreadable => output.push_str("null"),
             Self::Scalar(Scalar::Literal(text)) => output.push_str(text),
             Self::Scalar(Scalar::Text(text)) => write_string(output, text),
             Self::Array(items) => write_list(output, ['[', ']'], items.iter().map(|item| (None, item)), depth),
@@ -228,7 +231,11 @@ impl<'a> Node<'a> {
         Ok(match text.bytes().next() {
             Some(b'[' | b'{') if depth >= DEPTH_MAX => return Err(Error::TooDeep),
             Some(b'[') => Self::Array(serde_json::from_str(text).map_err(syntax_error)?),
-            Some(b'{') => Self::Object(serde_json::from_str::<Members<'_>>(text).map_err(syntax_error)?.0),
+            Some(b'{') => Self::Object(
+                serde_json::from_str::<Members<'_, String>>(text)
+                    .map_err(syntax_error)?
+                    .0,
+            ),
             Some(b'"') => {
                 serde_json::from_str(text).map_or(Self::InvalidString, |text| Self::Scalar(Scalar::Text(text)))
             }
@@ -238,15 +245,21 @@ impl<'a> Node<'a> {
     }
 }
 
-struct Members<'a>(Vec<(String, &'a RawValue)>);
+/// Returns the names and the values of an object's members as they are written, in turn.
+pub(crate) fn names_and_values(object: &RawValue) -> Result<impl Iterator<Item = &RawValue>, Error> {
+    let members = serde_json::from_str::<Members<'_, &RawValue>>(object.get()).map_err(syntax_error)?;
+    Ok(members.0.into_iter().flat_map(<[_; 2]>::from))
+}
 
-impl<'de> Deserialize<'de> for Members<'de> {
+struct Members<'a, Name>(Vec<(Name, &'a RawValue)>);
+
+impl<'de, Name: Deserialize<'de>> Deserialize<'de> for Members<'de, Name> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Self(Vec::new()))
     }
 }
 
-impl<'de> Visitor<'de> for Members<'de> {
+impl<'de, Name: Deserialize<'de>> Visitor<'de> for Members<'de, Name> {
     type Value = Self;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

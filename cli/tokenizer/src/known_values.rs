@@ -21,7 +21,7 @@ const VALUE_BYTES_MAX: usize = 1024;
 /// The fewest characters that a value other than a name must have. Shorter ones would match ordinary text.
 const VALUE_CHARS_MIN: usize = 5;
 /// The number of a person's name words from which full names are formed.
-const NAME_WORDS_MAX: usize = 6;
+const NAME_WORDS_MAX: usize = 8;
 
 /// The fewest digits with which a number is also found without its punctuation.
 const BARE_DIGITS_MIN: usize = 9;
@@ -44,7 +44,8 @@ pub(crate) enum ValueClass {
 }
 
 struct KnownPerson {
-    person: Arc<Person>,
+    /// The person, unless the values were outside any record, as those of a FHIR practitioner are.
+    person: Option<Arc<Person>>,
     /// The values, in folded form and oldest first.
     values: Vec<(ValueClass, String)>,
 }
@@ -58,7 +59,7 @@ impl KnownPerson {
     fn replacement(&self, class: ValueClass) -> Replacement {
         match class {
             ValueClass::Number => Replacement::Field(Kind::Number, None),
-            _ => Replacement::Field(Kind::Alias, Some(Arc::clone(&self.person))),
+            _ => Replacement::Field(Kind::Alias, self.person.clone()),
         }
     }
 
@@ -92,19 +93,21 @@ impl KnownPerson {
             ValueClass::Alias | ValueClass::Id(_) | ValueClass::Number => true,
         };
         let mut values: Vec<_> = self.values.iter().filter(is_distinctive).cloned().collect();
-        let mut name_words: Vec<&str> = Vec::new();
-        for word in self.names().flat_map(words) {
-            if name_words.len() < NAME_WORDS_MAX && !name_words.contains(&word) {
-                name_words.push(word);
+        let mut parts: Vec<&str> = Vec::new();
+        let whole_parts = self.names().flat_map(|name| name.split([' ', ',']));
+        for part in whole_parts.chain(self.names().flat_map(words)) {
+            let is_initial = part.trim_end_matches('.').chars().nth(1).is_none() && !part.contains(is_unspaced);
+            if parts.len() < NAME_WORDS_MAX && !is_initial && !parts.contains(&part) {
+                parts.push(part);
             }
         }
-        for first in &name_words {
+        for first in &parts {
             let gaps: &[&str] = if first.contains(is_unspaced) {
                 &["", " "]
             } else {
-                &[" ", ", "]
+                &[" "]
             };
-            for second in name_words.iter().filter(|second| *second != first) {
+            for second in parts.iter().filter(|second| *second != first) {
                 values.extend(
                     gaps.iter()
                         .map(|gap| (ValueClass::Name, format!("{first}{gap}{second}"))),
@@ -135,10 +138,15 @@ impl KnownValues {
         }
     }
 
-    pub(crate) fn remember<'a>(&mut self, person: &Arc<Person>, values: impl Iterator<Item = (ValueClass, &'a str)>) {
-        let values_so_far = self.people.remove(&person.token()).map(|known| known.values);
+    pub(crate) fn remember<'a>(
+        &mut self,
+        token: PersonToken,
+        person: Option<&Arc<Person>>,
+        values: impl Iterator<Item = (ValueClass, &'a str)>,
+    ) {
+        let values_so_far = self.people.remove(&token).map(|known| known.values);
         let mut known = KnownPerson {
-            person: Arc::clone(person),
+            person: person.cloned(),
             values: values_so_far.unwrap_or_default(),
         };
         for (class, value) in values {
@@ -148,7 +156,7 @@ impl KnownValues {
                 is_new |= digits.len() >= BARE_DIGITS_MIN && known.add(class, &digits);
             }
             if is_new && self.searcher.is_some() {
-                self.changed_people.insert(person.token());
+                self.changed_people.insert(token);
             }
         }
         if self.changed_people.len() > CHANGED_PEOPLE_MAX {
@@ -156,7 +164,7 @@ impl KnownValues {
         }
         let value_bytes = known.values.iter().map(|(_, value)| value.len() + ENTRY_OVERHEAD_BYTES);
         let weight = value_bytes.sum::<usize>() + 4 * ENTRY_OVERHEAD_BYTES;
-        self.people.insert(person.token(), known, weight);
+        self.people.insert(token, known, weight);
     }
 
     /// Returns whether a name of `person` is known.
@@ -231,12 +239,12 @@ impl KnownValues {
             for (class, value) in known.distinctive_values() {
                 let own_replacement = match class {
                     // An identifier gets the stand-in of its field, so that a model can match it with the record.
-                    ValueClass::Id(kind) => Replacement::Field(kind, Some(Arc::clone(&known.person))),
+                    ValueClass::Id(kind) => Replacement::Field(kind, known.person.clone()),
                     _ => known.replacement(class),
                 };
                 // A name that several people have must not be attributed to one of them.
                 if let Replacement::Field(_, person) = searcher.insert(&value, own_replacement) {
-                    person.take_if(|other| other.token() != known.person.token());
+                    person.take_if(|other| known.person.as_ref().is_none_or(|own| own.token() != other.token()));
                 }
             }
         }
@@ -249,9 +257,14 @@ impl KnownValues {
     /// Finds the full names and the other distinctive values of all people, after [`Self::prepare_for_anyone`].
     pub(crate) fn find_for_anyone(&self, text: &str) -> Vec<Finding> {
         let folded = FoldedText::new(text);
-        let matches = self.searcher.iter().flat_map(|searcher| searcher.find(&folded.text));
-        let findings = matches
-            .filter_map(|(range, replacement)| Some(Finding::new(folded.whole_words(range)?, replacement.clone())));
-        findings.take(REPLACEMENTS_MAX + 1).collect()
+        let mut findings = Vec::new();
+        for folded in folded.without_name_separators().iter().chain([&folded]) {
+            let matches = self.searcher.iter().flat_map(|searcher| searcher.find(&folded.text));
+            let whole_matches =
+                matches.filter_map(|(range, replacement)| Some((folded.whole_words(range)?, replacement)));
+            let limited = whole_matches.take(REPLACEMENTS_MAX + 1);
+            findings.extend(limited.map(|(range, replacement)| Finding::new(range, replacement.clone())));
+        }
+        findings
     }
 }

@@ -51,6 +51,8 @@ pub use reveal::{RevealedFile, TokenizedFile};
 pub use rules::{Rule, Rules};
 pub use tokenizer::{FormCounts, Lookups, Outcome, StandIn, StandInKind, Tokenizer};
 
+/// The query parameter that repeats the token of a link.
+pub const LINK_PARAMETER: &str = "symbolon-link";
 /// The maximum size in bytes of one record: a JSON document, a CSV row or an event.
 pub const RECORD_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The maximum number of values in one JSON document. With the limits below, it keeps the memory for a record under eight

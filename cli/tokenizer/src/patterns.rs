@@ -93,11 +93,14 @@ fn is_list_of_times(text: &str) -> bool {
     text.split([' ', '-', '/']).all(is_time)
 }
 
-/// Returns whether the digits at `range` are only a part of a decimal number or of a UUID.
+/// Returns whether the digits at `range` are a quantity, or only a part of a decimal number, of a series or of a UUID.
 pub(crate) fn is_part_of_other_value(text: &str, range: Range<usize>) -> bool {
     static UUID: LazyLock<regex::bytes::Regex> = LazyLock::new(|| {
         #[expect(clippy::expect_used, reason = "the tests use this expression")]
         regex::bytes::Regex::new(r"(?i-u)[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}").expect("a valid expression")
+    });
+    static UNIT: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(r"^ ?(?:[mµnk]g|mcg|[mµd][lL]|k?[hH]z|IU|[uU]nits|mm[hH]g|mmol|mEq|kcal|[mc]m)(?-u:\b)")
     });
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::MeasurementsChange.on() {
@@ -111,6 +114,26 @@ pub(crate) fn is_part_of_other_value(text: &str, range: Range<usize>) -> bool {
     let has_fraction = after
         .strip_prefix('.')
         .is_some_and(|text| text.starts_with(|sign: char| sign.is_ascii_digit()));
+
+    // Doses and frequencies can have the form of a phone number, as in `250-500-1000 mg` and `250 500 1000 2000`.
+    let has_unit = !digits.contains(['(', '+']) && UNIT.is_match(after);
+    let is_long_number =
+        |word: Option<&str>| word.is_some_and(|word| word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_digit()));
+    let is_in_series = digits.len() <= 12
+        && digits.matches(' ').count() == 2
+        && !digits.starts_with(['(', '+', '0'])
+        && (is_long_number(
+            before
+                .strip_suffix(' ')
+                .and_then(|text| text.rsplit(|sign: char| !sign.is_alphanumeric()).next()),
+        ) || is_long_number(
+            after
+                .strip_prefix(' ')
+                .and_then(|text| text.split(|sign: char| !sign.is_alphanumeric()).next()),
+        ));
+    if has_unit || is_in_series {
+        return true;
+    }
 
     let start = range.start.saturating_sub(UUID_BYTES);
     let surroundings = text.as_bytes().get(start..text.len().min(range.end + UUID_BYTES));

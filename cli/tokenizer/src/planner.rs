@@ -36,6 +36,8 @@ pub(crate) struct Planner<'a> {
     omission: Option<NoticeKind>,
     /// The number of times that a person's id has appeared.
     id_count: usize,
+    /// The number of FHIR resources and of other items of lists that have begun.
+    resource_count: u32,
     /// The number of values that have a rule of the rule set itself.
     pub(crate) ruled_count: usize,
     /// The ids of the FHIR patients inside this document, by the references that lead to them.
@@ -56,6 +58,8 @@ pub(crate) struct Place<'a> {
     pub(crate) fhir: FhirPlace,
     /// Whether this member says whose record its object is.
     is_person_field: bool,
+    /// Whether the value is in a member whose name a program learns if it is removed.
+    has_named_parent: bool,
     /// The id of the patient to whom the enclosing FHIR reference leads.
     referenced_patient: Option<&'a str>,
 }
@@ -95,6 +99,7 @@ impl<'a> Planner<'a> {
             shared_records: Vec::new(),
             omission: None,
             id_count: 0,
+            resource_count: 0,
             ruled_count: 0,
             bundled_patients: HashMap::new(),
             lost_modifier: None,
@@ -214,6 +219,7 @@ impl<'a> Planner<'a> {
 
     /// Plans a whole document, or an item of an array. With stored people, it must not describe a person without their id.
     fn plan_item(&mut self, value: Value, place: Place<'_>) -> Part {
+        self.resource_count += u32::from(!place.is_fhir && value.is_object());
         if !self.keys.stores_people() || place.person.is_some() || place.is_fhir || !value.is_object() {
             return self.plan(value, place);
         }
@@ -245,12 +251,22 @@ impl<'a> Planner<'a> {
             (_, Some(rule)) if rule.kind == Kind::Remove => Part::Removed,
             (Value::Null, Some(_)) if !place.is_fhir => Part::Empty(Value::Null),
             (Value::Null, _) => Part::Removed,
+            (Value::Unreadable, _) => {
+                self.notices.add(NoticeKind::WrongForm, place.printable_name());
+                self.notices
+                    .add_removed(place.rule.map_or("(unnamed)", |rule| &rule.field));
+                Part::Removed
+            }
             (Value::Scalar(value), Some(rule)) => self.plan_scalar(value, rule, place),
             (Value::Scalar(value), None) if value.as_str().is_empty() => Part::Removed,
             #[cfg(feature = "sabotage")]
             (value @ Value::Scalar(_), None) if symbolon_sabotage::Bug::UnruledValuePasses.on() => Part::Empty(value),
             (Value::Scalar(_), None) => {
                 self.notices.add(NoticeKind::NoRule, place.printable_name());
+                // No member is left to be named, and an empty list must not pass for the real one.
+                if !place.has_named_parent {
+                    self.notices.add_removed("(unnamed)");
+                }
                 Part::Removed
             }
             // Clients rely on an empty page having its list.
@@ -297,6 +313,7 @@ impl<'a> Planner<'a> {
             rule: Arc::clone(rule),
             kind,
             person: place.person,
+            resource: self.resource_count,
             is_fhir: place.is_fhir,
             is_public: place.fhir.is_public(),
             names_thing: place.fhir.names_thing,
@@ -309,6 +326,7 @@ impl<'a> Planner<'a> {
         let definition = Definition::of(&object, place.fhir.element);
         let is_resource = definition.map_or_else(|| object.member("resourceType").is_some(), |type_| type_.is_resource);
         let has_type = type_name(&object).inspect(|name| self.path.push(name)).is_some();
+        self.resource_count += u32::from(is_resource);
         let is_whole_record = is_resource || !place.is_fhir || place.name == "entry";
         let earlier_mentions = self.mentioned_people.len();
         let part = match is_resource {
@@ -382,6 +400,7 @@ impl<'a> Planner<'a> {
                 is_fhir: place.is_fhir,
                 fhir,
                 is_person_field: owners.position == Some(position),
+                has_named_parent: place.has_named_parent || has_field_names,
                 referenced_patient: referenced_patient.as_deref().filter(|_| name == "display"),
             };
             let (field_count, is_empty) = (self.fields.len(), value.is_empty());

@@ -6,7 +6,7 @@
 use serde_json::value::RawValue;
 
 use crate::Error;
-use crate::json::{EditedJson, Node, parse_raw};
+use crate::json::{EditedJson, Node, names_and_values, parse_raw};
 
 /// The members of a request that configure the model.
 const SETTINGS: [&str; 15] = [
@@ -103,6 +103,8 @@ enum Context {
     Message,
     /// The list of a turn's parts.
     Content,
+    /// The variables of a stored prompt, whose names the user chooses.
+    Variables,
     /// Another member of the request, such as `metadata`.
     Setting,
     /// JSON inside a text, as tools return it. Its members mean nothing to the protocol.
@@ -130,10 +132,13 @@ impl Walker<'_, '_> {
             Node::Array(items) => items
                 .into_iter()
                 .try_for_each(|item| self.walk(item, context, depth + 1))?,
-            Node::Object(members) if matches!(context, Context::Embedded | Context::Setting) => {
-                members
+            Node::Object(_) if matches!(context, Context::Embedded | Context::Setting) => {
+                names_and_values(raw)?.try_for_each(|child| self.walk(child, context, depth + 1))?;
+            }
+            Node::Object(variables) if context == Context::Variables => {
+                variables
                     .into_iter()
-                    .try_for_each(|(_, value)| self.walk(value, context, depth + 1))?;
+                    .try_for_each(|(_, value)| self.walk(value, Context::Content, depth + 1))?;
             }
             Node::Object(members) => self.walk_message(members, context, depth + 1)?,
         }
@@ -164,6 +169,7 @@ impl Walker<'_, '_> {
         for (name, value) in members {
             let context = match name.as_str() {
                 name if PROTOCOL_MEMBERS.contains(&name) => continue,
+                "variables" => Context::Variables,
                 "content" | "parts" => Context::Content,
                 "tools" | "annotations" | "citations" | "outcome" | "metadata" => Context::Setting,
                 _ => Context::Message,
@@ -184,7 +190,7 @@ impl Walker<'_, '_> {
             replace: &mut *self.replace,
         };
         walker.walk(embedded, Context::Embedded, depth + 1)?;
-        // The second pass covers the names of members, and names that span several strings.
+        // The second pass covers names that span several strings.
         let edited = walker.edited.finish();
         (self.replace)(&edited)
     }

@@ -189,7 +189,7 @@ impl Sample {
 
     fn add_value(&mut self, value: &Value, path: &mut Vec<String>, is_column: bool) {
         match value {
-            Value::Null => self.add_scalar(None, path, is_column),
+            Value::Null | Value::Unreadable => self.add_scalar(None, path, is_column),
             Value::Scalar(scalar) => self.add_scalar(Some(scalar), path, is_column),
             Value::Array(items) => items.iter().for_each(|item| self.add_value(item, path, false)),
             Value::Object(members) => {

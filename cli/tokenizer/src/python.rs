@@ -3,7 +3,7 @@
 use crate::json::{Scalar, Value, is_number};
 use crate::{DEPTH_MAX, Error, values_max};
 
-/// Parses the `repr` of a list, tuple or dictionary. Objects of unknown classes become null.
+/// Parses the `repr` of a list, tuple or dictionary. Objects of unknown classes are unreadable.
 pub fn parse(text: &str) -> Result<Value, Error> {
     let mut parser = Parser {
         rest: text.trim(),
@@ -71,7 +71,7 @@ impl<'a> Parser<'a> {
         }
         if self.skip('<') {
             self.rest = self.rest.split_once('>').ok_or(Error::InvalidPython)?.1;
-            return Ok(Value::Null);
+            return Ok(Value::Unreadable);
         }
         let word = self.word();
         if let Some(quote) = ['\'', '"'].into_iter().find(|quote| self.skip(*quote)) {
@@ -80,7 +80,7 @@ impl<'a> Parser<'a> {
             return Ok(if word.is_empty() {
                 Value::text(text)
             } else {
-                Value::Null
+                Value::Unreadable
             });
         }
         match word {
@@ -89,7 +89,9 @@ impl<'a> Parser<'a> {
             "True" | "False" => Ok(literal(&word.to_ascii_lowercase())),
             "datetime.timezone.utc" => Ok(Value::text("UTC")),
             _ if is_number(word) => Ok(literal(word)),
-            _ => Ok(Value::Null),
+            "None" => Ok(Value::Null),
+            "inf" | "-inf" | "nan" => Ok(Value::text(word.replace("inf", "Infinity").replace("nan", "NaN"))),
+            _ => Ok(Value::Unreadable),
         }
     }
 
@@ -101,13 +103,14 @@ impl<'a> Parser<'a> {
         Ok((name.as_str().to_owned(), self.value(depth)?))
     }
 
-    /// Parses an argument of a constructor, and drops its keyword.
-    fn argument(&mut self, depth: usize) -> Result<Value, Error> {
+    /// Parses an argument of a constructor, with its keyword.
+    fn argument(&mut self, depth: usize) -> Result<(&'a str, Value), Error> {
         let start = self.rest;
-        if self.word().is_empty() || !self.skip('=') {
-            self.rest = start;
+        let mut keyword = self.word();
+        if keyword.is_empty() || !self.skip('=') {
+            (self.rest, keyword) = (start, "");
         }
-        self.value(depth)
+        Ok((keyword, self.value(depth)?))
     }
 
     /// Parses the rest of a string that `quote` has opened.
@@ -144,33 +147,58 @@ fn literal(text: &str) -> Value {
     Value::Scalar(Scalar::Literal(text.to_owned()))
 }
 
-/// Returns the JSON form of an object that a database driver returns.
-fn object(class: &str, arguments: Vec<Value>) -> Value {
-    let number = |position: usize| match arguments.get(position) {
-        Some(Value::Scalar(Scalar::Literal(digits))) => digits.as_str(),
-        _ => "0",
+/// Returns the JSON form of an object that a database driver returns. Each argument comes with its keyword, if it has one.
+fn object(class: &str, arguments: Vec<(&str, Value)>) -> Value {
+    let number_of = |value: &Value| match value {
+        Value::Scalar(Scalar::Literal(digits)) => digits.parse::<i32>().ok().map(i64::from),
+        _ => None,
     };
-    let date = || format!("{:0>4}-{:0>2}-{:0>2}", number(0), number(1), number(2));
-    let last_text = arguments.last().and_then(Value::as_text);
-    match (class, last_text) {
+    let number = |position: usize| {
+        let argument = arguments.get(position).filter(|(keyword, _)| keyword.is_empty());
+        argument.and_then(|(_, value)| number_of(value)).unwrap_or_default()
+    };
+    let named = |wanted: &str| {
+        arguments
+            .iter()
+            .find(|(keyword, _)| *keyword == wanted)
+            .map(|(_, value)| value)
+    };
+    let date = || format!("{:04}-{:02}-{:02}", number(0), number(1), number(2));
+    let time = |first: usize| {
+        let fraction = Some(number(first + 3))
+            .filter(|micros| *micros > 0)
+            .map(|micros| format!(".{micros:06}"));
+        let zone = match named("tzinfo").and_then(Value::as_text) {
+            Some("UTC" | "Etc/UTC") => "Z",
+            Some(offset) if offset.starts_with(['+', '-']) => offset,
+            _ => "",
+        };
+        let [hour, minute, second] = [0, 1, 2].map(|position| number(first + position));
+        format!(
+            "{hour:02}:{minute:02}:{second:02}{}{zone}",
+            fraction.unwrap_or_default()
+        )
+    };
+    match (class, arguments.last().and_then(|(_, value)| value.as_text())) {
         ("datetime.date", _) => Value::text(date()),
-        ("datetime.datetime", zone) => {
-            let zone = if matches!(zone, Some("UTC" | "Etc/UTC")) {
-                "Z"
-            } else {
-                ""
-            };
-            Value::text(format!(
-                "{}T{:0>2}:{:0>2}:{:0>2}{zone}",
-                date(),
-                number(3),
-                number(4),
-                number(5)
-            ))
+        ("datetime.time", _) => Value::text(time(0)),
+        ("datetime.datetime", _) => Value::text(format!("{}T{}", date(), time(3))),
+        ("datetime.timedelta", _) => {
+            let [days, seconds, micros] =
+                ["days", "seconds", "microseconds"].map(|unit| named(unit).and_then(number_of).unwrap_or_default());
+            Value::text(format!("PT{}S", (days * 86_400 + seconds) as f64 + micros as f64 / 1e6))
+        }
+        ("datetime.timezone", _) => {
+            let duration = arguments.first().and_then(|(_, value)| value.as_text());
+            let seconds = duration.and_then(|text| text.trim_matches(['P', 'T', 'S']).parse::<i32>().ok());
+            seconds.map_or(Value::Unreadable, |seconds| {
+                let (sign, minutes) = (if seconds < 0 { '-' } else { '+' }, seconds.unsigned_abs() / 60);
+                Value::text(format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60))
+            })
         }
         ("Decimal", Some(digits)) if is_number(digits) => literal(digits),
         // UUIDs, IP addresses and time zones.
         (_, Some(text)) if arguments.len() == 1 => Value::text(text),
-        _ => Value::Null,
+        _ => Value::Unreadable,
     }
 }

@@ -68,6 +68,11 @@ impl RecordReader {
         }
     }
 
+    /// Reads the input in the encoding with this name, if that is known and cannot be detected.
+    pub fn declare_charset(&mut self, name: &str) {
+        self.decoder.declare(name);
+    }
+
     /// Returns the format, once it is known.
     pub fn format(&self) -> Option<Format> {
         self.format
@@ -174,6 +179,14 @@ impl RecordReader {
             self.advance(gap);
             return Ok(None);
         }
+        // Some APIs answer so if they find nothing.
+        if text.trim_end() == "null" {
+            self.advance(text.len());
+            return Ok(Some(Record::Verbatim("null\n".to_owned())));
+        }
+        if "null".starts_with(text) && !self.is_complete {
+            return Ok(None);
+        }
         if !text.starts_with(['{', '[']) {
             return Err(Error::InvalidJson(self.line_count + 1));
         }
@@ -204,7 +217,9 @@ impl RecordReader {
             match line.trim_end().split_once(':') {
                 _ if is_finished => break,
                 Some(("data", text)) => data.extend([text, "\n"]),
-                Some(("event", name)) if is_identifier(name.trim()) => head = format!("event:{name}\n"),
+                Some(("event", name)) if is_identifier(&name.trim().replace(['/', ' '], ".")) => {
+                    head = format!("event:{name}\n")
+                }
                 // An id or a comment could hold a value.
                 _ => {}
             }

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use crate::Error;
 use crate::dates::is_date;
 use crate::echoes::RestoredValue;
-use crate::json::{EditedJson, Node, parse_raw};
+use crate::json::{EditedJson, Node, names_and_values, parse_raw};
 use crate::keys::{find_tokens, in_original_case};
 use crate::numbers::{digit_groups, digits_of, with_digits};
 use crate::patterns::is_part_of_other_value;
@@ -35,6 +35,8 @@ struct Original {
 enum Form {
     /// The value replaces the whole stand-in.
     Token,
+    /// Like a token, but the value is not personal data.
+    PublicId,
     Link,
     /// The value's digits replace those of the stand-in. Neither has leading zeros.
     Digits,
@@ -62,6 +64,7 @@ impl IssuedStandIns {
         for StandIn { shown, value, kind } in stand_ins {
             let (shown, value, form) = match kind {
                 StandInKind::Number => (significant_digits(&shown), significant_digits(&value), Form::Digits),
+                StandInKind::PublicId => (shown, value, Form::PublicId),
                 StandInKind::Link => (shown, value, Form::Link),
                 StandInKind::Personal(_) | StandInKind::Token => (shown, value, Form::Token),
             };
@@ -107,11 +110,19 @@ impl IssuedStandIns {
             replacements.push((range, value.clone()));
         }
         self.find_numbers(argument, position..argument.len(), &mut replacements)?;
-        self.restored
-            .extend(replacements.iter().map(|(range, value)| RestoredValue {
-                value: value.clone(),
-                stand_in: argument[range.clone()].to_owned(),
-            }));
+        let is_personal = |(range, _): &&(Range<usize>, String)| {
+            let original = self.originals.get(&in_original_case(&argument[range.clone()]));
+            original.is_none_or(|original| original.form != Form::PublicId)
+        };
+        self.restored.extend(
+            replacements
+                .iter()
+                .filter(is_personal)
+                .map(|(range, value)| RestoredValue {
+                    value: value.clone(),
+                    stand_in: argument[range.clone()].to_owned(),
+                }),
+        );
         Ok(splice(argument, replacements))
     }
 
@@ -224,7 +235,7 @@ impl IssuedStandIns {
                 Vec::new()
             }
             Node::Array(items) => items,
-            Node::Object(members) => members.into_iter().map(|(_, value)| value).collect(),
+            Node::Object(_) => names_and_values(raw)?.collect(),
         };
         children
             .into_iter()

@@ -1,7 +1,9 @@
 //! The second pass over a record: replaces each value with its stand-in.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use crate::LINK_PARAMETER;
 use crate::document::{Field, MemberName, Part};
 use crate::fhir::{Reference, rewrite_query};
 use crate::json::{Scalar, Value};
@@ -128,6 +130,7 @@ impl StandInWriter<'_> {
             Kind::Name | Kind::Alias if field.has_inferred_person && version == KeyVersion::One => {
                 self.alias(value, None)
             }
+            Kind::Id if field.is_public && field.rule.field == "id" => self.identifier(value, StandInKind::PublicId),
             Kind::Link => self.link(value),
             Kind::Canonical if value.contains(':') => self.hide_echoes(value)?,
             Kind::Reference | Kind::Canonical => self.reference(field, person).ok_or(NoticeKind::WrongForm)?,
@@ -210,6 +213,7 @@ impl StandInWriter<'_> {
     /// Returns a link with a token in place of its path and its query. Clients check that a link begins with their base
     /// URL, so it keeps the segments that the program has sent itself.
     pub(crate) fn link(&mut self, link: &str) -> String {
+        let link = &*resolve(link, &self.lookups.api_path);
         let token = self.identifier(link, StandInKind::Link);
         let address = link.split(['?', '#']).next().unwrap_or_default();
         let (origin, path) = match address.split_once("://") {
@@ -231,7 +235,11 @@ impl StandInWriter<'_> {
             .filter(|segment| !segment.is_empty())
             .flat_map(|segment| ["/", segment])
             .collect();
-        format!("{origin}{base}/{token}")
+        // Some clients take only the query from the link to the next page.
+        match link.contains('?') && !self.lookups.request_path.is_empty() {
+            true => format!("{origin}{base}/{token}?{LINK_PARAMETER}={token}"),
+            false => format!("{origin}{base}/{token}"),
+        }
     }
 
     fn reference(&mut self, field: &Field, person: Option<&Arc<Person>>) -> Option<String> {
@@ -241,6 +249,7 @@ impl StandInWriter<'_> {
                 ("urn:uuid:", _) => return Some(self.tokenizer.keys.uuid(reference.id)),
                 ("urn:oid:", _) => return Some(self.tokenizer.keys.oid(reference.id)),
                 (_, Some(id)) => self.person_token(id, person),
+                (_, None) if reference.leads_to_public_type() => self.identifier(reference.id, StandInKind::PublicId),
                 (_, None) => self.identifier(reference.id, StandInKind::Token),
             };
             return Some([&self.hide_echoes(reference.prefix).ok()?, &token, reference.version].concat());
@@ -268,5 +277,17 @@ impl StandInWriter<'_> {
             None if name == "patient" || (resource_type, name) == ("Patient", "_id") => self.person_token(value, None),
             None => self.identifier(value, StandInKind::Token),
         })
+    }
+}
+
+/// Returns `link` with an absolute path, if it is relative to `base_path`.
+fn resolve<'a>(link: &'a str, base_path: &str) -> Cow<'a, str> {
+    let address = link.split(['?', '#']).next().unwrap_or_default();
+    match base_path.rsplit_once('/') {
+        Some(_) if address.is_empty() => format!("{base_path}{link}").into(),
+        Some((directory, _)) if !address.starts_with('/') && !address.contains(':') => {
+            format!("{directory}/{link}").into()
+        }
+        _ => link.into(),
     }
 }

@@ -1,8 +1,9 @@
 //! Prepares free text for searches, and replaces what they find.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
+use regex::Regex;
 use unicode_normalization::char::decompose_canonical;
 
 use crate::REPLACEMENTS_MAX;
@@ -125,6 +126,20 @@ impl FoldedText {
         });
         offsets.push(original.len() as u32);
         Self { text, offsets }
+    }
+
+    /// Returns the text without the commas and initials that can separate the parts of a name, if it has any.
+    pub(crate) fn without_name_separators(&self) -> Option<Self> {
+        static SEPARATOR: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"(?: ?, ?| )(?:\p{Ll}\.? )+| ?, ?"));
+        let (mut text, mut offsets, mut position) = (String::new(), Vec::new(), 0);
+        for separator in SEPARATOR.find_iter(&self.text) {
+            text.extend([&self.text[position..separator.start()], " "]);
+            offsets.extend(self.offsets.get(position..=separator.start())?);
+            position = separator.end();
+        }
+        text += self.text.get(position..).filter(|_| position > 0)?;
+        offsets.extend(self.offsets.get(position..)?);
+        Some(Self { text, offsets })
     }
 
     /// Returns the original range of a match, unless the match is only a part of a word or of a number.

@@ -31,6 +31,8 @@ pub struct Lookups {
     pub names: HashMap<String, Vec<Range<usize>>>,
     /// The path that the program has requested. A link keeps the segments that it has in common with this.
     pub request_path: String,
+    /// The path that the API has received, to which its links can be relative.
+    pub api_path: String,
 }
 
 /// The result of tokenizing a document.
@@ -59,6 +61,8 @@ pub enum StandInKind {
     Personal(Arc<Person>),
     /// Any other token.
     Token,
+    /// The token for the id of a FHIR resource that describes no person. Its value may appear in responses.
+    PublicId,
     /// A number.
     Number,
     /// The token in a link.
@@ -230,27 +234,45 @@ impl Tokenizer {
     }
 
     fn remember_values(&mut self, fields: &[Field], people: &[Option<Arc<Person>>]) {
-        for fields in fields.chunk_by(|first, second| first.person == second.person) {
-            let Some(person) = fields.first().and_then(|field| people.get(field.person?)?.as_ref()) else {
-                continue;
+        let is_same_owner = |first: &Field, second: &Field| {
+            first.person == second.person && (first.person.is_some() || first.resource == second.resource)
+        };
+        for fields in fields.chunk_by(is_same_owner) {
+            let Some(first) = fields.first() else { continue };
+            let person = first.person.and_then(|person| people.get(person)?.as_ref());
+            let values = fields
+                .iter()
+                .filter_map(|field| Some((self.class_of(field, person)?, field.value.canonical())));
+            let values: Vec<(ValueClass, &str)> = values.collect();
+            let token = match (person, values.first()) {
+                (Some(person), _) => person.token(),
+                // What a response hides outside any record must not pass in a prompt either.
+                (None, Some((_, value))) if first.person.is_none() && self.serves_prompts && !first.is_public => {
+                    self.keys.person_token(&format!("\0{value}"))
+                }
+                (None, _) => continue,
             };
-            let is_own_id = |id: &str| self.keys.person_token(id) == person.token();
-            let values = fields.iter().filter_map(|field| {
-                let class = match field.kind {
-                    Kind::Name => ValueClass::Name,
-                    Kind::Alias if field.referenced_patient.as_deref().is_some_and(is_own_id) => ValueClass::Display,
-                    Kind::Alias if field.names_thing => return None,
-                    Kind::Alias => ValueClass::Alias,
-                    Kind::Id | Kind::IntegerId | Kind::Person(PersonForm::Token | PersonForm::Integer) => {
-                        ValueClass::Id(field.kind)
-                    }
-                    Kind::Number | Kind::Person(PersonForm::Number) => ValueClass::Number,
-                    Kind::Date(Shift::Birthday) => ValueClass::Birthday,
-                    _ => return None,
-                };
-                Some((class, field.value.canonical()))
-            });
-            self.known_values.remember(person, values);
+            self.known_values.remember(token, person, values.into_iter());
         }
+    }
+
+    /// Returns the class under which the value of `field` is looked for in text, if it is.
+    fn class_of(&self, field: &Field, person: Option<&Arc<Person>>) -> Option<ValueClass> {
+        let is_own_id = |id: &str| person.is_some_and(|person| self.keys.person_token(id) == person.token());
+        let value = field.value.canonical();
+        // In FHIR, ids such as `medication` and displays such as `Self` are ordinary words.
+        let is_word = || field.is_fhir && !value.contains([' ', '@']) && value.matches(char::is_numeric).count() < 3;
+        Some(match field.kind {
+            Kind::Name => ValueClass::Name,
+            Kind::Alias if field.referenced_patient.as_deref().is_some_and(is_own_id) => ValueClass::Display,
+            Kind::Alias | Kind::Id | Kind::Person(_) if field.names_thing || is_word() => return None,
+            Kind::Alias => ValueClass::Alias,
+            Kind::Id | Kind::IntegerId | Kind::Person(PersonForm::Token | PersonForm::Integer) => {
+                ValueClass::Id(field.kind)
+            }
+            Kind::Number | Kind::Person(PersonForm::Number) => ValueClass::Number,
+            Kind::Date(Shift::Birthday) => ValueClass::Birthday,
+            _ => return None,
+        })
     }
 }

@@ -133,8 +133,9 @@ fn events_lose_their_ids_and_comments() {
 fn rows_in_pythons_notation_become_json() {
     let rows = r#"[{'a': datetime.date(1980, 5, 15), 'b': Decimal('61.5'), 'c': "O'B\xe9\n", 'd': (None, True, -1e3),
         'e': datetime.datetime(2026, 3, 1, 9, 5, tzinfo=zoneinfo.ZoneInfo(key='Etc/UTC')), 'f': UUID('0a'),
-        'g': b'Smith', 'h': <memory at 0x7f>, 'i': datetime.timedelta(days=1), 'j': nan}]"#;
-    let expected = r#"[{"a":"1980-05-15","b":61.5,"c":"O'Bé\n","d":[null,true,-1e3],"e":"2026-03-01T09:05:00Z","f":"0a","g":null,"h":null,"i":null,"j":null}]"#;
+        'g': b'Smith', 'h': <memory at 0x7f>, 'i': datetime.timedelta(days=1), 'j': nan,
+        'k': datetime.time(9, 5, tzinfo=datetime.timezone(datetime.timedelta(days=-1, seconds=81000)))}]"#;
+    let expected = r#"[{"a":"1980-05-15","b":61.5,"c":"O'Bé\n","d":[null,true,-1e3],"e":"2026-03-01T09:05:00Z","f":"0a","g":null,"h":null,"i":"PT86400S","j":"NaN","k":"09:05:00-01:30"}]"#;
     assert_eq!(python::parse(rows).unwrap().to_json(), expected);
     for text in ["No results", "[{'a': 'b}]", "[1] Smith", "{'a'}"] {
         assert_eq!(python::parse(text).err(), Some(Error::InvalidPython), "{text}");

@@ -1,7 +1,7 @@
 //! Names and patterns in notes and prompts.
 
 use serde_json::{Value, json};
-use symbolon_tokenizer::{Error, prompt};
+use symbolon_tokenizer::{Error, FHIR_RULES, Rules, prompt};
 
 use crate::{Run, blank};
 
@@ -177,6 +177,8 @@ fn only_identifiers_are_replaced_and_their_stand_ins_turn_back() {
         "2019 2020 2021 2022",
         "at 0800 1200 1600",
         "react@18.2.0",
+        "250-500-1000 mg",
+        "250 500 1000 2000",
         "10:00:00 +1000 2026",
         "+1.23456789",
     ] {
@@ -200,5 +202,39 @@ fn a_text_with_too_many_values_is_removed_whole() {
     assert_eq!(
         Run::new(RULES).json(&json!({"id": 1, "name": "Al", "note": note}))["note"],
         Value::Null
+    );
+}
+
+#[test]
+fn a_prompt_loses_a_full_name_in_any_script_and_with_any_separator() {
+    for (given, family, prompt) in [
+        ("Sean", "O'Brien", "Sean O'Brien"),
+        ("鑫", "李", "李鑫"),
+        ("आदित्य", "पाटिल", "आदित्य पाटिल"),
+        ("Samuel", "Jackson", "Samuel L. Jackson"),
+        ("John", "Smith", "SMITH,JOHN"),
+    ] {
+        for resource_type in ["Patient", "Practitioner"] {
+            let mut run = Run::with_rules(Rules::parse(FHIR_RULES).unwrap(), false);
+            run.json(
+                &json!({"resourceType": resource_type, "id": "order", "name": [{"family": family, "given": [given]}]}),
+            );
+            assert_eq!(
+                blank(&run.prompt(&format!("order for {prompt}, a b"))),
+                "order for _, a b"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_names_of_members_and_the_variables_of_a_prompt_are_text_too() {
+    let mut run = run_with_patients();
+    run.lookups.names.insert("Ada".to_owned(), vec![0..1, 1..3]);
+    let request = json!({"input": r#"{"Ada":"a@example.org"}"#, "prompt": {"variables": {"id": "John Smith"}}});
+    let rewritten = rewrite(&mut run, &request.to_string()).unwrap();
+    assert!(
+        !rewritten.contains("Ada") && !rewritten.contains("Smith"),
+        "{rewritten}"
     );
 }

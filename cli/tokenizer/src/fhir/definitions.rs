@@ -40,11 +40,12 @@ impl Definition {
     pub(crate) fn of(object: &Value, element: Option<&Element>) -> Option<&'static Self> {
         match element.filter(|element| element.target != "Resource") {
             Some(element) => DEFINITIONS.get(element.target),
-            None => {
-                let type_name = object.member("resourceType")?.as_text()?;
-                DEFINITIONS.get(type_name).filter(|definition| definition.is_resource)
-            }
+            None => Self::of_resource(object.member("resourceType")?.as_text()?),
         }
+    }
+
+    pub(crate) fn of_resource(type_name: &str) -> Option<&'static Self> {
+        DEFINITIONS.get(type_name).filter(|definition| definition.is_resource)
     }
 
     /// Returns the element with this name, which may be inherited.

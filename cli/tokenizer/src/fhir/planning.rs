@@ -210,6 +210,7 @@ impl<'a> Planner<'a> {
         if element.is_modifier && matches!(part, Part::Removed) {
             self.lost_modifier = Some(place.name.to_owned());
         }
+        self.ruled_count += usize::from(element.is_modifier && self.rules.writes_fhir());
         // A reader must learn that a sentence is missing, because it may have qualified the rest.
         let is_text =
             place.rule.is_some_and(|rule| rule.is_free_text()) && (self.rules.is_fhir || place.fhir.is_essential);

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use percent_encoding::percent_decode_str;
 use regex::Regex;
 
+use super::Definition;
 use crate::json::is_identifier;
 
 /// The parts of a literal reference.
@@ -33,17 +34,24 @@ impl<'a> Reference<'a> {
         })
     }
 
+    fn type_name(&self) -> Option<&str> {
+        self.prefix.strip_suffix('/')?.rsplit('/').next()
+    }
+
     /// Returns whether the reference names a type of resource that is neither a person nor a place.
     pub(crate) fn leads_to_thing(&self) -> bool {
-        let type_name = self
-            .prefix
-            .strip_suffix('/')
-            .and_then(|prefix| prefix.rsplit('/').next());
-        type_name.is_some_and(|name| {
-            !["Patient", "Practitioner", "Person", "Location"]
+        let is_personal = |name: &str| {
+            ["Patient", "Practitioner", "Person", "Location"]
                 .iter()
                 .any(|word| name.contains(word))
-        })
+        };
+        self.type_name().is_some_and(|name| !is_personal(name))
+    }
+
+    pub(crate) fn leads_to_public_type(&self) -> bool {
+        self.type_name()
+            .and_then(Definition::of_resource)
+            .is_some_and(|definition| definition.is_public)
     }
 
     pub(crate) fn leads_to_patient(&self) -> bool {

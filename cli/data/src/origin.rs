@@ -1,0 +1,43 @@
+//! What is known about the request that some records answer.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use symbolon_tokenizer::{IssuedStandIns, Lookups, OpenRequest};
+
+/// The stand-ins that one API or server turns back.
+pub type SharedStandIns = Arc<Mutex<IssuedStandIns>>;
+
+/// One request to an API or a server. Files have the default.
+#[derive(Default)]
+pub struct Origin {
+    pub(crate) issued: Option<SharedStandIns>,
+    /// The path that the program has sent.
+    pub(crate) path: String,
+    /// The path that the API gets.
+    pub(crate) api_path: String,
+    /// The ids of the people whom the request names.
+    pub(crate) named_people: Vec<String>,
+    /// Whether the request can store its values.
+    pub(crate) may_write: bool,
+    pub(crate) restored_values: Vec<OpenRequest>,
+}
+
+impl Origin {
+    pub(crate) fn lookups(&self) -> Lookups {
+        Lookups {
+            request_path: self.path.clone(),
+            api_path: self.api_path.clone(),
+            ..Lookups::default()
+        }
+    }
+
+    /// Begins a request to the API or server that has given out `issued`.
+    pub fn new(issued: &SharedStandIns, may_write: bool) -> Self {
+        Self {
+            issued: Some(Arc::clone(issued)),
+            may_write,
+            ..Self::default()
+        }
+    }
+}
