@@ -38,7 +38,6 @@ KINDS_BY_TYPE = {
 # The first pattern that matches the whole path of an element decides.
 KINDS_BY_PATH = {
     r"\w+\.birthDate": "birthday",
-    r"Period\.start": "start",
     r"HumanName\.(text|family|given)": "name",
     r"Address\.(city|district|postalCode)|HumanName\.(prefix|suffix)|Location\.position": "none",
     r"(Endpoint|Subscription\.channel)\.header|VerificationResult\..*Certificate": "none",

@@ -263,6 +263,9 @@ async fn an_erasure_reaches_every_spelling_of_an_id_and_names_the_other_ids_of_i
     write("plain.csv", "id,name\n1,Ada\n02,Bob\nAB-3,Cy\n4,Di\n");
     let rows = world.hidden_rows("padded.csv");
     write("copy", &rows.concat());
+    world.expect_exit(0, "symbolon data reveal research copy");
+    world.expect_output(0, "symbolon data seen research 1", "names");
+    world.expect_output(7, "symbolon data seen other TKN-aaaaaaaaaaaa", "no rule set");
     for person in ["1", &format!("TKN-{}", person_in(&rows[1])), "Ab-3"] {
         world.expect_exit(0, &format!("symbolon data erase research {person} --yes"));
     }
@@ -280,11 +283,7 @@ async fn an_erasure_reaches_every_spelling_of_an_id_and_names_the_other_ids_of_i
     assert_eq!(world.hidden_rows("two.csv").len(), 1);
     world.expect_output(0, "symbolon data erase research 5 --yes", "If that is the same person");
     assert!(world.hidden_rows("two.csv").is_empty());
-    world.expect_output(
-        7,
-        "symbolon data erase research 6 --proof proof --yes",
-        "no proof was written",
-    );
+    world.expect_output(7, "symbolon data erase research 6 --proof proof --yes", "add --unseen");
 }
 
 #[test]

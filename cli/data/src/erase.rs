@@ -18,7 +18,7 @@ use symbolon_wire::Code;
 
 use crate::RuleSet;
 use crate::people::{People, create_key};
-use crate::related_ids::{Relation, with_all_spellings};
+use crate::related_ids::{Relation, find_spellings, has_values};
 
 /// How far before the last read the audit logs are searched for it. It allows for the nodes' clocks.
 const SEARCHED_MS: u64 = 120_000;
@@ -33,6 +33,9 @@ pub struct Erase {
     /// Write a proof that the nodes no longer release the person's key to this new file
     #[arg(long, value_name = "FILE")]
     proof: Option<PathBuf>,
+    /// Erase the person, and write the proof, even if no run has shown them
+    #[arg(long)]
+    unseen: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -46,17 +49,16 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
         check_can_prove(client, path).await?;
     }
     rule_set.read_stored_keys(client, &purpose).await?;
-    let (person, usual_spelling) = rule_set.find_person(client, &erase.person, &purpose).await?;
-    let spellings = with_all_spellings(client, rule_set, [person].into_iter().chain(usual_spelling).collect()).await?;
-    let (mut has_values, mut companions) = (false, BTreeSet::new());
+    let spellings = find_spellings(client, rule_set, &erase.person, &purpose).await?;
+    let person = *spellings.first().ok_or_else(|| usage("name a person"))?;
+    let people = People::new(client.clone(), rule_set.clone(), purpose.clone());
+    let (mut has_names, mut companions) = (false, BTreeSet::new());
     for spelling in &spellings {
-        has_values |= !client
-            .secrets_below(&rule_set.values_folder(*spelling))
-            .await?
-            .is_empty();
+        has_names |= has_values(client, rule_set, *spelling).await?;
         companions.extend(Relation::SharedRecord.find(client, rule_set, *spelling).await?);
     }
-    if !has_values {
+    if !has_names {
+        check_unseen(erase, people.read(person).await.is_ok())?;
         say("warning: no name is stored for this person. Check the id: it can never be shown again afterwards");
     }
     say("note: ids that differ only in leading zeros, case or the grouping of digits count as the same person");
@@ -65,13 +67,10 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
     }
 
     // The named person comes last, because a repetition finds the other spellings through that folder.
-    let mut is_unknown = true;
     for spelling in spellings.iter().rev() {
-        is_unknown &= create_key(client, &rule_set.person_path(*spelling)).await?;
-        destroy_key(client, &rule_set.person_path(*spelling)).await?;
+        erase_key(client, &rule_set.person_path(*spelling)).await?;
     }
     let key_path = rule_set.person_path(person);
-    let people = People::new(client.clone(), rule_set.clone(), purpose.clone());
     match people.read(person).await {
         Err(error) if error.code == Code::NotFound => {}
         Err(error) => return Err(error.because("the key was destroyed, but that could not be checked")),
@@ -86,17 +85,6 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
         "erased {person}. Running programs leave the person out within five minutes; tokenize existing copies again"
     ));
     warn_about_companions(&people, rule_set, companions).await?;
-    if is_unknown && erase.proof.is_some() {
-        return Err(Error::new(
-            Code::NotFound,
-            "no proof was written, because no record has ever had this id as its person",
-        )
-        .because("if the rules take another field for the person, this person's records are still shown")
-        .next(format!(
-            "check the person field: symbolon edit {}; then repeat this command",
-            rule_set.path("rules")
-        )));
-    }
     if let Some(path) = &erase.proof {
         let proofs = while_waiting("waiting for the proof", prove_refusals(client, &key_path, &purpose)).await?;
         let json = serde_json::to_vec_pretty(&proofs).map_err(|error| local(error.to_string()))?;
@@ -112,6 +100,24 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
             .output
             .one(&Record::new().with("person", person.to_string()).with("path", key_path)),
     }
+}
+
+/// Fails if the erasure of an id without stored values would mislead: the id may be a stand-in, or a proof would hide
+/// that the rules take another field for the person.
+fn check_unseen(erase: &Erase, has_key: bool) -> Result<(), Error> {
+    let could_be_stand_in = erase.person.len() == 15 && erase.person.bytes().all(|byte| byte.is_ascii_digit());
+    if has_key || erase.unseen || erase.proof.is_none() && !could_be_stand_in {
+        return Ok(());
+    }
+    Err(Error::new(
+        Code::NotFound,
+        "nothing was erased, because no run has shown a person with this id",
+    )
+    .because("it may be a stand-in, or the rules may take another field for the person")
+    .next(format!(
+        "check the id and {}; if both are right, add --unseen",
+        erase.name.path("rules")
+    )))
 }
 
 /// Names the other ids in the erased person's records. They cannot be erased on a guess, because one may be a doctor's.
@@ -151,10 +157,7 @@ pub fn is_erased(key: &v1::MetadataReply) -> bool {
 pub async fn erase_key(client: &Client, key_path: &str) -> Result<(), Error> {
     // The destroyed secret remains, and keeps a key from being created for this person again.
     create_key(client, key_path).await?;
-    destroy_key(client, key_path).await
-}
 
-async fn destroy_key(client: &Client, key_path: &str) -> Result<(), Error> {
     client.destroy(key_path, &[]).await?;
     if let Some(folder) = values_folder_of_key(key_path) {
         for path in client.secrets_below(&folder).await? {

@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -17,6 +18,10 @@ use crate::Origin;
 use crate::input::Input;
 use crate::session::refused;
 use crate::{Finder, RuleSet, Session, SessionOptions};
+
+/// How often a long run reads the rules and the keys again, and how long it continues while no node responds.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(30);
+const OFFLINE_LIMIT: Duration = Duration::from_secs(300);
 
 /// The options of `symbolon data hide`.
 #[derive(Debug, Args)]
@@ -56,6 +61,7 @@ pub async fn hide(hide: &Hide, client: &Client) -> Result<(), Error> {
         serves_prompts: false,
         print: say,
     };
+    let permissions = client.rights().await;
     let session = while_waiting("reading the rules", Session::open(&hide.name, client, options)).await?;
     if session.has_wrong_ages() {
         say(&format!(
@@ -64,11 +70,18 @@ pub async fn hide(hide: &Hide, client: &Client) -> Result<(), Error> {
             hide.name
         ));
     }
+    tokio::select! {
+        result = hide_files(hide, &session) => result,
+        never = session.keep_current(permissions, RELOAD_INTERVAL, OFFLINE_LIMIT) => match never {},
+    }
+}
+
+async fn hide_files(hide: &Hide, session: &Session) -> Result<(), Error> {
     let mut tally = Tally::default();
     for path in &hide.files {
         let mut reader = RecordReader::new(None);
         let mut input = Input::open(path)?;
-        let is_complete = copy(&session, &mut input, &mut reader, hide.files.len() > 1, &mut tally).await?;
+        let is_complete = copy(session, &mut input, &mut reader, hide.files.len() > 1, &mut tally).await?;
         if !is_complete {
             return Ok(());
         }

@@ -121,9 +121,7 @@ impl People {
 
     /// Stores a random key for a person, unless they have or have had one.
     pub(crate) async fn create(&self, token: PersonToken) -> Result<(), Error> {
-        create_key(&self.client, &self.rule_set.person_path(token))
-            .await
-            .map(drop)
+        create_key(&self.client, &self.rule_set.person_path(token)).await
     }
 
     /// Reads a person's key.
@@ -232,25 +230,25 @@ pub async fn read_key(client: &Client, path: &str, purpose: &str) -> Result<Open
     }
 }
 
-/// Stores a random key for a person at `path`, unless there is or was one. Returns whether it is new.
-pub(crate) async fn create_key(client: &Client, path: &str) -> Result<bool, Error> {
+/// Stores a random key for a person at `path`, unless there is or was one.
+pub(crate) async fn create_key(client: &Client, path: &str) -> Result<(), Error> {
     put_random_key(client, path, 1).await
 }
 
-async fn put_random_key(client: &Client, path: &str, version: u64) -> Result<bool, Error> {
+async fn put_random_key(client: &Client, path: &str, version: u64) -> Result<(), Error> {
     let key = Secret::<32>::random(&mut rand::rng());
     put_once(client, (path, version), key.expose()).await
 }
 
-/// Writes `version` of the secret at `path`, unless another run has. Returns whether it is new.
-async fn put_once(client: &Client, (path, version): (&str, u64), value: &[u8]) -> Result<bool, Error> {
+/// Writes `version` of the secret at `path`, unless another run has.
+async fn put_once(client: &Client, (path, version): (&str, u64), value: &[u8]) -> Result<(), Error> {
     let options = PutOptions {
         cas: Some(version - 1),
         ..PutOptions::default()
     };
     match client.put(path, value, options).await {
-        Err(error) if error.code == Code::Conflict => Ok(false),
-        result => result.map(|_| true),
+        Err(error) if error.code != Code::Conflict => Err(error),
+        _ => Ok(()),
     }
 }
 

@@ -8,11 +8,15 @@ use std::collections::{BTreeSet, HashMap};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use symbolon_cli_common::failure::Error;
 use symbolon_client::Client;
-use symbolon_tokenizer::{Document, Keys, PersonToken};
+use symbolon_tokenizer::json::Scalar;
+use symbolon_tokenizer::{Document, Keys, PersonToken, usual_spelling};
 use symbolon_wire::Code;
 
 use crate::RuleSet;
 use crate::people::{CONCURRENT_PEOPLE, Decision, People};
+
+/// The width up to which ids with leading zeros are looked for.
+const PADDED_DIGITS_MAX: usize = 20;
 
 /// How two ids belong together.
 #[derive(Clone, Copy)]
@@ -73,15 +77,16 @@ impl Ids {
         }
     }
 
-    /// Returns the nodes' decision on each person. A person also counts as erased if the usual spelling of their id is.
+    /// Returns the nodes' decision on each person. The usual spelling of their id needs its key too, because a denial
+    /// could hide an erasure.
     pub(crate) async fn decide(self, people: &People) -> Result<HashMap<PersonToken, Decision>, Error> {
         let usual_spellings = self.spellings.iter().map(|[_, usual]| *usual).collect();
         let usual_decisions: HashMap<_, _> = people.decide(usual_spellings).await?.into_iter().collect();
-        let erasure = |[person, usual]: &[PersonToken; 2]| {
+        let refusal = |[person, usual]: &[PersonToken; 2]| {
             let error = usual_decisions.get(usual)?.as_ref().err()?;
-            (error.code == Code::NotFound).then(|| (*person, Err(error.clone())))
+            Some((*person, Err(error.clone())))
         };
-        let mut decisions: HashMap<PersonToken, Decision> = self.spellings.iter().filter_map(erasure).collect();
+        let mut decisions: HashMap<PersonToken, Decision> = self.spellings.iter().filter_map(refusal).collect();
         let others = self.people.into_iter().filter(|person| !decisions.contains_key(person));
         decisions.extend(people.decide(others.collect()).await?);
 
@@ -111,12 +116,18 @@ impl Ids {
     }
 }
 
-/// Returns `people` with all other spellings of their ids that a run has seen.
-pub(crate) async fn with_all_spellings(
+/// Returns the person whom the user has named, by id or by a data token, and then the other spellings of their id.
+pub(crate) async fn find_spellings(
     client: &Client,
     rule_set: &RuleSet,
-    mut people: Vec<PersonToken>,
+    name: &str,
+    purpose: &str,
 ) -> Result<Vec<PersonToken>, Error> {
+    let (person, keys) = rule_set.find_person(client, name, purpose).await?;
+    let mut people = match keys {
+        Some(keys) => spellings_of_id(client, rule_set, Scalar::Text(name.to_owned()).canonical(), &keys).await?,
+        None => vec![person],
+    };
     let mut position = 0;
     while let Some(person) = people.get(position).copied() {
         for other in Relation::Spelling.find(client, rule_set, person).await? {
@@ -127,4 +138,31 @@ pub(crate) async fn with_all_spellings(
         position += 1;
     }
     Ok(people)
+}
+
+/// Returns the people with `id` and with its usual spelling. Earlier releases stored no relations, so it adds the common
+/// other spellings that have stored values.
+async fn spellings_of_id(
+    client: &Client,
+    rule_set: &RuleSet,
+    id: &str,
+    keys: &Keys,
+) -> Result<Vec<PersonToken>, Error> {
+    let usual = usual_spelling(id).unwrap_or_else(|| id.to_owned());
+    let mut people = vec![keys.person_token(id), keys.person_token(&usual)];
+    people.dedup();
+    let padded = (usual.len()..=PADDED_DIGITS_MAX).map(|width| format!("{usual:0>width$}"));
+    for other in padded.chain([usual.to_lowercase(), usual.to_uppercase()]) {
+        let person = keys.person_token(&other);
+        let is_new_spelling = usual_spelling(&other).as_ref() == Some(&usual) && !people.contains(&person);
+        if is_new_spelling && has_values(client, rule_set, person).await? {
+            people.push(person);
+        }
+    }
+    Ok(people)
+}
+
+/// Returns whether a run has stored anything for `person`.
+pub(crate) async fn has_values(client: &Client, rule_set: &RuleSet, person: PersonToken) -> Result<bool, Error> {
+    Ok(!client.secrets_below(&rule_set.values_folder(person)).await?.is_empty())
 }

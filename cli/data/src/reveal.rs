@@ -35,9 +35,19 @@ pub struct Reveal {
 
 /// Runs `symbolon data reveal`. It prints the text even if some people cannot be revealed, and then fails.
 pub async fn reveal(reveal: &Reveal, client: &Client) -> Result<(), Error> {
-    let file = read_file(Input::open(&reveal.file)?).await?;
+    let mut file = read_file(Input::open(&reveal.file)?).await?;
+    let extension = reveal.file.extension().map(|extension| extension.to_ascii_lowercase());
+    file.is_table = match extension.as_ref().and_then(|extension| extension.to_str()) {
+        Some("csv" | "tsv") => Some(true),
+        Some("md" | "html" | "eml") => Some(false),
+        _ => None,
+    };
     let text = file.text();
     let tokens: BTreeSet<PersonToken> = find_tokens(text).filter_map(|range| text[range].parse().ok()).collect();
+    let names = find_tokens(text)
+        .map(|range| &text[range])
+        .filter(|token| token.matches('-').count() > 1);
+    let named_people: BTreeSet<PersonToken> = names.filter_map(|token| token.parse().ok()).collect();
     let people = People::new(
         client.clone(),
         reveal.name.clone(),
@@ -59,13 +69,24 @@ pub async fn reveal(reveal: &Reveal, client: &Client) -> Result<(), Error> {
                 _ => error,
             })
     };
-    let results = stream::iter(tokens).map(read_values).buffered(CONCURRENT_PEOPLE);
+    let results = stream::iter(tokens.clone())
+        .map(read_values)
+        .buffered(CONCURRENT_PEOPLE);
     let (mut values, mut failures) = (Values::new(), Vec::new());
-    for result in while_waiting("reading", results.collect::<Vec<_>>()).await {
+    let mut unknown = Vec::new();
+    for (token, result) in tokens
+        .iter()
+        .zip(while_waiting("reading", results.collect::<Vec<_>>()).await)
+    {
         match result {
             Ok(person_values) => values.extend(person_values),
+            // A name outside any record, such as a practitioner's, has the form of a person's token.
+            Err(error) if error.code == Code::NotFound && !named_people.contains(token) => unknown.push(error),
             Err(error) => failures.push(error),
         }
+    }
+    if values.is_empty() {
+        failures.append(&mut unknown);
     }
 
     let RevealedFile { bytes, remaining_count } = file.reveal(&values).map_err(|error| refused("the file", &error))?;

@@ -12,7 +12,7 @@ use symbolon_client::{Client, PutOptions};
 use symbolon_crypto::secret::Secret;
 use symbolon_proxy::rules::AllowRule;
 use symbolon_tokenizer::json::Scalar;
-use symbolon_tokenizer::{KeyVersion, Keys, PersonToken, Rules, usual_spelling};
+use symbolon_tokenizer::{KeyVersion, Keys, PersonToken, Rules};
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
@@ -133,26 +133,30 @@ impl RuleSet {
         client.put(&self.path("keys"), json.as_bytes(), options).await.map(drop)
     }
 
-    /// Returns the person whom the user has named, by id or by a data token. For an id that has a more usual spelling,
-    /// it also returns the person with that one.
+    /// Returns the person whom the user has named, by id or by a data token. For an id, it also returns the keys.
     pub(crate) async fn find_person(
         &self,
         client: &Client,
         name: &str,
         purpose: &str,
-    ) -> Result<(PersonToken, Option<PersonToken>), Error> {
-        let name = name.trim();
-        if name.get(..4).is_some_and(|prefix| prefix.eq_ignore_ascii_case("TKN-")) {
-            let token = format!("TKN-{}", &name[4..]).parse();
-            return Ok((
-                token.map_err(|()| usage(format!("{} is not a person's token", printable(name))))?,
-                None,
-            ));
+    ) -> Result<(PersonToken, Option<Keys>), Error> {
+        let (name, keys) = (name.trim(), self.read_stored_keys(client, purpose).await);
+        let Some((_, letters)) = name
+            .split_at_checked(4)
+            .filter(|(prefix, _)| prefix.eq_ignore_ascii_case("TKN-"))
+        else {
+            let keys = keys?.into_keys();
+            return Ok((keys.person_token(Scalar::Text(name.to_owned()).canonical()), Some(keys)));
+        };
+        // A token needs no permission to read the keys.
+        if let Some(error) = keys.err().filter(|error| error.code != Code::Denied) {
+            return Err(error);
         }
-        let keys = self.read_stored_keys(client, purpose).await?.into_keys();
-        let id = Scalar::Text(name.to_owned());
-        let usual = usual_spelling(id.canonical()).map(|usual| keys.person_token(&usual));
-        Ok((keys.person_token(id.canonical()), usual))
+        let token = format!("TKN-{letters}").parse();
+        Ok((
+            token.map_err(|()| usage(format!("{} is not a person's token", printable(name))))?,
+            None,
+        ))
     }
 
     /// Reads the keys, and fails unless the rule set stores its people.
@@ -241,7 +245,10 @@ pub async fn rekey(rule_set: &RuleSet, client: &Client) -> Result<(), Error> {
         "  next     tokenize existing copies again, so that they join with new ones\n           \
          symbolon destroy {} --versions {}   (afterwards, nobody can undo the numbers in old copies)",
         rule_set.path("keys"),
-        keys.version
+        (1..=keys.version)
+            .map(|version| version.to_string())
+            .collect::<Vec<_>>()
+            .join(",")
     ));
     Ok(())
 }

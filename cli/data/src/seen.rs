@@ -5,14 +5,15 @@ use std::time::UNIX_EPOCH;
 
 use clap::Args;
 use symbolon_cli_common::failure::Error;
-use symbolon_cli_common::output::Record;
+use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{format_short_time, now_ms, timestamp_json};
 use symbolon_client::Client;
 use symbolon_wire::Code;
-use symbolon_wire::v1::AuditLeaf;
+use symbolon_wire::v1::{AuditLeaf, PolicySource};
 
 use crate::RuleSet;
+use crate::related_ids::find_spellings;
 
 /// The actions that can begin or end a permission.
 const PERMISSION_CHANGES: [&str; 5] = ["applyPolicies", "approve", "withdraw", "suspendAgent", "removeAgent"];
@@ -29,10 +30,11 @@ pub struct Seen {
 
 /// The audit entries that concern one person.
 pub struct PersonHistory {
-    key_path: String,
-    values_folder: String,
-    /// The active policies as one text, if the user may read them.
-    active_policies: Option<String>,
+    /// The paths for each spelling of the person's id.
+    key_paths: Vec<String>,
+    values_folders: Vec<String>,
+    /// The active policy files, if the user may read them.
+    active_policies: Option<Vec<PolicySource>>,
     releases: Vec<AuditLeaf>,
     changes: Vec<AuditLeaf>,
 }
@@ -47,18 +49,29 @@ struct Access<'a> {
 impl PersonHistory {
     /// Prepares to collect the history of the person whom `seen` names.
     pub async fn new(seen: &Seen, client: &Client) -> Result<Self, Error> {
-        let (person, _) = seen
-            .name
-            .find_person(client, &seen.person, &seen.name.purpose("seen"))
-            .await?;
+        let (rule_set, purpose) = (&seen.name, seen.name.purpose("seen"));
+        let spellings = match find_spellings(client, rule_set, &seen.person, &purpose).await {
+            Err(error) if error.code == Code::Denied => {
+                let (person, _) = rule_set.find_person(client, &seen.person, &purpose).await?;
+                say(&format!(
+                    "note: other spellings of this id are not covered, because you may not list {}",
+                    rule_set.path("values")
+                ));
+                vec![person]
+            }
+            spellings => spellings?,
+        };
         let active_policies = match client.policies().await {
-            Ok(policies) => Some(policies.sources.into_iter().map(|source| source.text).collect()),
+            Ok(policies) => Some(policies.sources),
             Err(error) if error.code == Code::Denied => None,
             Err(error) => return Err(error),
         };
         Ok(Self {
-            key_path: seen.name.person_path(person),
-            values_folder: seen.name.values_folder(person) + "/",
+            key_paths: spellings.iter().map(|person| rule_set.person_path(*person)).collect(),
+            values_folders: spellings
+                .iter()
+                .map(|person| rule_set.values_folder(*person) + "/")
+                .collect(),
             active_policies,
             releases: Vec::new(),
             changes: Vec::new(),
@@ -67,10 +80,17 @@ impl PersonHistory {
 
     /// Keeps an audit entry of any node if it is relevant.
     pub fn add(&mut self, leaf: AuditLeaf) {
-        let is_key = leaf.resource == self.key_path;
+        let is_key = self.key_paths.contains(&leaf.resource);
         // A lookup that precedes a change has a source, and the change itself has none.
         let is_erasure = is_key && leaf.action == "destroy" && leaf.source.is_empty();
-        if leaf.allowed && leaf.action == "read" && (is_key || leaf.resource.starts_with(&self.values_folder)) {
+        if leaf.allowed
+            && leaf.action == "read"
+            && (is_key
+                || self
+                    .values_folders
+                    .iter()
+                    .any(|folder| leaf.resource.starts_with(folder)))
+        {
             self.releases.push(leaf);
         } else if leaf.allowed && (is_erasure || PERMISSION_CHANGES.contains(&leaf.action.as_str())) {
             self.changes.push(leaf);
@@ -84,7 +104,7 @@ impl PersonHistory {
         let mut accesses: Vec<Access<'_>> = Vec::new();
         let mut latest_by_principal: BTreeMap<&[u8], usize> = BTreeMap::new();
         for leaf in &self.releases {
-            let saw_names = leaf.resource != self.key_path;
+            let saw_names = !self.key_paths.contains(&leaf.resource);
             let latest = latest_by_principal
                 .get(&leaf.principal[..])
                 .and_then(|position| accesses.get_mut(*position));
@@ -192,7 +212,13 @@ impl PersonHistory {
             .filter(|until_ms| *until_ms <= now_ms);
         ends.extend(expiry_ms.map(|until_ms| (until_ms, "approval expired")));
         let is_active = |reason| match (reason, &self.active_policies) {
-            (Reason::Policy(id), Some(policies)) => policies.contains(&format!("\"{id}\"")),
+            (Reason::Policy(id), Some(policies)) => {
+                // A policy without `@id` is named after its file and its position there.
+                let file_name = id.rsplit_once('#').map(|(name, _)| name);
+                policies
+                    .iter()
+                    .any(|file| file.text.contains(&format!("\"{id}\"")) || Some(&*file.name) == file_name)
+            }
             (Reason::Policy(_), None) => true,
             (Reason::Approver(_), _) => false,
         };
@@ -209,7 +235,11 @@ impl PersonHistory {
             return true;
         };
         let path = rest.split([',', ' ', ';']).next().unwrap_or_default();
-        path == "everything" || format!("{}/", self.key_path).starts_with(&format!("{path}/"))
+        path == "everything"
+            || self
+                .key_paths
+                .iter()
+                .any(|key_path| format!("{key_path}/").starts_with(&format!("{path}/")))
     }
 }
 

@@ -61,7 +61,20 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         // Every version of these keys also holds the key for people's tokens, which nothing can replace.
         if let Some(rule_set) = rule_set_of_keys(path).filter(|_| is_value_lost && !later.iter().any(is_write)) {
             if !lost.iter().any(|change| change.effect() == Effect::Written(1)) {
-                let advice = format!("its new key is lost: symbolon data rekey {rule_set}, and then run this again");
+                let people_folder = format!("data/{rule_set}/people/");
+                let store_step = match changes
+                    .lost
+                    .iter()
+                    .any(|change| change.subject.starts_with(&people_folder))
+                {
+                    true => format!(
+                        "symbolon data add {rule_set} --replace --store, without which erased people may be shown; "
+                    ),
+                    false => String::new(),
+                };
+                let advice = format!(
+                    "its newest version is lost: {store_step}symbolon data rekey {rule_set}, and then run this again"
+                );
                 plan.advise(path, advice);
                 continue;
             }

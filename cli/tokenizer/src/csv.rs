@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::json::Value;
-use crate::proposal::looks_like_field_name;
+use crate::proposal::{header_score, looks_like_field_name};
 use crate::rules::normalize;
 use crate::{COLUMNS_MAX, Error};
 
@@ -156,8 +156,20 @@ impl TableStart {
                 let row_score = row.cells.iter().map(|cell| score(&cell.text)).sum();
                 let (row_start, rank) = (start, (row_score, row.cells.len()));
                 start += row.length;
+                // A later header belongs to another export, and must not turn these rows into titles.
+                let known_count = row
+                    .cells
+                    .iter()
+                    .filter(|cell| score(&cell.text) >= KNOWN_COLUMN_SCORE)
+                    .count();
+                let is_certain = known_count >= 2
+                    && 2 * known_count > row.cells.len()
+                    && matches!(parse_row(&text[start..], separator, is_last), Ok(Some(next)) if next.cells.len() == row.cells.len());
                 if rank > best_rank {
                     (best, best_rank) = (Some((separator, row_start, row)), rank);
+                }
+                if is_certain {
+                    break;
                 }
             }
         }
@@ -236,7 +248,7 @@ impl Table {
         };
         let heading_count = cells.iter().filter(is_heading).count();
         let has_digits = cells.iter().any(starts_with_digit);
-        if heading_count == 0 && has_digits {
+        if heading_count == 0 && (has_digits || cells.iter().any(|cell| cell.text.contains(char::is_numeric))) {
             return false;
         }
         if cells
@@ -245,10 +257,20 @@ impl Table {
         {
             return heading_count > 0;
         }
-        let is_known = |cell: &&Cell| is_heading(cell) || score(&cell.text) >= KNOWN_COLUMN_SCORE;
+        let is_known =
+            |cell: &&Cell| is_heading(cell) || score(&cell.text).max(header_score(&cell.text)) >= KNOWN_COLUMN_SCORE;
         let known_count = cells.iter().filter(is_known).count();
         // One or two values can equal a heading, as `status` does in a column that names a changed field.
         known_count >= 2 && (2 * known_count > cells.len() || !has_digits && heading_count >= 2)
+    }
+
+    /// Returns whether a quoted cell seems to hold whole rows. Databases write tabs and bars without any quoting, so their
+    /// quotation marks are ordinary characters.
+    pub(crate) fn has_swallowed_rows(&self, cells: &[Cell]) -> bool {
+        let has_rows = |cell: &Cell| {
+            cell.is_quoted && cell.text.contains('\n') && cell.text.matches(self.separator).count() + 1 >= cells.len()
+        };
+        matches!(self.separator, '\t' | '|') && cells.iter().any(has_rows)
     }
 
     /// Continues below the header `cells`. Returns false unless it has the table's columns, in any order.

@@ -47,8 +47,6 @@ const DOUBTFUL_DATES: [(i32, u8, u8); 7] = [
 pub(crate) enum Shift {
     /// The date loses its time of day, and a year or a month counts as its first day.
     Birthday,
-    /// A year or a month counts as its first day, so that a period does not end before it starts.
-    Start,
     /// A year or a month counts as its last day, so that no event precedes the birth.
     Earlier,
 }

@@ -33,6 +33,8 @@ pub struct Document {
     pub(crate) fields: Vec<Field>,
     pub(crate) shared_records: Vec<[PersonToken; 2]>,
     pub(crate) omission: Option<NoticeKind>,
+    /// The personal values that are removed, each with its person and the kind that its name suggests.
+    pub(crate) removed_values: Vec<(usize, Kind, String)>,
 }
 
 impl Document {

@@ -38,9 +38,13 @@ impl TextDecoder {
         };
         let room = decoder.max_utf8_buffer_length_without_replacement(self.undecoded.len());
         output.reserve(room.ok_or(Error::TooLarge)?);
+        let old_length = output.len();
         let (result, _) = decoder.decode_to_string_without_replacement(&self.undecoded, output, is_last);
         self.undecoded.clear();
         match result {
+            _ if decoder.encoding() == WINDOWS_1252 && is_other_script(&output[old_length..]) => {
+                Err(Error::UnknownEncoding)
+            }
             DecoderResult::InputEmpty => Ok(()),
             _ => Err(Error::MixedEncodings(decoder.encoding().name())),
         }
@@ -97,4 +101,11 @@ impl TextDecoder {
             encoding => encoding.encode(&text).0.into_owned(),
         }
     }
+}
+
+/// Returns whether text that was read as Windows-1252 must have another encoding, such as GBK, Shift JIS or Windows-1251.
+/// Western words have few accented letters in a row.
+fn is_other_script(text: &str) -> bool {
+    let is_long = |run: &str| run.chars().nth(3).is_some() && run.chars().any(|sign| !run.starts_with(sign));
+    text.contains(|sign| ('\u{80}'..='\u{9f}').contains(&sign)) || text.split(|sign: char| sign.is_ascii()).any(is_long)
 }

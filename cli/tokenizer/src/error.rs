@@ -11,12 +11,15 @@ pub enum Error {
     /// The input begins in this encoding, and later violates it.
     #[error("it begins as {0}, but has bytes that are not valid in that encoding; save it as UTF-8")]
     MixedEncodings(&'static str),
+    /// The input is neither Unicode nor Windows-1252.
+    #[error("its encoding is neither Unicode nor Windows-1252; save it as UTF-8, for example with iconv")]
+    UnknownEncoding,
     /// A record exceeds [`RECORD_BYTES_MAX`].
     #[error("a record is larger than {} MiB; split it, for example with jq -c '.[]'", RECORD_BYTES_MAX >> 20)]
     TooLarge,
     /// A document exceeds [`VALUES_MAX`].
     #[error(
-        "a document has more than {VALUES_MAX} values, or a quarter of that above 32 MiB; split it, for example with jq -c '.[]'"
+        "a document has more than {VALUES_MAX} values, or a quarter of that above 24 MiB; split it, for example with jq -c '.[]'"
     )]
     TooManyValues,
     /// The row at this line exceeds [`COLUMNS_MAX`].

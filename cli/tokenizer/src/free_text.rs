@@ -22,7 +22,9 @@ impl StandInWriter<'_> {
         let original = within_limit(field.value.as_str())?;
         let has_finder = !self.lookups.names.is_empty() && self.lookups.names.contains_key(&*unescape(original));
         let has_name = person.is_some_and(|person| self.tokenizer.known_values.has_name(person.token()));
-        if field.kind == Kind::Text && !has_name && !has_finder {
+        let may_be_forgotten =
+            field.kind == Kind::Label && person.is_some() && self.tokenizer.known_values.has_forgotten();
+        if (field.kind == Kind::Text || may_be_forgotten) && !has_name && !has_finder {
             return Err(NoticeKind::NoName);
         }
         // An error, or a record without a person, can be about anybody.

@@ -34,7 +34,7 @@ const TITLES: [&str; 6] = ["mr", "mrs", "ms", "dr", "patient", "the"];
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ValueClass {
     Name,
-    /// The `display` of a FHIR reference to the person. It may have only a part of their name.
+    /// The `display` of a FHIR reference to the person, or a name that is removed. It may be only a part of their name.
     Display,
     Alias,
     /// An identifier, with the kind of its field.
@@ -94,7 +94,14 @@ impl KnownPerson {
         };
         let mut values: Vec<_> = self.values.iter().filter(is_distinctive).cloned().collect();
         let mut parts: Vec<&str> = Vec::new();
-        let whole_parts = self.names().flat_map(|name| name.split([' ', ',']));
+        let names = || {
+            self.values
+                .iter()
+                .filter(|(class, _)| matches!(class, ValueClass::Name | ValueClass::Display))
+        };
+        let whole_parts = names()
+            .flat_map(|(_, name)| name.split([' ', ',']))
+            .filter(|part| !TITLES.contains(&part.trim_end_matches('.')));
         for part in whole_parts.chain(self.names().flat_map(words)) {
             let is_initial = part.trim_end_matches('.').chars().nth(1).is_none() && !part.contains(is_unspaced);
             if parts.len() < NAME_WORDS_MAX && !is_initial && !parts.contains(&part) {
@@ -151,6 +158,9 @@ impl KnownValues {
         };
         for (class, value) in values {
             let mut is_new = known.add(class, value);
+            if class == ValueClass::Name && value.contains(['ä', 'ö', 'ü']) {
+                is_new |= known.add(class, &value.replace('ä', "ae").replace('ö', "oe").replace('ü', "ue"));
+            }
             if class == ValueClass::Number && value.contains(|sign: char| !sign.is_ascii_digit()) {
                 let digits = digits_of(value);
                 is_new |= digits.len() >= BARE_DIGITS_MIN && known.add(class, &digits);
@@ -165,6 +175,11 @@ impl KnownValues {
         let value_bytes = known.values.iter().map(|(_, value)| value.len() + ENTRY_OVERHEAD_BYTES);
         let weight = value_bytes.sum::<usize>() + 4 * ENTRY_OVERHEAD_BYTES;
         self.people.insert(token, known, weight);
+    }
+
+    /// Returns whether people were forgotten, because there were too many.
+    pub(crate) fn has_forgotten(&self) -> bool {
+        self.people.has_forgotten
     }
 
     /// Returns whether a name of `person` is known.

@@ -21,6 +21,7 @@ mod keys;
 mod known_values;
 mod notices;
 mod numbers;
+mod owners;
 mod patterns;
 mod person_ids;
 mod planner;
@@ -69,7 +70,7 @@ pub const DEPTH_MAX: usize = 64;
 
 /// Returns the maximum number of values in a document with this size in bytes, not counting its indentation.
 fn values_max(size: usize) -> usize {
-    if size > RECORD_BYTES_MAX / 2 {
+    if size > 24 * 1024 * 1024 {
         VALUES_MAX / 4
     } else {
         VALUES_MAX

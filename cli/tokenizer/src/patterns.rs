@@ -116,7 +116,7 @@ pub(crate) fn is_part_of_other_value(text: &str, range: Range<usize>) -> bool {
         .is_some_and(|text| text.starts_with(|sign: char| sign.is_ascii_digit()));
 
     // Doses and frequencies can have the form of a phone number, as in `250-500-1000 mg` and `250 500 1000 2000`.
-    let has_unit = !digits.contains(['(', '+']) && UNIT.is_match(after);
+    let has_unit = !digits.contains('(') && UNIT.is_match(after);
     let is_long_number =
         |word: Option<&str>| word.is_some_and(|word| word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_digit()));
     let is_in_series = digits.len() <= 12

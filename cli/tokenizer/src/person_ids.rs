@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use crate::numbers::digits_of;
+use crate::rules::Kind;
 
 /// The length from which an id in mixed case counts as case-sensitive, like those of Salesforce and Stripe.
 const CASE_SENSITIVE_CHARS_MIN: usize = 12;
@@ -13,11 +14,39 @@ const GROUPED_DIGITS_MIN: usize = 9;
 
 /// Returns whether `text` can identify one person. Placeholders and rounded numbers would merge several.
 pub(crate) fn is_person_id(text: &str) -> bool {
-    const PLACEHOLDERS: [&str; 10] = ["", "-", "null", "none", "nan", "n/a", "#n/a", "\\n", "total", "sum"];
+    const PLACEHOLDERS: [&str; 18] = [
+        "",
+        "-",
+        ".",
+        "?",
+        "null",
+        "(null)",
+        "nil",
+        "none",
+        "nan",
+        "na",
+        "<na>",
+        "n/a",
+        "#n/a",
+        "\\n",
+        "unknown",
+        "undefined",
+        "total",
+        "sum",
+    ];
     !is_rounded(text)
         && !PLACEHOLDERS
             .iter()
             .any(|placeholder| placeholder.eq_ignore_ascii_case(text))
+}
+
+/// Returns whether `text` says that a field of this kind has no value. As a token, it would join unrelated rows.
+pub(crate) fn is_null_marker(text: &str, kind: Kind) -> bool {
+    match kind {
+        Kind::Id | Kind::IntegerId => ["\\N", "NULL", "null", "NA", "N/A", "NaN"].contains(&text),
+        Kind::Name | Kind::Alias => text == "\\N",
+        _ => false,
+    }
 }
 
 /// Returns whether `text` is a long number that a spreadsheet has rounded, such as `1.23457E+11`.
@@ -34,15 +63,12 @@ pub fn usual_spelling(id: &str) -> Option<String> {
         let groups = [8, 4, 4, 4, 12].map(|length| format!("([0-9a-f]{{{length}}})"));
         crate::compile(&format!(r"(?i)^(?:urn:uuid:|\{{)?{}\}}?$", groups.join("-?")))
     });
-    let has_only = |separators: &str| {
-        id.chars()
-            .all(|sign| sign.is_ascii_digit() || separators.contains(sign))
-    };
+    let has_letters = id.contains(|sign: char| sign.is_alphanumeric() && !sign.is_ascii_digit());
     let digits = digits_of(id);
     let is_mixed_case = id.contains(char::is_lowercase) && id.contains(char::is_uppercase);
     let usual = if UUID.is_match(id) {
         UUID.replace(id, "$1-$2-$3-$4-$5").to_ascii_lowercase()
-    } else if has_only("") || has_only(" -.") && digits.len() >= GROUPED_DIGITS_MIN {
+    } else if digits == id || !has_letters && digits.len() >= GROUPED_DIGITS_MIN {
         format!("{:0>1}", digits.trim_start_matches('0'))
     } else if id.contains('@') {
         id.to_lowercase()
@@ -63,6 +89,7 @@ mod tests {
         let uuid = "0a1b2c3d-0000-4000-8000-00000000abcd";
         for (id, expected) in [
             ("001001", Some("1001")),
+            ("780123/3540", Some("7801233540")),
             ("000", Some("0")),
             ("012-34-5678", Some("12345678")),
             ("{0A1B2C3D-0000-4000-8000-00000000ABCD}", Some(uuid)),

@@ -4,14 +4,13 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use crate::csv::Cell;
-use crate::dates::Shift;
 use crate::document::{Document, Field, Layout, MemberName, Part};
-use crate::fhir::{Definition, FhirPlace, Reference};
+use crate::fhir::{Definition, FhirPlace, Reference, new_patient_in};
 use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::{Keys, PersonToken};
 use crate::notices::{NoticeKind, Notices};
-use crate::person_ids::{is_person_id, is_rounded};
-use crate::proposal::looks_like_field_name;
+use crate::person_ids::{is_null_marker, is_person_id};
+use crate::proposal::{looks_like_field_name, precedes_person};
 use crate::rules::{FieldPath, Kind, Rule, Rules};
 
 /// Returns the type that FHIR, Stripe or Salesforce state in an object. It counts as part of its members' paths.
@@ -28,16 +27,17 @@ pub(crate) fn type_name(object: &Value) -> Option<&str> {
 pub(crate) struct Planner<'a> {
     pub(crate) rules: &'a Rules,
     pub(crate) keys: &'a Keys,
-    notices: &'a mut Notices,
+    pub(crate) notices: &'a mut Notices,
     pub(crate) path: FieldPath,
-    people: Vec<(PersonToken, String)>,
-    fields: Vec<Field>,
-    shared_records: Vec<[PersonToken; 2]>,
+    pub(crate) people: Vec<(PersonToken, String)>,
+    pub(crate) fields: Vec<Field>,
+    pub(crate) shared_records: Vec<[PersonToken; 2]>,
     omission: Option<NoticeKind>,
-    /// The number of times that a person's id has appeared.
-    id_count: usize,
+    /// The person for each time that an id has appeared.
+    pub(crate) appearances: Vec<usize>,
+    pub(crate) removed_values: Vec<(usize, Kind, String)>,
     /// The number of FHIR resources and of other items of lists that have begun.
-    resource_count: u32,
+    pub(crate) resource_count: u32,
     /// The number of values that have a rule of the rule set itself.
     pub(crate) ruled_count: usize,
     /// The ids of the FHIR patients inside this document, by the references that lead to them.
@@ -56,8 +56,8 @@ pub(crate) struct Place<'a> {
     pub(crate) person: Option<usize>,
     pub(crate) is_fhir: bool,
     pub(crate) fhir: FhirPlace,
-    /// Whether this member says whose record its object is.
-    is_person_field: bool,
+    /// Whether this member is called `id`, and another one says whose record its object is.
+    is_record_id: bool,
     /// Whether the value is in a member whose name a program learns if it is removed.
     has_named_parent: bool,
     /// The id of the patient to whom the enclosing FHIR reference leads.
@@ -75,18 +75,6 @@ impl Place<'_> {
     }
 }
 
-/// The name, the rule and the value of a member or a cell.
-type Member<'v, 'r> = (&'v str, Option<&'r Arc<Rule>>, &'v Value);
-
-/// The fields of an object or a row that say whose record it is.
-#[derive(Default)]
-struct Owners {
-    /// The position of the field whose person's key makes the stand-ins.
-    position: Option<usize>,
-    /// That person, and then those of the other fields.
-    people: Vec<usize>,
-}
-
 impl<'a> Planner<'a> {
     pub(crate) fn new(rules: &'a Rules, keys: &'a Keys, notices: &'a mut Notices) -> Self {
         Self {
@@ -98,7 +86,8 @@ impl<'a> Planner<'a> {
             fields: Vec::new(),
             shared_records: Vec::new(),
             omission: None,
-            id_count: 0,
+            appearances: Vec::new(),
+            removed_values: Vec::new(),
             resource_count: 0,
             ruled_count: 0,
             bundled_patients: HashMap::new(),
@@ -115,6 +104,7 @@ impl<'a> Planner<'a> {
             fields: self.fields,
             shared_records: self.shared_records,
             omission: self.omission,
+            removed_values: self.removed_values,
         }
     }
 
@@ -134,8 +124,10 @@ impl<'a> Planner<'a> {
         let layout = Layout::Row(cells.iter().map(|cell| cell.is_quoted).collect());
         let values: Vec<Value> = cells.into_iter().map(|cell| Value::text(cell.text)).collect();
         let members = columns.iter().zip(rules).zip(&values);
-        let Some(owners) = self.find_owners(members.map(|((name, rule), value)| (&**name, rule.as_ref(), value)))
-        else {
+        let Some(owners) = self.find_owners(
+            members.map(|((name, rule), value)| (&**name, rule.as_ref(), value)),
+            false,
+        ) else {
             return self.finish(Part::LeftOut, layout);
         };
         let mut parts = Vec::with_capacity(values.len());
@@ -145,6 +137,7 @@ impl<'a> Planner<'a> {
                     self.notices.add(NoticeKind::NoRule, name);
                 }
                 self.notices.add_removed(name);
+                self.note_removed_value(&value, [name, ""], owners.people.first().copied());
                 parts.push(Part::Removed);
                 continue;
             }
@@ -152,98 +145,19 @@ impl<'a> Planner<'a> {
                 name,
                 rule: rule.as_ref(),
                 person: owners.people.first().copied(),
-                is_person_field: owners.position == Some(position),
+                is_record_id: owners.record_id == Some(position),
                 ..Place::default()
             };
             parts.push(self.plan(value, place));
         }
-        let row = match self.keys.stores_people() && self.id_count == 0 {
-            true => self.leave_out_if_personal(0, false),
-            false => None,
-        };
-        self.finish(row.unwrap_or(Part::record(owners.people, Part::Row(parts))), layout)
-    }
-
-    fn add_person(&mut self, id: &str) -> usize {
-        self.id_count += 1;
-        if self.people.last().is_none_or(|(_, last_id)| last_id != id) {
-            self.people.push((self.keys.person_token(id), id.to_owned()));
-        }
-        self.people.len() - 1
-    }
-
-    /// Finds the people of an object or a row. `id` counts only if no other field does. Returns `None` if the record must
-    /// be left out, because it needs a stored key but an id is damaged.
-    fn find_owners<'v, 'r>(&mut self, members: impl Iterator<Item = Member<'v, 'r>>) -> Option<Owners> {
-        let mut candidates = Vec::new();
-        for (position, member) in members.enumerate() {
-            let (name, Some(rule), Value::Scalar(id)) = member else {
-                continue;
-            };
-            if rule.names_person() && is_person_id(id.canonical()) {
-                candidates.push((is_named_id(name), position, id.canonical(), rule));
-            } else if rule.names_person() && is_rounded(id.canonical()) && self.keys.stores_people() {
-                self.leave_out(NoticeKind::Unidentified, &rule.field);
-                return None;
-            }
-        }
-        candidates.sort_by_key(|(is_named_id, position, ..)| (*is_named_id, *position));
-        let Some(((is_first_named_id, position, first_id, _), others)) = candidates.split_first() else {
-            return Some(Owners::default());
-        };
-        let mut people = vec![self.add_person(first_id)];
-        // The order of the fields must not decide whether an erasure applies.
-        for (is_named_id, _, id, rule) in others {
-            #[cfg(feature = "sabotage")]
-            if symbolon_sabotage::Bug::ColumnOrderDecides.on() {
-                break;
-            }
-            if is_named_id == is_first_named_id && id != first_id && self.keys.stores_people() {
-                self.notices.add(NoticeKind::SeveralPeople, &rule.field);
-                self.shared_records
-                    .push([first_id, id].map(|id| self.keys.person_token(id)));
-                people.push(self.add_person(id));
-            }
-        }
-        Some(Owners {
-            position: Some(*position),
-            people,
-        })
+        let row = self.guard_unowned_fields(Part::record(owners.people, Part::Row(parts)), (0, 0), false);
+        self.finish(row, layout)
     }
 
     pub(crate) fn leave_out(&mut self, reason: NoticeKind, field: &str) -> Part {
         self.notices.add(reason, field);
         self.omission = Some(reason);
         Part::LeftOut
-    }
-
-    /// Plans a whole document, or an item of an array. With stored people, it must not describe a person without their id.
-    fn plan_item(&mut self, value: Value, place: Place<'_>) -> Part {
-        self.resource_count += u32::from(!place.is_fhir && value.is_object());
-        if !self.keys.stores_people() || place.person.is_some() || place.is_fhir || !value.is_object() {
-            return self.plan(value, place);
-        }
-        let is_other_type = type_name(&value).is_some_and(|name| !self.rules.describe_person(name));
-        let is_page = place.name.is_empty() && has_list(&value);
-        let (first_field, id_count) = (self.fields.len(), self.id_count);
-        let part = self.plan(value, place);
-        match self.id_count == id_count && !is_other_type {
-            true => self.leave_out_if_personal(first_field, is_page).unwrap_or(part),
-            false => part,
-        }
-    }
-
-    /// Leaves out the fields from `first_field` on if one of them can identify a person. The id of a page cannot.
-    fn leave_out_if_personal(&mut self, first_field: usize, is_page: bool) -> Option<Part> {
-        let identifies = |field: &&Field| match field.kind {
-            _ if field.is_fhir => false,
-            Kind::Name | Kind::Alias | Kind::Number | Kind::Date(Shift::Birthday) => true,
-            Kind::Id | Kind::IntegerId => !is_page,
-            _ => false,
-        };
-        let rule = Arc::clone(&self.fields.get(first_field..)?.iter().find(identifies)?.rule);
-        self.fields.truncate(first_field);
-        Some(self.leave_out(NoticeKind::NoPersonField, &rule.field))
     }
 
     pub(crate) fn plan(&mut self, value: Value, place: Place<'_>) -> Part {
@@ -283,10 +197,8 @@ impl<'a> Planner<'a> {
         if rule.kind != Kind::Keep && value.canonical().is_empty() {
             return Part::Empty(Value::text(""));
         }
-        // Beside another person field, `id` is the record's own id.
-        let is_record_id =
-            rule.names_person() && !place.is_person_field && is_named_id(place.name) && place.person.is_some();
-        let kind = match is_record_id {
+        let kind = match place.is_record_id {
+            _ if is_null_marker(value.canonical(), rule.kind) => Kind::Keep,
             true => rule.kind.for_record_id(),
             false => place.fhir.adjust(rule.kind, &mut value, place.person.is_some()),
         };
@@ -301,7 +213,7 @@ impl<'a> Planner<'a> {
         };
         let mentioned_id = referenced_patient
             .as_deref()
-            .or(rule.names_person().then(|| value.canonical()));
+            .or(matches!(kind, Kind::Person(_)).then(|| value.canonical()));
         if let Some(id) = mentioned_id.filter(|_| place.person.is_none() && self.keys.stores_people()) {
             let person = self.add_person(id);
             self.mentioned_people.push(person);
@@ -322,7 +234,7 @@ impl<'a> Planner<'a> {
         Part::Field(self.fields.len() - 1)
     }
 
-    fn plan_object(&mut self, object: Value, place: Place<'_>) -> Part {
+    fn plan_object(&mut self, object: Value, mut place: Place<'_>) -> Part {
         let definition = Definition::of(&object, place.fhir.element);
         let is_resource = definition.map_or_else(|| object.member("resourceType").is_some(), |type_| type_.is_resource);
         let has_type = type_name(&object).inspect(|name| self.path.push(name)).is_some();
@@ -331,7 +243,14 @@ impl<'a> Planner<'a> {
         let earlier_mentions = self.mentioned_people.len();
         let part = match is_resource {
             true => self.plan_resource(object, definition, place),
-            false => self.plan_members(object, definition, place, None),
+            false => {
+                // A patient whom a transaction creates has no id yet.
+                let new_patient = new_patient_in(&object)
+                    .filter(|_| place.is_fhir && !self.keys.stores_people())
+                    .map(str::to_owned);
+                place.fhir.has_inferred_person |= new_patient.is_some();
+                self.plan_members(object, definition, place, new_patient.as_deref())
+            }
         };
         if has_type {
             self.path.pop();
@@ -378,20 +297,25 @@ impl<'a> Planner<'a> {
             .iter()
             .map(|(name, _)| self.member_place(name, definition, place))
             .collect();
+        let is_owned =
+            subject_id.is_some() || place.person.is_some() && (place.is_fhir || !precedes_person(place.name));
         let with_rules = members.iter().zip(&rules);
-        let Some(mut owners) = self.find_owners(with_rules.map(|((name, value), (rule, _))| (&**name, *rule, value)))
-        else {
+        let Some(mut owners) = self.find_owners(
+            with_rules.map(|((name, value), (rule, _))| (&**name, *rule, value)),
+            is_owned,
+        ) else {
             return Part::LeftOut;
         };
         if owners.people.is_empty() {
             owners.people.extend(subject_id.map(|id| self.add_person(id)));
         }
+        let has_own_id = !owners.people.is_empty() && subject_id.is_none();
         // The names in an object without any rule may be values, as in a map from user names to settings.
         let has_field_names = definition.is_some() || rules.iter().any(|(rule, _)| rule.is_some());
 
         parts.reserve_exact(members.len());
         for (position, ((name, value), (rule, mut fhir))) in members.into_iter().zip(rules).enumerate() {
-            fhir.has_inferred_person &= owners.position.is_none();
+            fhir.has_inferred_person &= !has_own_id;
             (fhir.is_confirmed, fhir.names_thing) = (confirmed_member == Some(&name), names_thing);
             let member_place = Place {
                 name: &name,
@@ -399,10 +323,16 @@ impl<'a> Planner<'a> {
                 person: owners.people.first().copied().or(place.person),
                 is_fhir: place.is_fhir,
                 fhir,
-                is_person_field: owners.position == Some(position),
+                is_record_id: owners.record_id == Some(position),
                 has_named_parent: place.has_named_parent || has_field_names,
                 referenced_patient: referenced_patient.as_deref().filter(|_| name == "display"),
             };
+            if rule.map_or(!value.is_object() && !value.is_array(), |rule| {
+                rule.kind == Kind::Remove
+            }) {
+                let parent = if owners.people.is_empty() { place.name } else { "" };
+                self.note_removed_value(&value, [&name, parent], member_place.person);
+            }
             let (field_count, is_empty) = (self.fields.len(), value.is_empty());
             self.path.push(&name);
             let part = match definition {
@@ -462,15 +392,4 @@ impl<'a> Planner<'a> {
         self.path.pop();
         (rule, fhir)
     }
-}
-
-fn is_named_id(name: &str) -> bool {
-    name.trim().eq_ignore_ascii_case("id")
-}
-
-/// Returns whether a member of `object` is a list of objects, which may be empty.
-fn has_list(object: &Value) -> bool {
-    let is_list =
-        |(_, value): &(String, Value)| matches!(value, Value::Array(items) if items.iter().all(Value::is_object));
-    matches!(object, Value::Object(members) if members.iter().any(is_list))
 }

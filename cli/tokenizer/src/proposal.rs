@@ -8,7 +8,7 @@ use crate::fhir::Definition;
 use crate::json::{Scalar, Value, is_identifier};
 use crate::planner::type_name;
 use crate::reader::Record;
-use crate::rules::{FieldPath, Rule, Rules, normalize};
+use crate::rules::{FieldPath, Kind, Rule, Rules, normalize};
 
 /// The number of values of each field that are examined.
 const VALUES_MAX: usize = 1_000;
@@ -139,6 +139,21 @@ pub(crate) fn looks_like_field_name(name: &str, has_capitals: bool) -> bool {
         [_, last] => is_field_word(last) && !is_surname(last),
         _ => false,
     }
+}
+
+/// Returns the kind of personal value that the names of a field and of its parent suggest. The parent's name is empty if
+/// that is the person's own object.
+pub(crate) fn personal_kind([name, parent]: [&str; 2]) -> Option<Kind> {
+    let (name, parent) = (normalize(name), normalize(parent));
+    let kind = match (name.as_str(), parent.as_str()) {
+        ("value", "identifier") => "id",
+        ("value", "telecom") | ("line" | "text", "address") => "alias",
+        ("text", "name") => "name",
+        // A drug has a name too.
+        ("name" | "first" | "last" | "middle" | "family", parent) if !matches!(parent, "" | "name") => return None,
+        (name, _) => kind_by_name(name)?,
+    };
+    Kind::named(kind).filter(|kind| !matches!(kind, Kind::Keep | Kind::Link | Kind::Text))
 }
 
 fn kind_by_name(name: &str) -> Option<&'static str> {

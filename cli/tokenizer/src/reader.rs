@@ -1,6 +1,8 @@
 //! Splits a stream of bytes into records as it arrives, and writes tokenized records back in the same format.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+
+use regex::Regex;
 
 use crate::csv::{Cell, HEADER_ROWS_MAX, Table, TableStart, parse_row};
 use crate::document::{Document, Layout};
@@ -266,6 +268,9 @@ impl RecordReader {
             return Ok(None);
         }
         let Some(table) = &mut self.table else { return Ok(None) };
+        if table.has_swallowed_rows(&row.cells) {
+            return Err(Error::MisplacedQuote(line));
+        }
         if row.cells.len() == columns.len() && table.is_header(&row.cells, score) {
             return table
                 .follow_header(&row.cells)
@@ -311,8 +316,12 @@ impl RecordReader {
 }
 
 fn detect_format(text: &str) -> Result<Option<Format>, Error> {
+    // SQL Server writes the names of columns in brackets.
+    static BRACKETED_HEADING: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r"^\[[A-Za-z_][A-Za-z0-9_ ]*\][,;\t|]"));
     match text.trim_start() {
         "" => Ok(None),
+        text if BRACKETED_HEADING.is_match(text) => Ok(Some(Format::Csv)),
         text if text.starts_with(['{', '[', '\x1e']) => Ok(Some(Format::Json)),
         text if text.starts_with('<') => Err(Error::UnknownFormat("XML or HTML")),
         text if text.starts_with("%PDF") => Err(Error::UnknownFormat("a PDF")),

@@ -11,6 +11,7 @@ pub(crate) struct Recent<K, V> {
     /// The total weight of `newer`.
     weight: usize,
     capacity: usize,
+    pub(crate) has_forgotten: bool,
 }
 
 impl<K: Eq + Hash, V> Recent<K, V> {
@@ -20,6 +21,7 @@ impl<K: Eq + Hash, V> Recent<K, V> {
             older: HashMap::new(),
             weight: 0,
             capacity,
+            has_forgotten: false,
         }
     }
 
@@ -42,6 +44,7 @@ impl<K: Eq + Hash, V> Recent<K, V> {
         self.remove(&key);
         if self.weight >= self.capacity {
             std::mem::swap(&mut self.newer, &mut self.older);
+            self.has_forgotten |= !self.newer.is_empty();
             self.newer.clear();
             self.weight = 0;
         }

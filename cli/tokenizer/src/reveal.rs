@@ -14,6 +14,8 @@ use crate::text::splice;
 pub struct TokenizedFile {
     decoder: TextDecoder,
     text: String,
+    /// Whether the file is a table, if its name says so.
+    pub is_table: Option<bool>,
 }
 
 /// A file with values in place of its tokens.
@@ -31,7 +33,11 @@ impl TokenizedFile {
         decoder.push(bytes, true, &mut text)?;
         match text.contains('\0') {
             true => Err(Error::UnknownFormat("binary data")),
-            false => Ok(Self { decoder, text }),
+            false => Ok(Self {
+                decoder,
+                text,
+                is_table: None,
+            }),
         }
     }
 
@@ -53,7 +59,7 @@ impl TokenizedFile {
         } else {
             ""
         });
-        match find_table(&self.text).filter(|_| !revealer.is_json) {
+        match find_table(&self.text, self.is_table).filter(|_| !revealer.is_json) {
             Some((separator, start)) => {
                 output += &self.text[..start];
                 for (text, row) in rows(&self.text[start..], separator).flatten() {
@@ -85,9 +91,9 @@ fn rows(text: &str, separator: char) -> impl Iterator<Item = Option<(&str, Row)>
     })
 }
 
-/// Returns the separator and the offset of the header, if `text` is a table: a header without a token, and rows of its
-/// width. Prose has one column too, so such a table must have nothing but tokens.
-fn find_table(text: &str) -> Option<(char, usize)> {
+/// Returns the separator and the offset of the first row, if `text` is a table. Unless that is known, all rows but a footer
+/// must have the same width, and a token must be a whole cell, which it rarely is in prose.
+fn find_table(text: &str, is_table: Option<bool>) -> Option<(char, usize)> {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::RevealBreaksTable.on() {
         return None;
@@ -95,18 +101,23 @@ fn find_table(text: &str) -> Option<(char, usize)> {
     let declared = declared_separator(text);
     let start = declared.map_or(0, |(_, length)| length);
     let width = |separator: char| {
-        let mut rows = rows(&text[start..], separator);
+        let rows =
+            rows(&text[start..], separator).filter(|row| row.as_ref().is_none_or(|(text, _)| !text.trim().is_empty()));
+        let (mut widths, mut has_token_cell) = (BTreeMap::new(), false);
+        for row in rows {
+            let (_, row) = row?;
+            *widths.entry(row.cells.len()).or_insert(0_usize) += 1;
+            has_token_cell |= row
+                .cells
+                .iter()
+                .any(|cell| find_tokens(&cell.text).next() == Some(0..cell.text.len()));
+        }
+        let row_count: usize = widths.values().sum();
+        let (width, count) = widths.into_iter().max_by_key(|(width, count)| (*count, *width))?;
         // A table in Markdown begins with its separator, and has no quoting.
-        let (_, header) = rows
-            .next()?
-            .filter(|(text, _)| find_tokens(text).next().is_none() && !text.starts_with('|'))?;
-        let width = header.cells.len();
-        let fits = |(text, row): (&str, Row)| match row.cells.as_slice() {
-            _ if text.trim().is_empty() => true,
-            [cell] if width == 1 => cell.text.is_empty() || find_tokens(&cell.text).next() == Some(0..cell.text.len()),
-            cells => cells.len() == width,
-        };
-        rows.all(|row| row.is_some_and(fits)).then_some((width, separator))
+        let looks_like_table =
+            has_token_cell && count >= 2 && count + usize::from(width > 1) >= row_count && !text.starts_with('|');
+        is_table.unwrap_or(looks_like_table).then_some((width, separator))
     };
     let separators = declared.map_or(SEPARATORS.to_vec(), |(separator, _)| vec![separator]);
     let (_, separator) = separators

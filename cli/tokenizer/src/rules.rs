@@ -301,9 +301,10 @@ impl Rules {
         self.for_column(name).is_some_and(|rule| rule.names_person())
     }
 
-    /// Returns whether the objects of this type are people.
-    pub(crate) fn describe_person(&self, type_name: &str) -> bool {
-        self.name_person(&format!("{type_name}.id"))
+    /// Returns whether the rules name the types whose objects are people, and this is not one of them.
+    pub(crate) fn describe_only_other_types(&self, type_name: &str) -> bool {
+        let names_type = |rule: &Rule| rule.names_person() && rule.field.to_ascii_lowercase().ends_with(".id");
+        self.iter().any(names_type) && !self.name_person(&format!("{type_name}.id"))
     }
 
     pub(crate) fn have_kind(&self, kind: Kind) -> bool {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::LINK_PARAMETER;
+use crate::dates::Shift;
 use crate::document::{Field, MemberName, Part};
 use crate::fhir::{Reference, rewrite_query};
 use crate::json::{Scalar, Value};
@@ -12,6 +13,11 @@ use crate::notices::NoticeKind;
 use crate::numbers::digits_of;
 use crate::rules::{Kind, PersonForm};
 use crate::tokenizer::{Lookups, StandIn, StandInKind, Tokenizer};
+
+/// The words in the names of the dates at which something begins.
+const BEGINNINGS: [&str; 6] = ["start", "onset", "begin", "admi", "from", "since"];
+/// The number of fields before and after a date among which those of its record are looked for.
+const NEIGHBOURS: usize = 100;
 
 /// The error for a record whose person's key is not available. The nearest enclosing array or map loses its item.
 pub(crate) struct MissingKey;
@@ -27,13 +33,13 @@ pub(crate) struct StandInWriter<'a> {
     pub(crate) replacement_count: usize,
 }
 
-impl StandInWriter<'_> {
+impl<'a> StandInWriter<'a> {
     /// Returns the output for `part`, or `None` if nothing of it remains.
     pub(crate) fn render(&mut self, part: &Part) -> Result<Option<Value>, MissingKey> {
         Ok(match part {
             Part::Removed => None,
             Part::Empty(value) => Some(value.clone()),
-            Part::Field(position) => self.fields.get(*position).and_then(|field| self.render_field(field)),
+            Part::Field(position) => self.render_field(*position),
             Part::Record(people, record) => {
                 for person in people {
                     self.people.get(*person).and_then(Option::as_ref).ok_or(MissingKey)?;
@@ -47,13 +53,20 @@ impl StandInWriter<'_> {
                 Some(Value::Array(cells.collect::<Result<_, _>>()?))
             }
             Part::Array { items, is_fhir } => {
-                let (mut values, mut has_lost_record) = (Vec::with_capacity(items.len()), false);
+                let mut values = Vec::with_capacity(items.len());
+                let (mut has_value, mut has_lost_record) = (false, false);
                 for item in items {
                     match self.render_item(item) {
-                        Ok(value) => values.extend(value),
+                        Ok(Some(value)) => {
+                            has_value = true;
+                            values.push(value);
+                        }
+                        // The items may pair with those of another array.
+                        Ok(None) => values.extend((!is_fhir).then_some(Value::Null)),
                         Err(MissingKey) => has_lost_record = true,
                     }
                 }
+                values.retain(|_| has_value);
                 // A page whose records were all left out keeps its list, but FHIR forbids empty arrays.
                 (has_lost_record && !is_fhir || !values.is_empty()).then_some(Value::Array(values))
             }
@@ -90,8 +103,16 @@ impl StandInWriter<'_> {
             .inspect_err(|MissingKey| self.stand_ins.truncate(count_before))
     }
 
-    fn render_field(&mut self, field: &Field) -> Option<Value> {
-        let result = self.stand_in(field);
+    fn render_field(&mut self, position: usize) -> Option<Value> {
+        let field = self.fields.get(position)?;
+        let result = match self.first_date_within(position) {
+            Some(other) => {
+                let length = field.value.canonical().len();
+                self.stand_in(other)
+                    .map(|date| Scalar::Text(date.as_str().chars().take(length).collect()))
+            }
+            None => self.stand_in(field),
+        };
         // FHIR has only one date format, so its rules cannot have the wrong one.
         if matches!(field.kind, Kind::Date(_) | Kind::Number) && !field.is_fhir {
             let all_counts = &mut self.tokenizer.form_counts;
@@ -109,6 +130,31 @@ impl StandInWriter<'_> {
             self.tokenizer.notices.add_removed(&field.rule.field);
         };
         result.map(Value::Scalar).map_err(notice).ok()
+    }
+
+    /// If the field at `position` is the year or the month in which something began, returns the record's first date in
+    /// that period. The beginning moves with that date, so that it does not follow the end.
+    fn first_date_within(&self, position: usize) -> Option<&'a Field> {
+        let is_event = |field: &&Field| field.kind == Kind::Date(Shift::Earlier) && field.rule.date_format.is_none();
+        let field = self.fields.get(position).filter(is_event)?;
+        let period = Some(field.value.canonical()).filter(|text| matches!(text.len(), 4 | 7))?;
+        let name = field.rule.field.to_ascii_lowercase();
+        if self.tokenizer.keys.version() == KeyVersion::One || !BEGINNINGS.iter().any(|word| name.contains(word)) {
+            return None;
+        }
+        let neighbours = self
+            .fields
+            .iter()
+            .skip(position.saturating_sub(NEIGHBOURS))
+            .take(2 * NEIGHBOURS);
+        let is_within = |other: &&Field| {
+            let rest = other.value.canonical().strip_prefix(period);
+            other.person == field.person && rest.is_some_and(|rest| rest.starts_with('-'))
+        };
+        neighbours
+            .filter(is_event)
+            .filter(is_within)
+            .min_by_key(|other| other.value.canonical())
     }
 
     fn stand_in(&mut self, field: &Field) -> Result<Scalar, NoticeKind> {
@@ -248,7 +294,7 @@ impl StandInWriter<'_> {
             let token = match (reference.prefix, &field.referenced_patient) {
                 ("urn:uuid:", _) => return Some(self.tokenizer.keys.uuid(reference.id)),
                 ("urn:oid:", _) => return Some(self.tokenizer.keys.oid(reference.id)),
-                (_, Some(id)) => self.person_token(id, person),
+                (_, Some(id)) => self.patient_id(id, person)?,
                 (_, None) if reference.leads_to_public_type() => self.identifier(reference.id, StandInKind::PublicId),
                 (_, None) => self.identifier(reference.id, StandInKind::Token),
             };
@@ -267,6 +313,15 @@ impl StandInWriter<'_> {
                 let shown = shown.unwrap_or_else(|| self.identifier(query, StandInKind::Token));
                 Some(format!("{resource_type}?{shown}"))
             }
+        }
+    }
+
+    /// Returns what the id of a FHIR patient becomes in that patient's own resource.
+    fn patient_id(&mut self, id: &str, person: Option<&Arc<Person>>) -> Option<String> {
+        match self.tokenizer.rules.for_column("Patient.id").map(|rule| rule.kind) {
+            Some(Kind::Person(PersonForm::Keep)) => Some(id.to_owned()),
+            Some(kind @ Kind::Person(_)) => self.token_or_number(kind, id, person),
+            _ => Some(self.person_token(id, person)),
         }
     }
 

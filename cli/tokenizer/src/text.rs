@@ -12,6 +12,18 @@ use crate::keys::{Person, find_tokens};
 use crate::patterns::is_part_of_other_value;
 use crate::rules::Kind;
 
+/// The letters that Unicode does not decompose, as people type them without accents.
+const STROKED_LETTERS: [(char, &str); 8] = [
+    ('ł', "l"),
+    ('ø', "o"),
+    ('đ', "d"),
+    ('ð', "d"),
+    ('ħ', "h"),
+    ('æ', "ae"),
+    ('œ', "oe"),
+    ('þ', "th"),
+];
+
 /// A part of a text that must be replaced.
 pub(crate) struct Finding {
     pub(crate) range: Range<usize>,
@@ -95,7 +107,12 @@ fn fold_each(text: &str, mut emit: impl FnMut(char, usize)) {
                 // Upper case comes first, because it turns ß into SS.
                 let letters = part.to_uppercase().flat_map(char::to_lowercase);
                 let letters = letters.filter(|letter| !matches!(letter, '\u{300}'..='\u{36f}'));
-                letters.for_each(|letter| emit(letter, offset));
+                letters.for_each(
+                    |letter| match STROKED_LETTERS.iter().find(|(stroked, _)| *stroked == letter) {
+                        Some((_, plain)) => plain.chars().for_each(|letter| emit(letter, offset)),
+                        None => emit(letter, offset),
+                    },
+                );
             }),
         }
         follows_space = is_space;

@@ -194,6 +194,7 @@ impl Tokenizer {
         // A note can precede the name, so all values are remembered first.
         if self.serves_prompts || self.rules.have_free_text() {
             self.remember_values(&document.fields, &people);
+            self.remember_removed_values(&document.removed_values, &people);
         }
         let mut writer = StandInWriter {
             fields: &document.fields,
@@ -253,6 +254,22 @@ impl Tokenizer {
                 (None, _) => continue,
             };
             self.known_values.remember(token, person, values.into_iter());
+        }
+    }
+
+    fn remember_removed_values(&mut self, values: &[(usize, Kind, String)], people: &[Option<Arc<Person>>]) {
+        for values in values.chunk_by(|first, second| first.0 == second.0) {
+            let Some(person) = values.first().and_then(|(person, ..)| people.get(*person)?.as_ref()) else {
+                continue;
+            };
+            let class_of = |kind| match kind {
+                Kind::Name => ValueClass::Display,
+                Kind::Number => ValueClass::Number,
+                Kind::Date(_) => ValueClass::Birthday,
+                _ => ValueClass::Alias,
+            };
+            let values = values.iter().map(|(_, kind, value)| (class_of(*kind), value.as_str()));
+            self.known_values.remember(person.token(), Some(person), values);
         }
     }
 

@@ -184,6 +184,10 @@ fn with_stored_people_a_resource_whose_patient_is_missing_is_left_out() {
                 json!({"resourceType": "Appointment", "status": "booked", "meta": subset}),
                 false,
             ),
+            (
+                json!({"resourceType": "Task", "for": {"identifier": {"value": "2"}}}),
+                false,
+            ),
             (json!({"resourceType": "Patient", "gender": "male"}), false),
             (
                 json!({"resourceType": "Task", "for": {"reference": "Patient/2"}}),

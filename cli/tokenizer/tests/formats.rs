@@ -86,6 +86,13 @@ fn input_that_could_be_misread_is_refused() {
         (b"id,name,ward\n1,a,\"b\n2,Smith,c\n", Error::MisplacedQuote(2)),
         (b"id,name,ward\n1,a,\"b\n2,\"Smith\",c\n", Error::MisplacedQuote(2)),
         (b"1,Smith,b\n", Error::NoHeader),
+        (b"id,name,ward\n1,a,b\nid,name,dob,ward\n", wrong_count(3, 4)),
+        (
+            b"id,name,ward\n1,a,b\nPatientID,Ward,Full Name\n",
+            Error::OtherHeader(3),
+        ),
+        (b"id\tname\tward\n1\ta\t\"b\n2\tSmith\tc\"\n", Error::MisplacedQuote(2)),
+        (b"id,name\n1,\x8d\xb2\x93\xa1\n", Error::UnknownEncoding),
         (b"id,name\n1,Zo\xc3\xab\n2,Zo\xeb\n", Error::MixedEncodings("UTF-8")),
         (b"{\"id\":1}\n{\"name\":\"Smith}\n{\"id\":3}\n", Error::InvalidJson(2)),
         (b"{\"id\":1}\nSmith", Error::InvalidJson(2)),

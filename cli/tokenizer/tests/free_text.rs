@@ -238,3 +238,12 @@ fn the_names_of_members_and_the_variables_of_a_prompt_are_text_too() {
         "{rewritten}"
     );
 }
+
+#[test]
+fn a_note_loses_removed_names_and_names_without_their_accents() {
+    let record = json!({"id": 1, "name": "Łukasz", "last_name": "Müller", "drug": {"title": "Aspirin"}, "note": "Lukasz Muller takes Aspirin"});
+    assert_eq!(
+        blank(Run::new(RULES).json(&record)["note"].as_str().unwrap()),
+        "_ _ takes Aspirin"
+    );
+}

@@ -330,3 +330,40 @@ fn a_short_name_is_an_echo_only_for_its_request_or_if_that_could_store_it() {
         assert_eq!(hide(), json!({"low": later}).to_string());
     }
 }
+
+#[test]
+fn the_id_of_a_visit_is_never_taken_for_its_person() {
+    let mut run = Run::with_rules(rules("id=person keep; patient=person keep; day=date; mail=id"), true);
+    run.release("1");
+    let visits = json!([{"id": 2, "day": "2026-03-01"}, {"id": 3, "day": "2026-03-01"}]);
+    let shown = run.json(&json!({"id": 1, "visits": visits}))["visits"].take();
+    assert!(
+        shown[0]["day"].is_string() && shown[0]["day"] == shown[1]["day"],
+        "{shown}"
+    );
+    assert_eq!(run.hide("id,patient\n1,\n1,NA\n"), "id,patient\n");
+    for record in [
+        json!({"mail": "a@b.org", "tags": []}),
+        json!({"mail": "a@b.org", "people": [{"id": 2}]}),
+    ] {
+        assert_eq!(run.hide(&record.to_string()), "");
+    }
+}
+
+#[test]
+fn items_keep_their_positions_and_a_partial_beginning_does_not_follow_its_end() {
+    let mut run = Run::with_keys(
+        rules("id=person; days=date; onset=date; end=date; mail=id"),
+        false,
+        KeyVersion::Two,
+    );
+    let shown = run.json(&json!({"id": 12345, "days": ["x", "2026-03-01"], "mail": "NULL"}));
+    assert_eq!(
+        (&shown["days"], &shown["mail"]),
+        (&json!([null, "2025-05-27"]), &json!("NULL"))
+    );
+    assert_eq!(
+        run.json(&json!({"id": 12345, "onset": "2026-03", "end": "2026-03-01"}))["onset"],
+        "2025-05"
+    );
+}

@@ -90,7 +90,7 @@ fn parse_element(word: &'static str) -> Option<(&'static str, Element)> {
 fn kind_named(name: &str) -> Option<Kind> {
     match name {
         "instant" => Some(Kind::Date(Shift::Earlier)),
-        "start" => Some(Kind::Date(Shift::Start)),
+
         "label" => Some(Kind::Label),
         "term" => Some(Kind::Term),
         "canonical" => Some(Kind::Canonical),

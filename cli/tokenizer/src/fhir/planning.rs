@@ -77,7 +77,7 @@ impl<'a> Planner<'a> {
         self.remember_patients(&resource);
         let subject_id = match self.find_patient(&resource, definition) {
             Some((id, is_inferred)) if !is_inferred || place.person.is_none() => {
-                place.fhir.has_inferred_person = is_inferred;
+                place.fhir.has_inferred_person = is_inferred || id.starts_with("urn:");
                 Some(id)
             }
             _ => None,
@@ -143,7 +143,12 @@ impl<'a> Planner<'a> {
     /// Remembers the patients that are contained in `resource`, or are its entries.
     fn remember_patients(&mut self, resource: &Value) {
         if let Some(Value::Array(entries)) = resource.member("entry") {
-            self.bundled_patients.extend(entries.iter().filter_map(bundled_patient));
+            let stores_people = self.keys.stores_people();
+            let url_and_id = |entry: &Value| {
+                let id = patient_id(entry.member("resource")?).or(new_patient_in(entry).filter(|_| !stores_people))?;
+                Some((text_of(entry, "fullUrl")?.to_owned(), id.to_owned()))
+            };
+            self.bundled_patients.extend(entries.iter().filter_map(url_and_id));
         }
         if let Some(Value::Array(contained)) = resource.member("contained") {
             let ids = contained.iter().filter_map(patient_id);
@@ -235,16 +240,13 @@ impl<'a> Planner<'a> {
 }
 
 impl FhirPlace {
-    /// Returns the member of `object` that another one repeats: the text of a concept that is also the name of its code,
-    /// or the start of a period that ends in the same year or month.
+    /// Returns the member of `object` that another one repeats: the text of a concept that is also the name of its code.
     pub(crate) fn confirmed_member(object: &Value) -> Option<&'static str> {
-        if let (Some(text), Some(Value::Array(codings))) = (text_of(object, "text"), object.member("coding")) {
-            let is_same = |coding| text_of(coding, "display").is_some_and(|display| display.eq_ignore_ascii_case(text));
-            return codings.iter().any(is_same).then_some("text");
-        }
-        text_of(object, "end")?
-            .starts_with(text_of(object, "start")?)
-            .then_some("start")
+        let (text, Value::Array(codings)) = (text_of(object, "text")?, object.member("coding")?) else {
+            return None;
+        };
+        let is_same = |coding| text_of(coding, "display").is_some_and(|display| display.eq_ignore_ascii_case(text));
+        codings.iter().any(is_same).then_some("text")
     }
 
     /// Returns the kind that a value of `kind` has at this place. It may reduce a date to its year.
@@ -260,7 +262,7 @@ impl FhirPlace {
                 *value = Scalar::Text(value.as_str().chars().take_while(char::is_ascii_digit).collect());
                 Kind::Keep
             }
-            Kind::Date(Shift::Start) if !self.is_confirmed => Kind::Date(Shift::Earlier),
+
             _ => kind,
         }
     }
@@ -280,7 +282,9 @@ fn hides_its_patient(resource: &Value, definition: Option<&Definition>) -> bool 
         return match text_of(resource, "resourceType") {
             Some("Patient") => patient_id(resource).is_none(),
             Some("Bundle" | "Practitioner" | "PractitionerRole" | "Location") => false,
-            _ => definition.is_some_and(|type_| type_.has_subject || !type_.is_public && is_subset(resource)),
+            _ => definition.is_some_and(|type_| {
+                type_.has_subject || !type_.is_public && (is_subset(resource) || has_unresolved_patient("", resource))
+            }),
         };
     };
     let could_be_patient = |subject: &Value| {
@@ -291,6 +295,28 @@ fn hides_its_patient(resource: &Value, definition: Option<&Definition>) -> bool 
         _ if definition.is_some_and(|definition| definition.is_public) => false,
         Value::Array(subjects) => subjects.iter().any(could_be_patient),
         subject => could_be_patient(subject),
+    }
+}
+
+/// Returns whether `value`, the member `name` of a resource, refers to somebody who may be a patient by other means than
+/// their id.
+fn has_unresolved_patient(name: &str, value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(|item| has_unresolved_patient(name, item)),
+        Value::Object(members) => {
+            let (reference, stated_type) = (text_of(value, "reference"), text_of(value, "type"));
+            let is_indirect = reference.map_or(value.member("identifier").is_some(), |text| text.starts_with("urn:"));
+            let may_be_patient = stated_type
+                .map_or(["for", "actor", "entity", "what", "target"].contains(&name), |type_| {
+                    type_ == "Patient"
+                });
+            reference.is_some_and(|text| text.contains("Patient?"))
+                || is_indirect && may_be_patient
+                || members
+                    .iter()
+                    .any(|(name, member)| has_unresolved_patient(name, member))
+        }
+        _ => false,
     }
 }
 
@@ -305,7 +331,9 @@ fn patient_id(resource: &Value) -> Option<&str> {
     id.filter(|_| text_of(resource, "resourceType") == Some("Patient"))
 }
 
-fn bundled_patient(entry: &Value) -> Option<(String, String)> {
-    let url = text_of(entry, "fullUrl")?;
-    Some((url.to_owned(), patient_id(entry.member("resource")?)?.to_owned()))
+/// Returns the URL of an entry whose resource is a patient without an id.
+pub(crate) fn new_patient_in(entry: &Value) -> Option<&str> {
+    let resource = entry.member("resource")?;
+    let is_new = text_of(resource, "resourceType") == Some("Patient") && resource.member("id").is_none();
+    text_of(entry, "fullUrl").filter(|url| is_new && url.starts_with("urn:") && url.len() <= ID_BYTES_MAX)
 }

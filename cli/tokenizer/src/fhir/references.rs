@@ -21,7 +21,12 @@ impl<'a> Reference<'a> {
             // The base of a URL has no user name and no query, which could hold values.
             crate::compile(r"^(?:(?:[A-Za-z0-9:/._~%$-]*/)?[A-Z][A-Za-z]+/|urn:uuid:|urn:oid:|#)$")
         });
-        let has_version = |(_, version): &(&str, &str)| version.parse::<u64>().is_ok();
+        let has_version = |(_, version): &(&str, &str)| {
+            !version.is_empty()
+                && version
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte))
+        };
         let (target, _) = text.rsplit_once("/_history/").filter(has_version).unwrap_or((text, ""));
         let prefix = target.trim_end_matches(|sign: char| sign.is_ascii_alphanumeric() || ".-".contains(sign));
         let id = &target[prefix.len()..];
