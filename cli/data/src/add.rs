@@ -76,6 +76,14 @@ pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), 
     let purpose = rule_set.purpose("add");
     let rules_path = rule_set.path("rules");
     let existing = match client.get(&rules_path, None, &purpose).await {
+        Err(error)
+            if error.code == Code::NotFound && add.samples.is_empty() && add.like.is_none() && add.rules.is_none() =>
+        {
+            return Err(
+                Error::new(Code::NotFound, format!("there is no rule set {rule_set} to change"))
+                    .next("symbolon list data shows all; to create it, pass a sample, --like or --rules"),
+            );
+        }
         Err(error) if error.code == Code::NotFound => None,
         Ok(_) if !add.replace => {
             let next = format!("symbolon edit {rules_path}, or add --replace");

@@ -13,7 +13,6 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::{Readers, Settings, new_file};
 use symbolon_client::audit::{PROOF_FORMAT, ProofFile, Wanted, prove};
 use symbolon_client::{AuditRange, Client, v1};
-use symbolon_tokenizer::PersonToken;
 use symbolon_wire::Code;
 
 use crate::RuleSet;
@@ -33,7 +32,7 @@ pub struct Erase {
     /// Write a proof that the nodes no longer release the person's key to this new file
     #[arg(long, value_name = "FILE")]
     proof: Option<PathBuf>,
-    /// Erase the person, and write the proof, even if no run has shown them
+    /// Erase the person, and write the proof, even if no run has stored anything for them
     #[arg(long)]
     unseen: bool,
     /// Do not ask for confirmation
@@ -58,10 +57,15 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
         companions.extend(Relation::SharedRecord.find(client, rule_set, *spelling).await?);
     }
     if !has_names {
-        check_unseen(erase, people.read(person).await.is_ok())?;
+        check_unseen(erase)?;
         say("warning: no name is stored for this person. Check the id: it can never be shown again afterwards");
     }
     say("note: ids that differ only in leading zeros, case or the grouping of digits count as the same person");
+    if erase.person.starts_with("TKN-") && erase.person.matches('-').count() > 1 {
+        say(
+            "warning: this erases the person whose record has that name, even if the name is a relative's or a doctor's",
+        );
+    }
     if !erase.yes {
         confirm(&format!("Erase {person} from {rule_set} permanently?"))?;
     }
@@ -84,7 +88,12 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
     say(&format!(
         "erased {person}. Running programs leave the person out within five minutes; tokenize existing copies again"
     ));
-    warn_about_companions(&people, rule_set, companions).await?;
+    // They cannot be erased on a guess, because one may be a doctor's.
+    for companion in companions.iter().filter(|companion| !spellings.contains(companion)) {
+        say(&format!(
+            "warning: this person's records also have another id. If that is the same person: symbolon data erase {rule_set} {companion}"
+        ));
+    }
     if let Some(path) = &erase.proof {
         let proofs = while_waiting("waiting for the proof", prove_refusals(client, &key_path, &purpose)).await?;
         let json = serde_json::to_vec_pretty(&proofs).map_err(|error| local(error.to_string()))?;
@@ -104,39 +113,20 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
 
 /// Fails if the erasure of an id without stored values would mislead: the id may be a stand-in, or a proof would hide
 /// that the rules take another field for the person.
-fn check_unseen(erase: &Erase, has_key: bool) -> Result<(), Error> {
+fn check_unseen(erase: &Erase) -> Result<(), Error> {
     let could_be_stand_in = erase.person.len() == 15 && erase.person.bytes().all(|byte| byte.is_ascii_digit());
-    if has_key || erase.unseen || erase.proof.is_none() && !could_be_stand_in {
+    if erase.unseen || erase.proof.is_none() && !could_be_stand_in {
         return Ok(());
     }
     Err(Error::new(
         Code::NotFound,
-        "nothing was erased, because no run has shown a person with this id",
+        "nothing was erased, because no run has stored anything for this id",
     )
     .because("it may be a stand-in, or the rules may take another field for the person")
     .next(format!(
         "check the id and {}; if both are right, add --unseen",
         erase.name.path("rules")
     )))
-}
-
-/// Names the other ids in the erased person's records. They cannot be erased on a guess, because one may be a doctor's.
-async fn warn_about_companions(
-    people: &People,
-    rule_set: &RuleSet,
-    companions: BTreeSet<PersonToken>,
-) -> Result<(), Error> {
-    for companion in companions {
-        match people.read(companion).await {
-            Err(error) if error.code == Code::NotFound => {}
-            Err(error) if error.code != Code::Denied => return Err(error),
-            _ => say(&format!(
-                "warning: this person's records have another person field, whose id is not erased. If that is the same \
-                 person: symbolon data erase {rule_set} {companion}"
-            )),
-        }
-    }
-    Ok(())
 }
 
 /// Returns the folder with a person's stored values, if `path` is where a rule set keeps that person's key.

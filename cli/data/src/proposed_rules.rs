@@ -14,6 +14,10 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules) -> Resu
         let person = choose_person(sample, &question, rules)?;
         sample.answer(&question, person.as_deref());
     }
+    if let Some(question) = sample.kinds_of_people_question() {
+        let person = choose_person(sample, &question, rules)?;
+        sample.answer(&question, person.as_deref());
+    }
     let earlier_rules = rules.clone();
     let has_kind = |kind: &str| earlier_rules.iter().any(|rule| rule.spelling == kind);
     let mut guesses = sample.guesses();

@@ -14,6 +14,7 @@ use symbolon_wire::Code;
 
 use crate::RuleSet;
 use crate::people::{CONCURRENT_PEOPLE, Decision, People};
+use crate::rule_set::bare_id;
 
 /// The width up to which ids with leading zeros are looked for.
 const PADDED_DIGITS_MAX: usize = 20;
@@ -125,7 +126,15 @@ pub(crate) async fn find_spellings(
 ) -> Result<Vec<PersonToken>, Error> {
     let (person, keys) = rule_set.find_person(client, name, purpose).await?;
     let mut people = match keys {
-        Some(keys) => spellings_of_id(client, rule_set, Scalar::Text(name.to_owned()).canonical(), &keys).await?,
+        Some(keys) => {
+            spellings_of_id(
+                client,
+                rule_set,
+                Scalar::Text(bare_id(name).to_owned()).canonical(),
+                &keys,
+            )
+            .await?
+        }
         None => vec![person],
     };
     let mut position = 0;

@@ -140,7 +140,10 @@ impl RuleSet {
         name: &str,
         purpose: &str,
     ) -> Result<(PersonToken, Option<Keys>), Error> {
-        let (name, keys) = (name.trim(), self.read_stored_keys(client, purpose).await);
+        let (name, keys) = (bare_id(name), self.read_stored_keys(client, purpose).await);
+        if name.is_empty() {
+            return Err(usage("the person's id is empty"));
+        }
         let Some((_, letters)) = name
             .split_at_checked(4)
             .filter(|(prefix, _)| prefix.eq_ignore_ascii_case("TKN-"))
@@ -170,6 +173,11 @@ impl RuleSet {
     }
 }
 
+/// Returns the id or the token in what the user has typed, which may be a FHIR reference.
+pub(crate) fn bare_id(name: &str) -> &str {
+    name.rsplit("Patient/").next().unwrap_or(name).trim()
+}
+
 /// Parses rules, including their `allow` patterns, or says what is wrong with them.
 pub(crate) fn parse_rules(bytes: &[u8]) -> Result<Rules, String> {
     let text = std::str::from_utf8(bytes).map_err(|_| "they are not UTF-8")?;
@@ -190,7 +198,7 @@ pub(crate) struct StoredKeys {
     pub(crate) stores_people: bool,
     key_version: KeyVersion,
     /// The version of the secret, or 0 if the keys are new.
-    version: u64,
+    pub(crate) version: u64,
 }
 
 impl StoredKeys {

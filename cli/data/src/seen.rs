@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 use clap::Args;
+use symbolon_audit::changes::{Change, Effect};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::settings::Settings;
@@ -92,7 +93,9 @@ impl PersonHistory {
                     .any(|folder| leaf.resource.starts_with(folder)))
         {
             self.releases.push(leaf);
-        } else if leaf.allowed && (is_erasure || PERMISSION_CHANGES.contains(&leaf.action.as_str())) {
+        } else if leaf.allowed
+            && (is_erasure || is_resumption(&leaf) || PERMISSION_CHANGES.contains(&leaf.action.as_str()))
+        {
             self.changes.push(leaf);
         }
     }
@@ -192,10 +195,14 @@ impl PersonHistory {
                 .partition_point(|change| change.state_index <= release.state_index),
         );
         let mut ends: Vec<(u64, &str)> = Vec::new();
-        for change in later {
+        let last_resumption = later
+            .iter()
+            .rposition(|change| concerns_reader(change) && is_resumption(change));
+        for (position, change) in later.iter().enumerate() {
             let cause = match change.action.as_str() {
                 "destroy" => "person erased",
                 "removeAgent" if concerns_reader(change) => "removed",
+                "suspendAgent" if Some(position) < last_resumption => continue,
                 "suspendAgent" if concerns_reader(change) && self.is_covered_by_suspension(&change.purpose) => {
                     "suspended"
                 }
@@ -257,6 +264,10 @@ fn reasons(leaf: &AuditLeaf) -> impl Iterator<Item = Reason<'_>> {
             Some(approver) => Some(Reason::Approver(approver)),
             None => line.strip_prefix("permit \"")?.split('"').next().map(Reason::Policy),
         })
+}
+
+fn is_resumption(leaf: &AuditLeaf) -> bool {
+    Change::of(leaf).is_some_and(|change| matches!(change.effect(), Effect::AgentChanged(update) if update.is_resumed))
 }
 
 fn signers(change: &AuditLeaf) -> impl Iterator<Item = &str> {

@@ -12,7 +12,7 @@ use symbolon_cli_common::output::printable;
 use symbolon_client::{Client, Rights};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    Document, FormCounts, IssuedStandIns, KeyVersion, Keys, Lookups, NoticeKind, Outcome, RecordReader, Rules, StandIn,
+    Document, FormCounts, IssuedStandIns, KeyVersion, Lookups, NoticeKind, Outcome, RecordReader, Rules, StandIn,
     TEXT_BYTES_MAX, Tokenizer, prompt, unescape,
 };
 use symbolon_wire::Code;
@@ -20,6 +20,7 @@ use symbolon_wire::codes::Exit;
 
 use crate::people::{DECISION_LIFETIME, People};
 use crate::related_ids::Ids;
+use crate::rule_set::StoredKeys;
 use crate::{Finder, Origin, RuleSet, SharedStandIns, named_people};
 
 /// The settings of a [`Session`].
@@ -41,6 +42,7 @@ pub struct Session {
     client: Client,
     options: SessionOptions,
     tokenizer: Mutex<Tokenizer>,
+    first_keys_version: u64,
     people: People,
     /// The stand-ins of each API and server. They all turn back those of prompts.
     all_stand_ins: Mutex<Vec<SharedStandIns>>,
@@ -73,7 +75,7 @@ pub(crate) fn refused(input: &str, error: &symbolon_tokenizer::Error) -> Error {
     usage(format!("{input} was refused: {error}"))
 }
 
-async fn load(rule_set: &RuleSet, client: &Client, options: &SessionOptions) -> Result<(Rules, Keys), Error> {
+async fn load(rule_set: &RuleSet, client: &Client, options: &SessionOptions) -> Result<(Rules, StoredKeys), Error> {
     let purpose = rule_set.purpose(&options.purpose);
     let (rules, keys) = tokio::join!(
         rule_set.read_rules(client, &purpose),
@@ -85,7 +87,7 @@ async fn load(rule_set: &RuleSet, client: &Client, options: &SessionOptions) -> 
             usage(format!("the rules of {rule_set} need a program that finds names")).next("add --finder PROGRAM"),
         );
     }
-    Ok((rules, keys?.into_keys()))
+    Ok((rules, keys?))
 }
 
 impl Session {
@@ -93,7 +95,8 @@ impl Session {
     pub async fn open(rule_set: &RuleSet, client: &Client, options: SessionOptions) -> Result<Self, Error> {
         let (rules, keys) = load(rule_set, client, &options).await?;
         Ok(Self {
-            tokenizer: Mutex::new(Tokenizer::new(rules, keys, options.serves_prompts)),
+            first_keys_version: keys.version,
+            tokenizer: Mutex::new(Tokenizer::new(rules, keys.into_keys(), options.serves_prompts)),
             people: People::new(client.clone(), rule_set.clone(), rule_set.purpose(&options.purpose)),
             all_stand_ins: Mutex::default(),
             rule_set: rule_set.clone(),
@@ -182,8 +185,12 @@ impl Session {
                 let time_left = offline_limit.saturating_sub(confirmed_at.elapsed()).max(interval);
                 let result = tokio::time::timeout(time_left, load(&self.rule_set, &self.client, &self.options)).await;
                 match result.unwrap_or_else(|_| Err(Error::new(Code::Timeout, "no node answers"))) {
+                    // A file with the stand-ins of two keys would not join with itself.
+                    Ok((_, keys)) if !self.options.serves_prompts && keys.version != self.first_keys_version => {
+                        self.set_blocked(Some(Error::new(Code::Conflict, "its keys have changed; start again")));
+                    }
                     Ok((rules, keys)) => {
-                        self.tokenizer.lock().update(rules, keys);
+                        self.tokenizer.lock().update(rules, keys.into_keys());
                         self.set_blocked(None);
                         confirmed_at = Instant::now();
                     }

@@ -239,7 +239,6 @@ pub(crate) fn declared_separator(text: &str) -> Option<(char, usize)> {
 impl Table {
     /// Returns whether `cells` are a header, as in exports that were concatenated.
     pub(crate) fn is_header(&self, cells: &[Cell], score: &dyn Fn(&str) -> usize) -> bool {
-        let starts_with_digit = |cell: &Cell| cell.text.starts_with(|sign: char| sign.is_ascii_digit());
         // A long cell is no heading, and one such as `1` can be a value too.
         let is_heading = |cell: &&Cell| {
             cell.text.len() <= self.heading_bytes_max
@@ -247,8 +246,8 @@ impl Table {
                 && self.columns_by_heading.contains_key(&normalize(&cell.text))
         };
         let heading_count = cells.iter().filter(is_heading).count();
-        let has_digits = cells.iter().any(starts_with_digit);
-        if heading_count == 0 && (has_digits || cells.iter().any(|cell| cell.text.contains(char::is_numeric))) {
+        let has_digits = cells.iter().any(|cell| cell.text.contains(char::is_numeric));
+        if heading_count == 0 && has_digits {
             return false;
         }
         if cells
@@ -260,8 +259,16 @@ impl Table {
         let is_known =
             |cell: &&Cell| is_heading(cell) || score(&cell.text).max(header_score(&cell.text)) >= KNOWN_COLUMN_SCORE;
         let known_count = cells.iter().filter(is_known).count();
-        // One or two values can equal a heading, as `status` does in a column that names a changed field.
-        known_count >= 2 && (2 * known_count > cells.len() || !has_digits && heading_count >= 2)
+        // Values can equal headings, as `status` does in a column that names a changed field. But nearly all rows have digits.
+        match has_digits {
+            true => heading_count >= 2 && 2 * known_count > cells.len(),
+            false => {
+                let repeats_heading =
+                    |(cell, heading): (&Cell, &String)| is_heading(&cell) && normalize(&cell.text) == *heading;
+                known_count >= 2 && (2 * known_count > cells.len() || heading_count >= 2)
+                    || cells.iter().zip(&self.headings).any(repeats_heading)
+            }
+        }
     }
 
     /// Returns whether a quoted cell seems to hold whole rows. Databases write tabs and bars without any quoting, so their
@@ -299,8 +306,12 @@ impl Table {
         let start = output.len();
         for (position, (value, was_quoted)) in values.iter().zip(were_quoted).enumerate() {
             output.extend((position > 0).then_some(self.separator));
-            if let Value::Scalar(scalar) = value {
-                write_cell(scalar.as_str(), *was_quoted, self.separator, output);
+            let Value::Scalar(scalar) = value else { continue };
+            let text = scalar.as_str();
+            // Where the input has a quotation mark as an ordinary character, its reader expects the same of the output.
+            match !was_quoted && text.contains('"') && !text.contains([self.separator, '\r', '\n']) {
+                true => output.push_str(text),
+                false => write_cell(text, *was_quoted, self.separator, output),
             }
         }
         // Readers skip an empty line.

@@ -58,9 +58,9 @@ pub(crate) fn is_number(text: &str) -> bool {
 /// A JSON value. It has no `Debug`, because it may hold personal data.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Value {
-    /// `null`, or a value that cannot be read, such as a string with half a character.
+    /// `null`.
     Null,
-    /// An object of Python that has no form in JSON.
+    /// A string with half a character, or an object of Python that has no form in JSON.
     Unreadable,
     /// A string, a number or a boolean.
     Scalar(Scalar),
@@ -79,7 +79,8 @@ impl Value {
     fn from_raw(raw: &RawValue, depth: usize) -> Result<Self, Error> {
         let child = |raw| Self::from_raw(raw, depth + 1);
         Ok(match Node::of(raw, depth)? {
-            Node::Null | Node::InvalidString => Self::Null,
+            Node::Null => Self::Null,
+            Node::InvalidString => Self::Unreadable,
             Node::Scalar(scalar) => Self::Scalar(scalar),
             // Exact capacities matter for a document with many small arrays or objects.
             Node::Array(items) => {

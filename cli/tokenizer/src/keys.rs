@@ -51,10 +51,14 @@ fn with_letters(mut text: String, digest: [u8; 32], count: usize) -> String {
 
 /// Returns the ranges of everything in `text` that looks like a data token, including tokens with mistakes.
 pub fn find_tokens(text: &str) -> impl Iterator<Item = Range<usize>> {
-    static TOKEN: LazyLock<Regex> =
-        LazyLock::new(|| crate::compile(r"TKN-[A-Za-z0-9]{8,24}(?:-[A-Za-z0-9]{6}(?-u:\b))?"));
+    static TOKEN: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"TKN-[A-Za-z0-9]{8,24}(?:-[A-Za-z0-9]{6})?"));
     let matches = text.contains(PREFIX).then(|| TOKEN.find_iter(text));
-    matches.into_iter().flatten().map(|token| token.range())
+    matches.into_iter().flatten().map(|token| {
+        // In `TKN-…-related`, the six letters only begin a word.
+        let is_word = token.as_str().matches('-').count() > 1
+            && text[token.end()..].starts_with(|sign: char| sign.is_ascii_alphabetic());
+        token.start()..token.end() - (1 + ALIAS_LETTERS) * usize::from(is_word)
+    })
 }
 
 /// Returns a number with 15 digits, which every JSON parser reads exactly.

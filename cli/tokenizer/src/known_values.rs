@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::keys::{Person, PersonToken};
 use crate::numbers::digits_of;
+use crate::person_ids::is_person_id;
 use crate::recent::Recent;
 use crate::rules::Kind;
 use crate::text::{Finding, FoldedText, Replacement, fold, is_unspaced, words};
@@ -27,8 +28,10 @@ const NAME_WORDS_MAX: usize = 8;
 const BARE_DIGITS_MIN: usize = 9;
 /// The number of changed people from which it is cheaper to start the search for everyone's values again.
 const CHANGED_PEOPLE_MAX: usize = 20_000;
-/// The words in the `display` of a reference to a patient that are no names.
-const TITLES: [&str; 6] = ["mr", "mrs", "ms", "dr", "patient", "the"];
+/// The words in a name that say nothing about who has it, and that have medical meanings too.
+const TITLES: [&str; 13] = [
+    "mr", "mrs", "ms", "miss", "dr", "prof", "md", "jr", "sr", "ii", "iii", "iv", "patient",
+];
 
 /// The class of a remembered value. Each class has its own limit, so that many ids cannot displace a name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -186,7 +189,7 @@ impl KnownValues {
     pub(crate) fn has_name(&self, person: PersonToken) -> bool {
         self.people
             .get(&person)
-            .is_some_and(|known| known.names().next().is_some())
+            .is_some_and(|known| known.names().any(is_person_id))
     }
 
     /// Finds one person's values, and each word of their names. In the `kind` of a term, one word alone does not count.
@@ -220,7 +223,7 @@ impl KnownValues {
             }
         }
         for (class, value) in &known.values {
-            let is_name = |word: &&str| *class == ValueClass::Name || !TITLES.contains(word);
+            let is_name = |word: &&str| !TITLES.contains(word);
             if matches!(class, ValueClass::Name | ValueClass::Display) {
                 words(value)
                     .filter(is_name)

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use crate::dates::Shift;
 use crate::document::{Field, Part};
 use crate::json::Value;
+use crate::keys::KeyVersion;
 use crate::notices::NoticeKind;
 use crate::person_ids::{is_person_id, is_rounded};
 use crate::planner::{Place, Planner, type_name};
-use crate::proposal::personal_kind;
+use crate::proposal::{personal_kind, precedes_person};
 use crate::rules::{Kind, Rule, normalize};
 
 /// The words in the names of the ids that belong to a response, and not to a record.
@@ -22,8 +23,8 @@ type Member<'v, 'r> = (&'v str, Option<&'r Arc<Rule>>, &'v Value);
 pub(crate) struct Owners {
     /// The person whose key makes the stand-ins, and then those of any other person fields.
     pub(crate) people: Vec<usize>,
-    /// The position of the field `id`, if it yields to another person field.
-    pub(crate) record_id: Option<usize>,
+    /// Whether the fields called `id` yield to another person field.
+    pub(crate) has_record_ids: bool,
 }
 
 impl Planner<'_> {
@@ -42,10 +43,12 @@ impl Planner<'_> {
         members: impl Iterator<Item = Member<'v, 'r>>,
         is_owned: bool,
     ) -> Option<Owners> {
-        let (mut named, mut own_id, mut describes_person) = (Vec::new(), None, false);
-        for (position, (name, rule, value)) in members.enumerate() {
+        let (mut named, mut own_ids, mut inner_ids, mut describes_person) = (Vec::new(), Vec::new(), Vec::new(), false);
+        for (name, rule, value) in members {
             let Some(rule) = rule else { continue };
-            describes_person |= matches!(rule.kind, Kind::Name | Kind::Date(Shift::Birthday));
+            // Earlier releases took every object with a name for a person, and its tokens depend on that.
+            describes_person |= rule.kind == Kind::Date(Shift::Birthday)
+                || rule.kind == Kind::Name && self.keys.version() == KeyVersion::One;
             let id = match value {
                 _ if !rule.names_person() => continue,
                 Value::Scalar(id) => id.canonical(),
@@ -56,18 +59,21 @@ impl Planner<'_> {
                 self.leave_out(NoticeKind::Unidentified, &rule.field);
                 return None;
             }
-            match name.trim().eq_ignore_ascii_case("id") && own_id.is_none() {
-                true => own_id = Some((position, id, rule)),
+            // The plain rule `id` also matches the ids of the things inside a record, and columns such as `room.id`.
+            let is_plain = is_named_id(&rule.field);
+            match is_named_id(name) {
+                true => own_ids.push((id, rule)),
+                false if is_plain && !precedes_person(name) => inner_ids.push((id, rule)),
                 false => named.push((id, rule)),
             }
         }
-        let mut owners = Owners::default();
-        match own_id {
-            Some((position, ..)) if !named.is_empty() => owners.record_id = Some(position),
-            // The plain rule `id` also matches the ids of the things inside a record.
-            Some((_, _, rule)) if is_owned && !describes_person && normalize(&rule.field) == "id" => {}
-            Some((_, id, rule)) => named.push((id, rule)),
-            None => {}
+        let mut owners = Owners {
+            people: Vec::new(),
+            has_record_ids: !named.is_empty(),
+        };
+        if named.is_empty() {
+            named = if own_ids.is_empty() { inner_ids } else { own_ids };
+            named.retain(|(_, rule)| !is_owned || describes_person || !is_named_id(&rule.field));
         }
         named.retain(|(id, _)| is_person_id(id));
         let Some(((first_id, _), others)) = named.split_first() else {
@@ -158,4 +164,10 @@ impl Planner<'_> {
             Value::Null | Value::Unreadable => {}
         }
     }
+}
+
+/// Returns whether `name` is `id`, with any punctuation.
+pub(crate) fn is_named_id(name: &str) -> bool {
+    name.trim_matches(|sign: char| !sign.is_alphanumeric())
+        .eq_ignore_ascii_case("id")
 }

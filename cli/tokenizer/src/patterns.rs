@@ -15,7 +15,7 @@ const UUID_BYTES: usize = 36;
 /// A function that tells an identifier from other numbers of the same form.
 type Check = fn(&str) -> bool;
 
-const NUMBER_FORMS: [(&str, Check); 9] = [
+const NUMBER_FORMS: [(&str, Check); 11] = [
     (r"\b\d{4}(?:[ -]\d{4}){3}[ -]\d{3}", is_card),
     (r"\b\d{4}(?:[ -]\d{4}){3}", is_card),
     (r"\b\d{4}[ -]\d{6}[ -]\d{4,5}", is_card),
@@ -29,6 +29,8 @@ const NUMBER_FORMS: [(&str, Check); 9] = [
     // Social security numbers.
     (r"\b\d{3}[ -]\d{2}[ -]\d{4}", |_| true),
     // National phone numbers.
+    (r"(?:\(0\d{1,3}\) ?|\b0[2-9] )\d{3,4}[ -]\d{4}", |_| true),
+    (r"\b0[1-9](?:[ .]\d\d){4}", |text| !text.split([' ', '.']).is_sorted()),
     (r"\b0\d{2,4}[ /-]\d{5,8}", |_| true),
     (r"\b0\d{2,4}[ /-]\d{3,4}[ -]\d{3,4}", |text| !is_list_of_times(text)),
 ];
@@ -44,7 +46,7 @@ pub(crate) fn find_patterns(text: &str) -> Vec<Finding> {
         crate::compile(r"[A-Za-z0-9À-ɏ_][A-Za-z0-9À-ɏ_.%+'-]*@(?:[A-Za-z0-9À-ɏ-]+\.)+[A-Za-zÀ-ɏ][A-Za-z0-9À-ɏ-]*")
     });
     static ANY_NUMBER: LazyLock<Regex> = LazyLock::new(|| compile_form(&NUMBER_FORMS.map(|(form, _)| form).join("|")));
-    static NUMBERS: LazyLock<[(Regex, Check); 9]> =
+    static NUMBERS: LazyLock<[(Regex, Check); 11]> =
         LazyLock::new(|| NUMBER_FORMS.map(|(form, check)| (compile_form(form), check)));
 
     let finding = |range, kind| Finding::new(range, Replacement::Field(kind, None));
@@ -74,13 +76,20 @@ fn is_card(text: &str) -> bool {
     // No card begins like a year or a Unix time.
     let has_issuer = ("2221".."2721").contains(&body) || ("3".."7").contains(&body);
     // With hyphens, the number is an identifier even if it has a typing error.
-    !text.contains(' ') && text.contains('-') || has_issuer && last_digit.parse() == Ok(check_digit(body))
+    !text.contains(' ')
+        && text.contains('-')
+        && !text
+            .split('-')
+            .all(|group| group.starts_with("19") || group.starts_with("20"))
+        || has_issuer && last_digit.parse() == Ok(check_digit(body))
 }
 
 fn is_international_phone(text: &str) -> bool {
     static OTHER: LazyLock<Regex> = LazyLock::new(|| {
-        // A decimal number, or a time zone that is followed by a year.
-        crate::compile(r"^\+(?:[0-9]+\.[0-9]+(?: |$)|1[0-4][034][05] (?:19|20)[0-9]{2}\b)")
+        // A decimal number, round thousands, or a time zone that is followed by a year.
+        crate::compile(
+            r"^\+(?:[0-9]+\.[0-9]+(?: |$)|[0-9]{1,3}(?:[ .][0-9]{3})*[ .]000$|1[0-4][034][05] (?:19|20)[0-9]{2}\b)",
+        )
     });
     let is_north_american = text.strip_prefix("+1.").is_some_and(|rest| rest.len() == 10);
     is_north_american || !OTHER.is_match(text)

@@ -43,7 +43,9 @@ pub(crate) fn is_person_id(text: &str) -> bool {
 /// Returns whether `text` says that a field of this kind has no value. As a token, it would join unrelated rows.
 pub(crate) fn is_null_marker(text: &str, kind: Kind) -> bool {
     match kind {
-        Kind::Id | Kind::IntegerId => ["\\N", "NULL", "null", "NA", "N/A", "NaN"].contains(&text),
+        Kind::Id | Kind::IntegerId | Kind::Number | Kind::Date(_) => {
+            ["\\N", "NULL", "null", "NA", "N/A", "NaN"].contains(&text)
+        }
         Kind::Name | Kind::Alias => text == "\\N",
         _ => false,
     }

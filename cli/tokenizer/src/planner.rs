@@ -9,8 +9,9 @@ use crate::fhir::{Definition, FhirPlace, Reference, new_patient_in};
 use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::{Keys, PersonToken};
 use crate::notices::{NoticeKind, Notices};
+use crate::owners::is_named_id;
 use crate::person_ids::{is_null_marker, is_person_id};
-use crate::proposal::{looks_like_field_name, precedes_person};
+use crate::proposal::{is_word_for_person, looks_like_field_name};
 use crate::rules::{FieldPath, Kind, Rule, Rules};
 
 /// Returns the type that FHIR, Stripe or Salesforce state in an object. It counts as part of its members' paths.
@@ -131,7 +132,7 @@ impl<'a> Planner<'a> {
             return self.finish(Part::LeftOut, layout);
         };
         let mut parts = Vec::with_capacity(values.len());
-        for (position, (value, (name, rule))) in values.into_iter().zip(columns.iter().zip(rules)).enumerate() {
+        for (value, (name, rule)) in values.into_iter().zip(columns.iter().zip(rules)) {
             if rule.as_ref().is_none_or(|rule| rule.kind == Kind::Remove) && !name.is_empty() {
                 if rule.is_none() {
                     self.notices.add(NoticeKind::NoRule, name);
@@ -145,7 +146,7 @@ impl<'a> Planner<'a> {
                 name,
                 rule: rule.as_ref(),
                 person: owners.people.first().copied(),
-                is_record_id: owners.record_id == Some(position),
+                is_record_id: owners.has_record_ids && is_named_id(name),
                 ..Place::default()
             };
             parts.push(self.plan(value, place));
@@ -197,7 +198,7 @@ impl<'a> Planner<'a> {
         if rule.kind != Kind::Keep && value.canonical().is_empty() {
             return Part::Empty(Value::text(""));
         }
-        let kind = match place.is_record_id {
+        let kind = match place.is_record_id && rule.names_person() {
             _ if is_null_marker(value.canonical(), rule.kind) => Kind::Keep,
             true => rule.kind.for_record_id(),
             false => place.fhir.adjust(rule.kind, &mut value, place.person.is_some()),
@@ -229,6 +230,7 @@ impl<'a> Planner<'a> {
             is_fhir: place.is_fhir,
             is_public: place.fhir.is_public(),
             names_thing: place.fhir.names_thing,
+            is_about_other: place.fhir.is_about_other,
             has_inferred_person: place.fhir.has_inferred_person,
         });
         Part::Field(self.fields.len() - 1)
@@ -287,7 +289,8 @@ impl<'a> Planner<'a> {
         let referenced_patient = reference.and_then(|text| self.patient_at(text)).map(str::to_owned);
         let names_thing = reference
             .and_then(Reference::parse)
-            .is_some_and(|reference| reference.leads_to_thing());
+            .is_some_and(|reference| reference.leads_to_thing())
+            || ["medicationReference", "itemReference", "productReference"].contains(&place.name);
         let confirmed_member = definition.and_then(|_| FhirPlace::confirmed_member(&object));
         let Value::Object(mut members) = object else {
             return Part::Removed;
@@ -298,7 +301,7 @@ impl<'a> Planner<'a> {
             .map(|(name, _)| self.member_place(name, definition, place))
             .collect();
         let is_owned =
-            subject_id.is_some() || place.person.is_some() && (place.is_fhir || !precedes_person(place.name));
+            subject_id.is_some() || place.person.is_some() && (place.is_fhir || !is_word_for_person(place.name));
         let with_rules = members.iter().zip(&rules);
         let Some(mut owners) = self.find_owners(
             with_rules.map(|((name, value), (rule, _))| (&**name, *rule, value)),
@@ -314,7 +317,7 @@ impl<'a> Planner<'a> {
         let has_field_names = definition.is_some() || rules.iter().any(|(rule, _)| rule.is_some());
 
         parts.reserve_exact(members.len());
-        for (position, ((name, value), (rule, mut fhir))) in members.into_iter().zip(rules).enumerate() {
+        for ((name, value), (rule, mut fhir)) in members.into_iter().zip(rules) {
             fhir.has_inferred_person &= !has_own_id;
             (fhir.is_confirmed, fhir.names_thing) = (confirmed_member == Some(&name), names_thing);
             let member_place = Place {
@@ -323,7 +326,7 @@ impl<'a> Planner<'a> {
                 person: owners.people.first().copied().or(place.person),
                 is_fhir: place.is_fhir,
                 fhir,
-                is_record_id: owners.record_id == Some(position),
+                is_record_id: owners.has_record_ids && is_named_id(&name),
                 has_named_parent: place.has_named_parent || has_field_names,
                 referenced_patient: referenced_patient.as_deref().filter(|_| name == "display"),
             };

@@ -6,6 +6,7 @@ use crate::csv::KNOWN_COLUMN_SCORE;
 use crate::dates::is_date;
 use crate::fhir::Definition;
 use crate::json::{Scalar, Value, is_identifier};
+use crate::owners::is_named_id;
 use crate::planner::type_name;
 use crate::reader::Record;
 use crate::rules::{FieldPath, Kind, Rule, Rules, normalize};
@@ -18,6 +19,8 @@ const FIELDS_MAX: usize = 2_000;
 const PEOPLE: &str = "patient pat person customer client member employee emp user contact subject kunde kunden mrn";
 /// Those of these words that often mean something else, such as the clerk who entered a row, or a ticket's title.
 const DOUBTFUL_PEOPLE: [&str; 3] = ["user", "contact", "subject"];
+/// The words for the people who appear inside another person's record.
+const RELATED_PEOPLE: &str = "spouse partner child children parent mother father guardian dependent dependant relative doctor physician nurse manager owner author";
 /// Words that are common in the headings of columns, and rare in people's names.
 const HEADING_WORDS: &str = "age at by date day department doctor group id level month no nr of rate reason result room \
                              score time value ward year";
@@ -74,6 +77,8 @@ pub struct Sample {
     type_names: HashSet<String>,
     /// The positions of the fields that could say whose record it is, for each form of record that has any.
     candidates: Vec<Vec<usize>>,
+    /// The number of objects with an id that enclose the current value.
+    record_depth: usize,
     /// Whether the sample has a FHIR resource.
     pub is_fhir: bool,
 }
@@ -174,6 +179,26 @@ pub fn precedes_person(name: &str) -> bool {
     is_word_for_people(&name) || names_person(&name)
 }
 
+/// Returns whether an object under this name is a person.
+pub(crate) fn is_word_for_person(name: &str) -> bool {
+    let normalized = normalize(name);
+    precedes_person(name)
+        || RELATED_PEOPLE
+            .split(' ')
+            .any(|word| normalized.trim_end_matches('s').ends_with(word))
+}
+
+/// Returns the word for people with which the name of a person field begins.
+fn kind_of_people(name: &str) -> Option<&'static str> {
+    let name = normalize(name);
+    let word = PEOPLE.split(' ').rfind(|word| name.starts_with(word))?;
+    Some(match word {
+        "mrn" | "pat" => "patient",
+        "kunden" => "kunde",
+        word => word,
+    })
+}
+
 fn is_word_for_people(name: &str) -> bool {
     let singular = name.strip_suffix('s').unwrap_or(name);
     name == "people" || PEOPLE.split(' ').any(|word| word == name || word == singular)
@@ -213,6 +238,12 @@ impl Sample {
                 let own_type = type_name(value).filter(|_| !is_column);
                 path.extend(own_type.map(str::to_owned));
                 self.type_names.extend(own_type.map(str::to_owned));
+                // An insurer or a product inside a record has an id and a name too.
+                let is_thing = self.record_depth > 0 && !path.last().is_some_and(|name| is_word_for_person(name));
+                let is_record = members
+                    .iter()
+                    .any(|(name, _)| is_named_id(name) || names_person(&normalize(name)));
+                self.record_depth += usize::from(is_record);
                 for (name, member) in members {
                     // The names in a map may be values, which must not become rules.
                     let is_container = matches!(member, Value::Object(_) | Value::Array(_));
@@ -226,7 +257,8 @@ impl Sample {
                     self.add_value(member, path, is_column);
                     path.pop();
                 }
-                self.add_candidates(members, path, own_type.is_some());
+                self.record_depth -= usize::from(is_record);
+                self.add_candidates(members, path, own_type.is_some() || is_thing);
                 path.truncate(depth);
             }
         }
@@ -270,7 +302,7 @@ impl Sample {
     }
 
     /// Notes the members of the object at `path` that could say whose record it is.
-    fn add_candidates(&mut self, members: &[(String, Value)], path: &[String], has_type: bool) {
+    fn add_candidates(&mut self, members: &[(String, Value)], path: &[String], is_thing: bool) {
         let scalars = members.iter().filter_map(|(name, value)| match value {
             Value::Scalar(scalar) => Some((
                 self.position_of(name.trim(), path)?,
@@ -293,7 +325,7 @@ impl Sample {
         let is_doubtful = |name: &str| DOUBTFUL_PEOPLE.iter().any(|word| name.starts_with(word));
         let has_only_doubtful = !candidates.is_empty() && candidates.iter().all(|(_, name, _)| is_doubtful(name));
         let is_among_people = path.last().is_some_and(|name| is_word_for_people(&normalize(name)));
-        if is_among_people || !has_type && (!personal.is_empty() || has_only_doubtful) {
+        if is_among_people || !is_thing && (!personal.is_empty() || has_only_doubtful) {
             candidates.extend(scalars.iter().find(|(_, name, _)| name == "id"));
         }
         for (position, _, id) in &candidates {
@@ -328,6 +360,20 @@ impl Sample {
             question.0.len() > 1 || self.candidates_of(question).any(is_shared)
         };
         questions.filter(is_uncertain).collect()
+    }
+
+    /// Returns the person fields if they name different kinds of people, such as customers and employees. Those would share
+    /// a token and an erasure whenever their ids are equal.
+    pub fn kinds_of_people_question(&self) -> Option<PersonQuestion> {
+        let people = self.fields.iter().enumerate().filter(|(_, field)| field.is_person);
+        let kinds: Vec<(usize, &str)> = people
+            .filter_map(|(position, field)| Some((position, kind_of_people(&field.name)?)))
+            .collect();
+        let (_, first_kind) = kinds.first()?;
+        kinds
+            .iter()
+            .any(|(_, kind)| kind != first_kind)
+            .then(|| PersonQuestion(kinds.iter().map(|(position, _)| *position).collect()))
     }
 
     /// Returns the fields among which `question` asks to choose.

@@ -114,7 +114,11 @@ impl<'a> StandInWriter<'a> {
             None => self.stand_in(field),
         };
         // FHIR has only one date format, so its rules cannot have the wrong one.
-        if matches!(field.kind, Kind::Date(_) | Kind::Number) && !field.is_fhir {
+        if matches!(
+            field.kind,
+            Kind::Date(_) | Kind::Number | Kind::Person(PersonForm::Number)
+        ) && !field.is_fhir
+        {
             let all_counts = &mut self.tokenizer.form_counts;
             if !all_counts.contains_key(&field.rule.field) {
                 all_counts.insert(field.rule.field.clone(), Default::default());

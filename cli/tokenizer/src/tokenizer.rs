@@ -280,6 +280,7 @@ impl Tokenizer {
         // In FHIR, ids such as `medication` and displays such as `Self` are ordinary words.
         let is_word = || field.is_fhir && !value.contains([' ', '@']) && value.matches(char::is_numeric).count() < 3;
         Some(match field.kind {
+            Kind::Name if field.is_about_other && person.is_some() => ValueClass::Display,
             Kind::Name => ValueClass::Name,
             Kind::Alias if field.referenced_patient.as_deref().is_some_and(is_own_id) => ValueClass::Display,
             Kind::Alias | Kind::Id | Kind::Person(_) if field.names_thing || is_word() => return None,

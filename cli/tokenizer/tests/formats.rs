@@ -86,6 +86,7 @@ fn input_that_could_be_misread_is_refused() {
         (b"id,name,ward\n1,a,\"b\n2,Smith,c\n", Error::MisplacedQuote(2)),
         (b"id,name,ward\n1,a,\"b\n2,\"Smith\",c\n", Error::MisplacedQuote(2)),
         (b"1,Smith,b\n", Error::NoHeader),
+        (b"id,name,ward\n1,a,b\nid,unit,pat_name\n", Error::OtherHeader(3)),
         (b"id,name,ward\n1,a,b\nid,name,dob,ward\n", wrong_count(3, 4)),
         (
             b"id,name,ward\n1,a,b\nPatientID,Ward,Full Name\n",

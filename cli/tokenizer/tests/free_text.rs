@@ -177,6 +177,8 @@ fn only_identifiers_are_replaced_and_their_stand_ins_turn_back() {
         "2019 2020 2021 2022",
         "at 0800 1200 1600",
         "react@18.2.0",
+        "+100 000 000",
+        "2019-2020-2021-2022",
         "250-500-1000 mg",
         "250 500 1000 2000",
         "10:00:00 +1000 2026",
@@ -246,4 +248,18 @@ fn a_note_loses_removed_names_and_names_without_their_accents() {
         blank(Run::new(RULES).json(&record)["note"].as_str().unwrap()),
         "_ _ takes Aspirin"
     );
+}
+
+#[test]
+fn neither_a_placeholder_nor_a_title_nor_a_relatives_name_counts_as_the_persons_name() {
+    let note = |name: &str| Run::new(RULES).json(&json!({"id": 1, "name": name, "note": "MS type II"}))["note"].take();
+    assert_eq!(
+        (note("NULL"), note("Ms Jane Doe II")),
+        (Value::Null, json!("MS type II"))
+    );
+    let mut run = Run::with_rules(Rules::parse(FHIR_RULES).unwrap(), false);
+    let patient = json!({"reference": "Patient/1"});
+    run.json(&json!({"resourceType": "RelatedPerson", "patient": patient, "name": [{"family": "Roe"}]}));
+    let condition = json!({"resourceType": "Condition", "subject": patient, "note": [{"text": "Jane Doe"}]});
+    assert_eq!(run.json(&condition)["note"][0]["text"], "[removed]");
 }

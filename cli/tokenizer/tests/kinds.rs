@@ -367,3 +367,22 @@ fn items_keep_their_positions_and_a_partial_beginning_does_not_follow_its_end() 
         "2025-05"
     );
 }
+
+#[test]
+fn another_column_called_id_neither_hides_an_erasure_nor_causes_one() {
+    let rules = rules("id=person keep; patient=person keep; name=name");
+    let mut run = Run::with_keys(rules, true, KeyVersion::Two);
+    run.release("1");
+    for (table, is_shown) in [
+        ("id,id\n2,1\n", false),
+        ("id,room.id\n2,1\n", false),
+        ("id,room.id\n1,2\n", true),
+        ("_id,patient\n2,1\n", true),
+    ] {
+        assert_eq!(run.hide(table).lines().count() == 2, is_shown, "{table}");
+    }
+    for (member, is_shown) in [("insurer", true), ("spouse", false)] {
+        let record = json!({"id": 1, member: {"id": 2, "name": "Acme"}});
+        assert_eq!(!run.hide(&record.to_string()).is_empty(), is_shown, "{member}");
+    }
+}

@@ -66,6 +66,10 @@ fn the_user_is_asked_if_the_person_is_uncertain() {
             "id,subject,customer_id\n1,It broke,7\n",
             "id=id; subject=?; customer_id=person",
         ),
+        (
+            r#"{"id":"a","name":"Ada","insurer":{"id":"b","name":"Acme"}}"#,
+            "id=person; name=name; insurer.id=id; name=name",
+        ),
         ("user_id,name\n7,Ada\n7,Ada\n", "user_id=person; name=name"),
     ] {
         assert_eq!(propose(table), expected);

@@ -129,7 +129,7 @@ bugs! {
     EchoPasses "echo-passes" at "cli/tokenizer/src/echoes.rs" breaks "claim D3"
         Fails "cli/tokenizer/tests/properties.rs" "properties::a_restored_value_never_returns";
     "Only the first person field of a record needs its key."
-    ColumnOrderDecides "column-order-decides" at "cli/tokenizer/src/planner.rs" breaks "claim D5"
+    ColumnOrderDecides "column-order-decides" at "cli/tokenizer/src/owners.rs" breaks "claim D5"
         Fails "cli/tokenizer/tests/properties.rs" "properties::an_erased_person_never_appears_in_any_order_or_selection_of_columns";
     "A record is shown without its person's stored key."
     RecordWithoutKey "record-without-key" at "cli/tokenizer/src/tokenizer.rs" breaks "claim D4"

@@ -35,6 +35,8 @@ pub(crate) struct FhirPlace {
     pub(crate) is_confirmed: bool,
     /// Whether the value is in a reference to something other than a person.
     pub(crate) names_thing: bool,
+    /// Whether the value is outside the patient's own resource, or in one of its contacts.
+    pub(crate) is_about_other: bool,
 }
 
 /// What takes the place of an element that cannot be shown, and must not be missing.
@@ -92,11 +94,19 @@ impl<'a> Planner<'a> {
         place.fhir.is_public = is_free_slot || definition.is_some_and(|definition| definition.is_public);
         (place.is_fhir, place.fhir.is_essential) = (true, false);
 
+        let is_patient = text_of(&resource, "resourceType") == Some("Patient");
+        place.fhir.is_about_other = !is_patient && has_person;
+        let linked_people = if is_patient && self.keys.stores_people() {
+            self.add_linked_patients(&resource)
+        } else {
+            Vec::new()
+        };
+
         let outer_modifier = self.lost_modifier.take();
         let part = self.plan_members(resource, definition, place, subject_id.as_deref());
         let lost_modifier = std::mem::replace(&mut self.lost_modifier, outer_modifier);
         match lost_modifier {
-            None => part,
+            None => Part::record(linked_people, part),
             // A contained resource is a part of what its container says.
             Some(name) if place.name == "contained" => {
                 self.lost_modifier = Some(name);
@@ -104,6 +114,26 @@ impl<'a> Planner<'a> {
             }
             Some(name) => self.leave_out(NoticeKind::Modified, &name),
         }
+    }
+
+    /// Adds the other records of the same person that `patient` names, such as those that it has replaced.
+    fn add_linked_patients(&mut self, patient: &Value) -> Vec<usize> {
+        let (Some(id), Some(Value::Array(links))) = (patient_id(patient), patient.member("link")) else {
+            return Vec::new();
+        };
+        let linked_id = |link: &Value| {
+            Some(
+                self.patient_at(text_of(link.member("other")?, "reference")?)?
+                    .to_owned(),
+            )
+        };
+        let linked_ids: Vec<String> = links.iter().filter_map(linked_id).filter(|other| other != id).collect();
+        let add = |other: &String| {
+            self.shared_records
+                .push([id, other].map(|id| self.keys.person_token(id)));
+            self.add_person(other)
+        };
+        linked_ids.iter().map(add).collect()
     }
 
     /// Returns the id of the patient whom a resource is about, and whether that is inferred.
@@ -174,6 +204,7 @@ impl<'a> Planner<'a> {
         place: &mut FhirPlace,
     ) -> Option<&'a Arc<Rule>> {
         place.element = Some(element);
+        place.is_about_other |= element.target == "Patient.contact";
         place.is_essential |= element.is_modifier;
         if self.rules.is_fhir {
             return own_rule.or(element.rule.as_ref());
