@@ -214,9 +214,19 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
     );
     agent.expect(
         &format!("$clinic/find?name={name}"),
-        [&format!("etag: {name}"), &format!("no {name}")],
+        ["etag: TKN-", &format!("no {name}")],
     );
 
+    let tag = agent.curl("-H 'If-None-Match: 1' $clinic/patient/1");
+    agent.curl(&format!(
+        "-H 'If-Match: {}' --json '{{}}' $clinic/notes/1",
+        after(&tag, "etag: ")
+    ));
+    let requests = api.take_requests();
+    assert!(
+        requests.contains("if-match: John Smith") && !requests.contains("if-none-match"),
+        "{requests}"
+    );
     api.respond("201 Created\r\ncontent-type: text/plain", b"Smith");
     agent.expect("--json '{}' $clinic/notes/1", ["201", "has accepted the request"]);
     api.respond(

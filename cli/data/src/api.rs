@@ -10,7 +10,7 @@ use symbolon_cli_common::json::Members;
 use symbolon_proxy::data_filter::{DataFilter, DataRefusal, FilteredRequest, parameters_of};
 use symbolon_proxy::host::{HTTPS_PORT, Target};
 use symbolon_proxy::rules::AllowRule;
-use symbolon_tokenizer::LINK_PARAMETER;
+use symbolon_tokenizer::{IssuedStandIns, LINK_PARAMETER};
 use symbolon_wire::Code;
 
 use crate::Origin;
@@ -140,6 +140,7 @@ impl ApiFilter {
         named_people::in_path(uri.path(), &mut origin.named_people);
         self.note_people_in_form(uri.query().unwrap_or_default(), uri.path(), &mut origin);
         (origin.path, origin.api_path) = (own_path, uri.path().to_owned());
+        self.restore_conditions(&mut head.headers, &mut origin)?;
         let request = FilteredRequest {
             body: self.restore_body(head, body, &mut origin)?,
             follows_link: link.is_some(),
@@ -156,6 +157,32 @@ impl ApiFilter {
             head.headers.remove(header::RANGE);
         }
         Ok(request)
+    }
+
+    /// Turns back the entity tag that guards a write. A read loses its conditions, which would reveal real dates, and let
+    /// a cache keep an erased person.
+    fn restore_conditions(&self, headers: &mut HeaderMap, origin: &mut Origin) -> Result<(), DataRefusal> {
+        if !origin.may_write {
+            for name in [
+                header::IF_MATCH,
+                header::IF_NONE_MATCH,
+                header::IF_MODIFIED_SINCE,
+                header::IF_UNMODIFIED_SINCE,
+            ] {
+                headers.remove(name);
+            }
+        }
+        if let Some(value) = headers.get_mut(header::IF_MATCH) {
+            let restore = |issued: &mut IssuedStandIns| {
+                let parts = value.to_str().unwrap_or_default().split('"');
+                parts.map(|part| issued.restore(part)).collect::<Result<Vec<_>, _>>()
+            };
+            let tags = self.session.restore(origin, restore).map_err(bad_request)?.join("\"");
+            *value = tags
+                .parse()
+                .map_err(|_| refusal(StatusCode::BAD_REQUEST, "If-Match is not valid"))?;
+        }
+        Ok(())
     }
 
     fn note_people_in_form(&self, form: &str, path: &str, origin: &mut Origin) {

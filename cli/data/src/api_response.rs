@@ -18,8 +18,8 @@ use crate::session::refused;
 const REMOVED_FIELDS_HEADER: HeaderName = HeaderName::from_static("symbolon-removed-fields");
 /// The maximum size of that header. Clients limit the size of a response's head.
 const REMOVED_FIELDS_BYTES_MAX: usize = 2_000;
-/// The response headers that pass, apart from links, the content type and rate limits.
-const PASSED_HEADERS: [HeaderName; 3] = [header::DATE, header::ETAG, header::RETRY_AFTER];
+/// The response headers that pass, apart from links, the entity tag, the content type and rate limits.
+const PASSED_HEADERS: [HeaderName; 2] = [header::DATE, header::RETRY_AFTER];
 /// The relations of a `Link` header that pass.
 const LINK_RELATIONS: [&str; 6] = ["next", "prev", "previous", "first", "last", "self"];
 
@@ -110,6 +110,7 @@ impl ResponseTokenizer {
                 {
                     text.to_owned()
                 }
+                header::ETAG => self.session.tokenize_version(text, &self.origin),
                 header::LINK => self.filter_links(text)?,
                 _ if is_rate_limit || PASSED_HEADERS.contains(name) => self.session.hide_echoes(text),
                 _ => continue,
@@ -200,6 +201,7 @@ impl ResponseFilter for ResponseTokenizer {
         let mut length = 0;
         for name in &self.removed_fields {
             let name: String = form_urlencoded::byte_serialize(name.as_bytes()).collect();
+            let name = name.replace("%28", "(").replace("%29", ")");
             length += name.len() + 2;
             names.extend((length <= REMOVED_FIELDS_BYTES_MAX).then_some(name));
         }

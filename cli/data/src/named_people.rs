@@ -1,6 +1,6 @@
 //! Finds the people whom a request names, because its response can lack their ids.
 
-use symbolon_tokenizer::json::Value;
+use symbolon_tokenizer::json::{Scalar, Value};
 use symbolon_tokenizer::proposal::precedes_person;
 use symbolon_tokenizer::{Rules, unescape};
 
@@ -87,6 +87,8 @@ fn add(id: &str, ids: &mut Vec<String>) {
         .next()
         .unwrap_or(id)
         .trim_matches(['(', ')', '\'', '"']);
+    let id = Scalar::Text(id.to_owned());
+    let id = id.canonical();
     // A sentence is no id, and neither is a reference to another type.
     if !id.contains(['/', ' ']) && ids.len() < PEOPLE_MAX {
         ids.push(id.to_owned());

@@ -148,7 +148,7 @@ impl Session {
     }
 
     /// Replaces the values that requests have had in place of stand-ins.
-    pub(crate) fn hide_echoes(&self, text: &str) -> String {
+    pub fn hide_echoes(&self, text: &str) -> String {
         self.tokenizer.lock().hide_echoes(text)
     }
 
@@ -383,6 +383,15 @@ impl Session {
         if stores_people {
             self.people.store_values(&stand_ins).await?;
         }
+        let all_stand_ins = self.all_stand_ins.lock().clone();
+        for other in all_stand_ins
+            .iter()
+            .filter(|other| !receivers.iter().any(|receiver| Arc::ptr_eq(receiver, other)))
+        {
+            stand_ins
+                .iter()
+                .for_each(|stand_ins| other.lock().remember_foreign(stand_ins));
+        }
         if let Some((last, others)) = receivers.split_last() {
             for stand_ins in stand_ins {
                 others
@@ -404,6 +413,16 @@ impl Session {
             issued.lock().remember(stand_ins);
         }
         Ok(shown)
+    }
+
+    /// Returns the stand-in for an entity tag.
+    pub(crate) fn tokenize_version(&self, tag: &str, origin: &Origin) -> String {
+        let mut stand_ins = Vec::new();
+        let shown = self.tokenizer.lock().tokenize_version(tag, &mut stand_ins);
+        if let Some(issued) = &origin.issued {
+            issued.lock().remember(stand_ins);
+        }
+        shown
     }
 
     /// Replaces known names and patterns in a server's text that belongs to no record.

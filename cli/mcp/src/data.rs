@@ -188,7 +188,10 @@ impl ToolDataFilter {
         let origin = origin.unwrap_or_else(|| Origin::new(&self.issued, true));
         match id_key(&id).and_then(|key| self.pending.lock().remove(&key)) {
             None => Vec::new(),
-            Some(Treatment::Pass) => line,
+            Some(Treatment::Pass) => match message.get_mut("result").is_some_and(|result| self.hide_echoes(result)) {
+                true => encode_line(&message),
+                false => line,
+            },
             Some(Treatment::ListTools) => {
                 self.remove_output_schemas(&mut message);
                 encode_line(&message)
@@ -203,6 +206,24 @@ impl ToolDataFilter {
                 encode_line(&json!({"jsonrpc": "2.0", "id": id, "result": result}))
             }
         }
+    }
+
+    /// Replaces the values that earlier calls have had in place of stand-ins. Returns whether `value` had any.
+    fn hide_echoes(&self, value: &mut Value) -> bool {
+        let children: Vec<&mut Value> = match value {
+            Value::String(text) => {
+                let hidden = self.session.hide_echoes(text);
+                return std::mem::replace(text, hidden) != *text;
+            }
+            Value::Array(items) => items.iter_mut().collect(),
+            Value::Object(members) => members.values_mut().collect(),
+            _ => Vec::new(),
+        };
+        children
+            .into_iter()
+            .map(|child| usize::from(self.hide_echoes(child)))
+            .sum::<usize>()
+            > 0
     }
 
     /// Removes the schemas of tokenized results, because clients would reject a result with removed fields.

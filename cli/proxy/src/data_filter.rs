@@ -104,6 +104,15 @@ pub(crate) async fn filter_request(
     body: Incoming,
 ) -> Result<FilteredRequest, Refusal> {
     let refusal = |status, reason: String| Refusal::Data { status, reason };
+    let has_keys_of = |is_model: bool| {
+        selected
+            .iter()
+            .any(|key| key.bound.data_filter.is_some() && key.bound.service.is_model == is_model)
+    };
+    if has_keys_of(true) && has_keys_of(false) {
+        let reason = "a request cannot have the keys of both a model and another API with rules for personal data";
+        return Err(refusal(StatusCode::FORBIDDEN, reason.to_owned()));
+    }
     if wants_websocket(&head.headers) {
         return Err(refusal(
             StatusCode::FORBIDDEN,

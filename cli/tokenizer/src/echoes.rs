@@ -111,10 +111,10 @@ impl Echoes {
         let lasting = self.newer.find(&folded.text).chain(self.older.find(&folded.text));
         let lasting = lasting.map(|(range, (stand_in, spelling))| (range, stand_in, spelling.as_deref()));
         let findings = immediate.chain(lasting).filter_map(|(range, stand_in, spelling)| {
-            let range = match range.len() < DISTINCTIVE_BYTES_MIN {
-                true => folded.whole_words(range)?,
-                false => folded.original(range)?,
-            };
+            if range.len() < DISTINCTIVE_BYTES_MIN && folded.is_inside_word(range.clone()) {
+                return None;
+            }
+            let range = folded.original(range)?;
             let is_same = spelling.is_none_or(|spelling| text[range.clone()] == *spelling);
             is_same.then(|| Finding::new(range, Replacement::StandIn(Arc::clone(stand_in))))
         });

@@ -158,6 +158,7 @@ impl<'a> Planner<'a> {
     pub(crate) fn leave_out(&mut self, reason: NoticeKind, field: &str) -> Part {
         self.notices.add(reason, field);
         self.omission = Some(reason);
+        self.notices.add_removed("(records)");
         Part::LeftOut
     }
 

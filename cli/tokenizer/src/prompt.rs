@@ -190,7 +190,7 @@ impl Walker<'_, '_> {
             replace: &mut *self.replace,
         };
         walker.walk(embedded, Context::Embedded, depth + 1)?;
-        // The second pass covers names that span several strings.
+        // The second pass covers the values that only the text as written has.
         let edited = walker.edited.finish();
         (self.replace)(&edited)
     }

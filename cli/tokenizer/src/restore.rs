@@ -16,7 +16,7 @@ use crate::keys::{find_tokens, in_original_case};
 use crate::numbers::{digit_groups, digits_of, with_digits};
 use crate::patterns::is_part_of_other_value;
 use crate::recent::Recent;
-use crate::text::{is_unspaced, splice};
+use crate::text::{continues_word, fold, splice};
 use crate::tokenizer::{StandIn, StandInKind};
 
 /// The number of stand-ins that are remembered. Long values count as several.
@@ -40,6 +40,8 @@ enum Form {
     Link,
     /// The value's digits replace those of the stand-in. Neither has leading zeros.
     Digits,
+    /// The number is another API's stand-in.
+    Foreign,
 }
 
 /// The stand-ins that one API or server has given out, or that the program's prompts have had.
@@ -73,6 +75,26 @@ impl IssuedStandIns {
         }
     }
 
+    /// Remembers the numbers that another API has given out. They are refused, because this one would take them for real.
+    pub fn remember_foreign(&mut self, stand_ins: &[StandIn]) {
+        for stand_in in stand_ins
+            .iter()
+            .filter(|stand_in| !stand_in.shown.contains(char::is_alphabetic))
+        {
+            let digits = digits_of(&stand_in.shown).trim_start_matches('0').to_owned();
+            if self.originals.get(&digits).is_none() {
+                self.originals.insert(
+                    digits,
+                    Original {
+                        value: String::new(),
+                        form: Form::Foreign,
+                    },
+                    1,
+                );
+            }
+        }
+    }
+
     /// Returns the values that were turned back since the last call, for
     /// [`Tokenizer::expect_echoes`](crate::Tokenizer::expect_echoes).
     pub fn take_restored(&mut self) -> Vec<RestoredValue> {
@@ -101,7 +123,8 @@ impl IssuedStandIns {
             if token != argument && !is_inert(value) {
                 return Err(Error::UnsafeValue(token.to_owned()));
             }
-            let continues_word = |sign: char| sign.is_alphanumeric() && !is_unspaced(sign);
+            // A search skips invisible characters and accents.
+            let continues_word = |sign: char| continues_word(sign) || fold(&sign.to_string()).is_empty();
             if argument[..range.start].ends_with(continues_word) || argument[range.end..].starts_with(continues_word) {
                 return Err(Error::TokenInWord(token.to_owned()));
             }
@@ -144,6 +167,7 @@ impl IssuedStandIns {
             let number = &text[range.clone()];
             let value = match (digits_of(number).len(), &original.form) {
                 (length, _) if length < RESTORED_DIGITS.start => return Err(Error::ShortNumber(number.to_owned())),
+                (_, Form::Foreign) => return Err(Error::UnknownToken(number.to_owned())),
                 (length, Form::Digits) => with_digits(number, &format!("{:0>length$}", original.value)),
                 _ => original.value.clone(),
             };

@@ -16,6 +16,8 @@ use crate::tokenizer::{Lookups, StandIn, StandInKind, Tokenizer};
 
 /// The words in the names of the dates at which something begins.
 const BEGINNINGS: [&str; 6] = ["start", "onset", "begin", "admi", "from", "since"];
+/// The most digits that a version can have without being a time.
+const COUNTER_DIGITS_MAX: usize = 7;
 /// The number of fields before and after a date among which those of its record are looked for.
 const NEIGHBOURS: usize = 100;
 
@@ -165,8 +167,14 @@ impl<'a> StandInWriter<'a> {
         let person = field.person.and_then(|person| self.people.get(person)?.as_ref());
         let (original, value) = (field.value.as_str(), field.value.canonical());
         let version = self.tokenizer.keys.version();
+        // A long code can look like a card number when it comes back in a prompt.
+        if field.kind == Kind::Keep && self.tokenizer.serves_prompts && value.len() > 14 && value.parse::<u64>().is_ok()
+        {
+            self.tokenizer.shown_numbers.insert(value.to_owned(), (), 1);
+        }
         let text = match field.kind {
             Kind::Person(PersonForm::Keep) => return Ok(field.value.clone()),
+            Kind::Keep if field.is_fhir && ["versionId", "etag"].contains(&&*field.rule.field) => self.version(value),
             Kind::Keep if self.tokenizer.echoes.is_empty() => return Ok(field.value.clone()),
             Kind::Keep => match self.hide_echoes(original)? {
                 text if text == original => return Ok(field.value.clone()),
@@ -302,7 +310,11 @@ impl<'a> StandInWriter<'a> {
                 (_, None) if reference.leads_to_public_type() => self.identifier(reference.id, StandInKind::PublicId),
                 (_, None) => self.identifier(reference.id, StandInKind::Token),
             };
-            return Some([&self.hide_echoes(reference.prefix).ok()?, &token, reference.version].concat());
+            let version = reference
+                .version
+                .strip_prefix("/_history/")
+                .map(|version| format!("/_history/{}", self.version(version)));
+            return Some(self.hide_echoes(reference.prefix).ok()? + &token + &version.unwrap_or_default());
         }
         let (resource_type, query) = text.split_once('?').unwrap_or((text, ""));
         let is_type = !resource_type.is_empty() && resource_type.bytes().all(|byte| byte.is_ascii_alphabetic());
@@ -317,6 +329,15 @@ impl<'a> StandInWriter<'a> {
                 let shown = shown.unwrap_or_else(|| self.identifier(query, StandInKind::Token));
                 Some(format!("{resource_type}?{shown}"))
             }
+        }
+    }
+
+    /// Returns the stand-in for a version or an entity tag. Only a counter stays, because others encode a time or a hash.
+    pub(crate) fn version(&mut self, tag: &str) -> String {
+        let version = tag.trim_start_matches("W/").trim_matches('"');
+        match version.len() <= COUNTER_DIGITS_MAX && version.bytes().all(|byte| byte.is_ascii_digit()) {
+            true => tag.to_owned(),
+            false => tag.replace(version, &self.identifier(version, StandInKind::Token)),
         }
     }
 

@@ -84,6 +84,10 @@ pub(crate) fn is_unspaced(sign: char) -> bool {
     matches!(sign, '\u{e00}'..='\u{eff}' | '\u{3040}'..='\u{30ff}' | '\u{3400}'..='\u{9fff}' | '\u{ac00}'..='\u{d7af}')
 }
 
+pub(crate) fn continues_word(sign: char) -> bool {
+    sign.is_alphanumeric() && !is_unspaced(sign)
+}
+
 /// Returns the words of a name that have at least two characters.
 pub(crate) fn words(name: &str) -> impl Iterator<Item = &str> {
     let words = name.split(|sign: char| !sign.is_alphanumeric() && sign != '_');
@@ -145,9 +149,9 @@ impl FoldedText {
         Self { text, offsets }
     }
 
-    /// Returns the text without the commas and initials that can separate the parts of a name, if it has any.
+    /// Returns the text without the commas, underscores and initials that can separate the parts of a name, if it has any.
     pub(crate) fn without_name_separators(&self) -> Option<Self> {
-        static SEPARATOR: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"(?: ?, ?| )(?:\p{Ll}\.? )+| ?, ?"));
+        static SEPARATOR: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"(?: ?, ?| )(?:\p{Ll}\.? )+| ?, ?|_"));
         let (mut text, mut offsets, mut position) = (String::new(), Vec::new(), 0);
         for separator in SEPARATOR.find_iter(&self.text) {
             text.extend([&self.text[position..separator.start()], " "]);
@@ -159,17 +163,19 @@ impl FoldedText {
         Some(Self { text, offsets })
     }
 
+    /// Returns whether a match is only a part of a word.
+    pub(crate) fn is_inside_word(&self, range: Range<usize>) -> bool {
+        let touches_word =
+            self.text[..range.start].ends_with(continues_word) || self.text[range.end..].starts_with(continues_word);
+        touches_word && !self.text[range].contains(is_unspaced)
+    }
+
     /// Returns the original range of a match, unless the match is only a part of a word or of a number.
     pub(crate) fn whole_words(&self, range: Range<usize>) -> Option<Range<usize>> {
-        let (before, value, after) = (
-            &self.text[..range.start],
-            &self.text[range.clone()],
-            &self.text[range.end..],
-        );
-        let continues_word = |sign: char| sign.is_alphanumeric() && !is_unspaced(sign);
-        if (before.ends_with(continues_word) || after.starts_with(continues_word)) && !value.contains(is_unspaced) {
+        if self.is_inside_word(range.clone()) {
             return None;
         }
+        let (value, after) = (&self.text[range.clone()], &self.text[range.end..]);
         // Some programs append `.0` to integers.
         let has_zero = after
             .strip_prefix(".0")

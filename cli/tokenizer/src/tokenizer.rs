@@ -222,6 +222,11 @@ impl Tokenizer {
         self.writer(lookups, stand_ins).link(link)
     }
 
+    /// Returns the stand-in for an entity tag.
+    pub fn tokenize_version(&mut self, tag: &str, stand_ins: &mut Vec<StandIn>) -> String {
+        self.writer(&Lookups::default(), stand_ins).version(tag)
+    }
+
     /// Returns a writer for values outside records.
     fn writer<'a>(&'a mut self, lookups: &'a Lookups, stand_ins: &'a mut Vec<StandIn>) -> StandInWriter<'a> {
         StandInWriter {

@@ -386,3 +386,20 @@ fn another_column_called_id_neither_hides_an_erasure_nor_causes_one() {
         assert_eq!(!run.hide(&record.to_string()).is_empty(), is_shown, "{member}");
     }
 }
+
+#[test]
+fn a_stand_in_is_refused_if_it_is_another_apis_or_its_echo_would_be_missed() {
+    let mut run = Run::new("id=person; ssn=number");
+    let document = run
+        .tokenizer
+        .plan(json::Value::parse(r#"{"ssn":"123-45-6789"}"#).unwrap().into());
+    let mut stand_ins = Vec::new();
+    run.tokenizer.tokenize(&document, &run.lookups, &mut stand_ins);
+    run.issued.remember_foreign(&stand_ins);
+    assert!(matches!(run.issued.restore("771536827"), Err(Error::UnknownToken(_))));
+    let shown = run.json(&json!({"id": 10001}));
+    let result = run
+        .issued
+        .restore(&format!("{}\u{200b}x", shown["id"].as_str().unwrap()));
+    assert!(matches!(result, Err(Error::TokenInWord(_))));
+}
