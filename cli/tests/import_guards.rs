@@ -192,6 +192,16 @@ async fn a_change_in_this_cluster_hides_no_restriction_in_the_other() {
     assert_eq!(new.ok(&["get", "prod/key"]), "own value");
     new.expect_output(0, IMPORT, "nothing to write");
 
+    // A withdrawn host goes, although the new one must wait.
+    old.put("prod/sold", b"first");
+    old.ok(&["metadata", "set", "prod/sold", "hosts=sold.example"]);
+    new.expect_exit(0, IMPORT);
+    new.put("prod/sold", b"own value");
+    old.ok(&["metadata", "set", "prod/sold", "hosts=own.example"]);
+    new.expect_exit(8, IMPORT);
+    assert!(!new.ok(&["metadata", "get", "prod/sold"]).contains(".example"));
+    new.ok(&["metadata", "set", "prod/sold", "hosts=own.example"]);
+
     // Each cluster has its own value, so only the metadata that restricts follows.
     old.put("prod/api", b"first");
     new.expect_exit(0, IMPORT);

@@ -133,13 +133,33 @@ async fn write_permissions(
     policies: Option<v1::SetPolicies>,
 ) -> Result<(), Error> {
     // The jobs of a new issuer must not meet the old policies, which may mean another issuer of that name.
-    let (new_issuers, changed_issuers) = issuers.into_iter().partition(|issuer| issuer.previous == 0);
+    let (new_issuers, changed_issuers): (Vec<_>, Vec<_>) = issuers.into_iter().partition(|issuer| issuer.previous == 0);
     write_issuers(client, changed_issuers).await?;
     if let Some(v1::SetPolicies { previous, sources }) = policies {
+        require_free_names(client, &new_issuers).await?;
         let result = while_waiting("writing the policies", client.set_policies(Some(previous), sources)).await;
         result.map_err(with_signature_advice)?;
     }
     write_issuers(client, new_issuers).await
+}
+
+/// Fails if another operator has taken the name of one of `new_issuers`, whose jobs the imported policies would then mean.
+async fn require_free_names(client: &Client, new_issuers: &[v1::SetIssuer]) -> Result<(), Error> {
+    if new_issuers.is_empty() {
+        return Ok(());
+    }
+    let current = issuers::issuers_of(client).await?;
+    match current
+        .iter()
+        .find(|(issuer, _)| new_issuers.iter().any(|new| new.name == issuer.name))
+    {
+        Some((issuer, _)) => Err(Error::new(
+            Code::Conflict,
+            format!("the issuer {} was added during the import", printable(&issuer.name)),
+        )
+        .next("import again")),
+        None => Ok(()),
+    }
 }
 
 async fn write_issuers(client: &Client, issuers: Vec<v1::SetIssuer>) -> Result<(), Error> {

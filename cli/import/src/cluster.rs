@@ -219,9 +219,11 @@ impl Selection {
         differences: &mut Differences,
     ) {
         let path = secret.target.as_str();
-        let is_own =
-            |version: &v1::VersionInfo| !version.deleted && !origin.source_versions.contains_key(&version.version);
-        if let Some(stored) = stored.filter(|stored| stored.versions.iter().any(is_own)) {
+        // A copy stays readable only if its original has lost its fragments.
+        let stays = |version: &v1::VersionInfo| {
+            !version.deleted && (secret.read_error.is_some() || !origin.source_versions.contains_key(&version.version))
+        };
+        if let Some(stored) = stored.filter(|stored| stored.versions.iter().any(stays)) {
             metadata::report_missing_rule_set(path, (&secret.metadata, stored), differences);
         }
         match &secret.read_error {
@@ -314,7 +316,9 @@ fn decide_write((item, change): (&mut ImportItem, &mut Change), candidate: Candi
         }
         let prepare =
             |metadata| metadata::prepare_without_value((&item.path, stored), metadata, &candidate.origin, differences);
-        *change = match item.metadata.as_mut().is_some_and(prepare) {
+        // A secret that was never imported is this cluster's own, and so is its metadata.
+        let was_imported = !candidate.origin.source_versions.is_empty();
+        *change = match was_imported && item.metadata.as_mut().is_some_and(prepare) {
             true => Change::Metadata,
             false => Change::None,
         };

@@ -180,10 +180,22 @@ pub(super) fn prepare_without_value(
         return false;
     }
     renumber_leak_marks(change, origin, stored);
-    let hosts_in = |text: &str| -> BTreeSet<String> { text.split([',', ' ']).map(str::to_ascii_lowercase).collect() };
-    let own_hosts = hosts_in(comparable_entries(stored).get(HOSTS_KEY).unwrap_or(&""));
-    if (change.set.get(HOSTS_KEY)).is_some_and(|hosts| !hosts_in(hosts).is_subset(&own_hosts)) {
-        change.set.remove(HOSTS_KEY);
+    let hosts_in = |text: &str| -> BTreeSet<String> {
+        let hosts = text.split([',', ' ']).filter(|host| !host.is_empty());
+        hosts.map(str::to_ascii_lowercase).collect()
+    };
+    let ours = comparable_entries(stored);
+    let own_hosts = hosts_in(ours.get(HOSTS_KEY).unwrap_or(&""));
+    let hosts = hosts_in(change.set.get(HOSTS_KEY).map_or("", String::as_str));
+    if !hosts.is_subset(&own_hosts) {
+        // This write is not recorded, so a later import cannot take it back. It must only restrict.
+        change.set.retain(|key, _| {
+            [LEAKED_KEY, LEAKED_BEFORE_KEY].contains(&&**key) || key == RULE_SET_KEY && !ours.contains_key(RULE_SET_KEY)
+        });
+        if !own_hosts.is_subset(&hosts) {
+            let common: Vec<&str> = own_hosts.intersection(&hosts).map(String::as_str).collect();
+            change.set.insert(HOSTS_KEY.to_owned(), common.join(","));
+        }
         differences.conflict(format!(
             "the metadata key {HOSTS_KEY} of {path} differs, and the new hosts may be meant for another value; make it \
              the same in both: symbolon metadata set"
@@ -203,10 +215,10 @@ pub(super) fn report_missing_rule_set(
     differences: &mut Differences,
 ) {
     if let Some(name) = comparable_entries(source).get(RULE_SET_KEY)
-        && !comparable_entries(stored).contains_key(RULE_SET_KEY)
+        && comparable_entries(stored).get(RULE_SET_KEY) != Some(name)
     {
         differences.conflict(format!(
-            "this cluster's own value of {path} is used without the rule set that the other one names: symbolon metadata \
+            "this cluster's value of {path} is used without the rule set that the other one names: symbolon metadata \
              set {path} {RULE_SET_KEY}={name}"
         ));
     }

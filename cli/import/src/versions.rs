@@ -168,7 +168,7 @@ pub(super) fn is_superseded(
     (origin, restored_ms): (&Origin, Option<u64>),
     differences: &mut Differences,
 ) -> bool {
-    if origin.source_versions.get(&stored.latest) > Some(&latest.version)
+    if origin.source_versions.values().max() > Some(&latest.version)
         && Some(origin.created_ms(latest.version)) < restored_ms
     {
         differences.note(format!(

@@ -116,7 +116,10 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
     // Joining is not logged, so the key of an invitation that was used may work again.
     let is_reopened = |agent: &&&v1::Principal| {
         let later = later_histories.get(agent.name.as_str());
-        agent.invited_until_ms > context.now_ms && later.is_none_or(|later| later.registration.is_none())
+        agent.invited_until_ms > context.now_ms
+            && later
+                .and_then(|later| later.registration)
+                .is_none_or(|registration| changes.lost.iter().any(|lost| lost.is_same_request(registration)))
     };
     for agent in agents.values().filter(is_reopened) {
         let advice = "its invitation is open, even if it was used since the backup; if so, remove the agent, and invite \

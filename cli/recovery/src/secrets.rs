@@ -239,15 +239,17 @@ enum Fate {
 /// `limit` is the number of versions that the secret keeps, or 0.
 fn fate_of(version: &v1::VersionInfo, limit: u64, lost: &[&Change], later: &[&Change]) -> Fate {
     let number = version.version;
-    // A false leader can apply the same request in both histories.
-    let is_new_write = |change: &&Change| {
-        change.effect() == Effect::Written(number) && !lost.iter().any(|lost| lost.is_same_request(change))
-    };
-    if later.iter().any(is_new_write) {
+    // A false leader can apply the same request in both histories, at any index and time.
+    let is_new = |change: &&&Change| !lost.iter().any(|lost| lost.is_same_request(change));
+    let write = later.iter().find(|change| change.effect() == Effect::Written(number));
+    if write.as_ref().is_some_and(is_new) {
         return Fate::Wanted;
     }
-    let existed_then =
-        |change: &&&Change| version.log_index < change.log_index && version.created_ms <= change.log_time_ms;
+    let lost_write = write.and_then(|write| lost.iter().find(|lost| lost.is_same_request(write)));
+    let (index, time_ms) = lost_write.map_or((version.log_index, version.created_ms), |write| {
+        (write.log_index, write.log_time_ms)
+    });
+    let existed_then = |change: &&&Change| index < change.log_index && time_ms <= change.log_time_ms;
     let effects = lost.iter().filter(existed_then).map(|change| change.effect());
     let fate = effects.fold(Fate::Kept, |fate, effect| match effect {
         _ if fate == Fate::Destroyed => fate,
@@ -261,7 +263,7 @@ fn fate_of(version: &v1::VersionInfo, limit: u64, lost: &[&Change], later: &[&Ch
     });
     let undeletes =
         |change: &&Change| matches!(change.effect(), Effect::Undeleted(versions) if versions.includes(number));
-    match fate != Fate::Destroyed && later.iter().any(undeletes) {
+    match fate != Fate::Destroyed && later.iter().filter(is_new).any(undeletes) {
         true => Fate::Wanted,
         false => fate,
     }
@@ -353,10 +355,11 @@ mod tests {
         };
         let version = v1::VersionInfo {
             version: 2,
+            log_index: 7,
             ..v1::VersionInfo::default()
         };
         let lost = [&change("write", 5, 1), &change("destroy", 6, 2)];
-        let fate = |request| fate_of(&version, 0, &lost, &[&change("write", 4, request)]);
+        let fate = |request| fate_of(&version, 0, &lost, &[&change("write", 7, request)]);
         assert!(fate(1) == Fate::Destroyed && fate(3) == Fate::Wanted);
     }
 }
