@@ -113,6 +113,29 @@ async fn what_a_restored_cluster_has_forgotten_is_a_conflict() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_agent_that_a_restore_may_have_brought_back_is_imported_only_on_request() {
+    let (mut old, new) = old_and_new().await;
+    old.add_bots(&["removed", "valid"]);
+    old.put("prod/key", b"value");
+    old.wait_for_replication();
+    (1..=3).for_each(|node| old.back_up(node));
+    old.expect_exit(0, "symbolon agent remove removed; symbolon agent suspend valid");
+    new.expect_exit(0, IMPORT);
+    (1..=3).for_each(|node| old.restore(node));
+    old.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    old.expect_exit(0, "symbolon recover --done");
+    new.expect_exit(0, "symbolon import --from old --yes");
+    new.expect_output(8, IMPORT, "--accept valid");
+    old.add_bots(&["later"]);
+    new.expect_output(8, &format!("{IMPORT} --accept valid"), "--accept removed");
+    for (agent, can_read) in [("removed", false), ("valid", true), ("later", true)] {
+        assert_eq!(new.can_read(&old.path(agent), "prod/key"), can_read, "{agent}");
+    }
+    old.expect_exit(0, "symbolon agent remove removed");
+    new.expect_exit(0, IMPORT);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_importer_s_clock_changes_no_expiry_and_ends_no_suspension() {
     let (old, new) = old_and_new().await;
     old.add_bots(&["paused"]);

@@ -133,7 +133,7 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
             shared
                 .differences
                 .note(format!("{} is skipped because it {reason}", agent.name));
-        } else if shared.may_add(&agent.name) {
+        } else if shared.may_add(&agent.name, &Part::Keys.subject(&agent)) {
             for part in [Part::Groups, Part::Expiry, Part::Description, Part::Keys] {
                 shared.last_import.plan(&part.subject(&agent), &part.value(&agent));
                 shared.last_import.note_revision(&part.subject(&agent), agent.revision);

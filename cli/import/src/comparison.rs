@@ -8,7 +8,7 @@ use symbolon_client::Client;
 use symbolon_wire::Code;
 
 use crate::differences::Differences;
-use crate::last_import::LastImport;
+use crate::last_import::{Changed, LastImport};
 
 /// What the comparisons of policies, issuers and agents share.
 #[derive(Clone)]
@@ -24,20 +24,39 @@ pub(super) struct Comparison<'a> {
     /// Whether `old` was restored and there is no record of earlier imports, so that any agent or issuer of `new` may be
     /// one that it has removed and forgotten.
     pub(super) may_have_forgotten: bool,
+    /// The agents and issuers that the user wants, even if a restore of `old` may have brought them back.
+    pub(super) accepted: &'a [String],
     pub(super) now_ms: u64,
     pub(super) last_import: LastImport,
     pub(super) differences: Differences,
 }
 
 impl Comparison<'_> {
-    /// Returns whether `subject`, which `new` lacks, may be added. If not, this says why.
-    pub(super) fn may_add(&mut self, subject: &str) -> bool {
+    /// Returns whether the agent or issuer `name`, which `new` lacks, may be added. If not, this says why. An import records
+    /// it under `subject`.
+    pub(super) fn may_add(&mut self, name: &str, subject: &str) -> bool {
+        let may_be_restored = self.last_import.allow_for_restore(subject, Changed::Unknown) == Changed::MaybeRestored;
         if !self.may_add {
             self.differences.note(format!(
-                "{subject} exists only in the other cluster; to import it: --access"
+                "{name} exists only in the other cluster; to import it: --access"
             ));
+            return false;
         }
-        self.may_add && self.may_grant(&format!("the import of {subject}"))
+        let path = name.strip_prefix("spiffe://").and_then(|rest| rest.split_once('/'));
+        let short_name = path.map_or(name, |(_, path)| path);
+        if may_be_restored
+            && !self
+                .accepted
+                .iter()
+                .any(|accepted| accepted == name || accepted == short_name)
+        {
+            self.differences.conflict(format!(
+                "{name} is skipped, because the other cluster may have lost its revocation in a restore; revoke it there \
+                 again, or add --accept {short_name}"
+            ));
+            return false;
+        }
+        self.may_grant(&format!("the import of {name}"))
     }
 
     /// Returns whether `change`, which could grant access, may be applied. If not, this says why.

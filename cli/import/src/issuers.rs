@@ -55,7 +55,7 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
                     .note(format!("{name} is skipped because it was removed in this cluster"));
                 None
             }
-            None => comparison.may_add(&name).then_some(0),
+            None => comparison.may_add(&name, &subject(&original)).then_some(0),
             Some((issuer, revision)) if issuer.id == original.id => {
                 should_follow((issuer, *revision), (&original, original_revision), comparison).then_some(*revision)
             }

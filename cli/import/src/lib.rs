@@ -80,6 +80,9 @@ pub struct Import {
     /// Also import its policies and agents; the agents keep their identities
     #[arg(long, requires = "from")]
     access: bool,
+    /// Import this agent or issuers/NAME, although a restore of that cluster may have undone its revocation (repeatable)
+    #[arg(long, requires = "access", value_name = "NAME")]
+    accept: Vec<String>,
     /// Do not compare policies and agents, even if an earlier import has brought them
     #[arg(long, requires = "from", conflicts_with = "access")]
     secrets_only: bool,
@@ -223,6 +226,7 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
                 may_add: import.access,
                 is_held_back: false,
                 may_have_forgotten: restored_ms.is_some() && !has_record && !is_first,
+                accepted: &import.accept,
                 now_ms: revocation::cluster_time_ms(client).await?,
                 last_import,
                 differences: Differences::default(),
