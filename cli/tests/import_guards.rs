@@ -123,8 +123,10 @@ async fn an_agent_that_a_restore_may_have_brought_back_is_imported_only_on_reque
     new.expect_exit(0, IMPORT);
     (1..=3).for_each(|node| old.restore(node));
     old.cluster.start_all(READY_TIMEOUT).await.unwrap();
-    old.expect_exit(0, "symbolon recover --done");
+    // The first import after the restore skips both for other reasons.
+    old.expect_exit(0, "symbolon recover --done; symbolon agent suspend removed");
     new.expect_exit(0, "symbolon import --from old --yes");
+    old.expect_exit(0, "symbolon agent resume removed");
     new.expect_output(8, IMPORT, "--accept valid");
     old.add_bots(&["later"]);
     new.expect_output(8, &format!("{IMPORT} --accept valid"), "--accept removed");

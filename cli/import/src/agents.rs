@@ -122,6 +122,7 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
         ));
     }
     for agent in missing {
+        shared.last_import.note_missing(&Part::Keys.subject(&agent));
         let is_namesake = taken_names.contains(&agent.name);
         result.namesakes.extend(is_namesake.then(|| agent.clone()));
         let reason = match reason_to_skip(&agent, shared.now_ms) {

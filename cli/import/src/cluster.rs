@@ -314,10 +314,17 @@ fn decide_write((item, change): (&mut ImportItem, &mut Change), candidate: Candi
             true => differences.note(format!("{} keeps this cluster's own key", item.path)),
             false => differences.conflict(conflict),
         }
-        let prepare =
-            |metadata| metadata::prepare_without_value((&item.path, stored), metadata, &candidate.origin, differences);
+
         // A secret that was never imported is this cluster's own, and so is its metadata.
         let was_imported = !candidate.origin.source_versions.is_empty();
+        if !was_imported && (item.metadata.as_ref()).is_some_and(|change| !metadata::is_applied(change, stored)) {
+            differences.note(format!(
+                "the metadata of {} stays as it is too, so the other cluster's hosts and rule set do not apply to it",
+                item.path
+            ));
+        }
+        let prepare =
+            |metadata| metadata::prepare_without_value((&item.path, stored), metadata, &candidate.origin, differences);
         *change = match was_imported && item.metadata.as_mut().is_some_and(prepare) {
             true => Change::Metadata,
             false => Change::None,

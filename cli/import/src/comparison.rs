@@ -8,7 +8,7 @@ use symbolon_client::Client;
 use symbolon_wire::Code;
 
 use crate::differences::Differences;
-use crate::last_import::{Changed, LastImport};
+use crate::last_import::LastImport;
 
 /// What the comparisons of policies, issuers and agents share.
 #[derive(Clone)]
@@ -35,7 +35,6 @@ impl Comparison<'_> {
     /// Returns whether the agent or issuer `name`, which `new` lacks, may be added. If not, this says why. An import records
     /// it under `subject`.
     pub(super) fn may_add(&mut self, name: &str, subject: &str) -> bool {
-        let may_be_restored = self.last_import.allow_for_restore(subject, Changed::Unknown) == Changed::MaybeRestored;
         if !self.may_add {
             self.differences.note(format!(
                 "{name} exists only in the other cluster; to import it: --access"
@@ -44,12 +43,13 @@ impl Comparison<'_> {
         }
         let path = name.strip_prefix("spiffe://").and_then(|rest| rest.split_once('/'));
         let short_name = path.map_or(name, |(_, path)| path);
-        if may_be_restored
-            && !self
-                .accepted
-                .iter()
-                .any(|accepted| accepted == name || accepted == short_name)
+        if self
+            .accepted
+            .iter()
+            .any(|accepted| accepted == name || accepted == short_name)
         {
+            self.last_import.accept(subject);
+        } else if self.last_import.may_be_restored(subject) {
             self.differences.conflict(format!(
                 "{name} is skipped, because the other cluster may have lost its revocation in a restore; revoke it there \
                  again, or add --accept {short_name}"

@@ -48,6 +48,9 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
     let mut to_write = Vec::new();
     for (original, original_revision) in originals {
         let name = format!("issuers/{}", original.name);
+        if issuers.iter().all(|(issuer, _)| issuer.id != original.id) {
+            comparison.last_import.note_missing(&subject(&original));
+        }
         let previous = match issuers.iter().find(|(issuer, _)| issuer.name == original.name) {
             None if removed_here.contains(&original.id) => {
                 comparison

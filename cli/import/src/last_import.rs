@@ -128,6 +128,21 @@ impl LastImport {
         Changed::MaybeRestored
     }
 
+    /// Notes an agent or issuer that only the other cluster has, even if this import skips it.
+    pub(super) fn note_missing(&mut self, subject: &str) {
+        self.allow_for_restore(subject, Changed::Unknown);
+    }
+
+    /// Returns whether a restore may have brought back a missing agent or issuer.
+    pub(super) fn may_be_restored(&self, subject: &str) -> bool {
+        self.record.unchecked.contains(subject)
+    }
+
+    /// Notes that the operator wants `subject` as the other cluster has it.
+    pub(super) fn accept(&mut self, subject: &str) {
+        self.record.unchecked.remove(subject);
+    }
+
     /// Returns whether the other cluster has changed the agent or issuer of `subject` often enough since the last import
     /// to have made a change and undone it.
     pub(super) fn may_have_changed_back(&self, subject: &str, revision: u64) -> bool {

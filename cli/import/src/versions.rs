@@ -171,10 +171,16 @@ pub(super) fn is_superseded(
     if origin.source_versions.values().max() > Some(&latest.version)
         && Some(origin.created_ms(latest.version)) < restored_ms
     {
-        differences.note(format!(
-            "{path} gets no new value, because the other cluster has an older one since its restore; store the right one \
-             there"
-        ));
+        let text = format!(
+            "{path} gets no new value, because the other cluster may have an older one since its restore; store the right \
+             one there"
+        );
+        // Between two restores, a newer value can have got a lower number.
+        let newest_import = origin.source_versions.values().next_back();
+        match newest_import > Some(&latest.version) {
+            true => differences.note(text),
+            false => differences.conflict(text),
+        }
         return true;
     }
     let Some(copy) = superseded_copy(latest, stored, origin) else {
