@@ -230,6 +230,14 @@ async fn an_erased_person_never_returns_and_a_namesake_is_unaffected() {
         "may not destroy",
     );
 
+    // The name could be a relative's.
+    let name = rows[1].trim_end().rsplit(',').next().unwrap();
+    world.expect_output(
+        2,
+        &format!("symbolon data erase research {name} --yes"),
+        "stands for a name",
+    );
+
     // The third person is erased before any run has seen them.
     world.expect_exit(0, &format!("symbolon data erase research {} --yes", ids[0]));
     world.expect_output(

@@ -131,7 +131,7 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
     let agent = Agent::start(
         &world,
         &format!(
-            "{proxy}|--allow|clinic=/patient/*|--allow|clinic=/notes/*|--allow|clinic=/find?name=TKN-*|--ask-every|1s"
+            "{proxy}|--allow|clinic=/patient/*|--allow|clinic=/notes/*|--allow|clinic=/find?name=TKN-*|--allow|clinic=/by-name/TKN-*|--ask-every|1s"
         ),
     );
 
@@ -171,11 +171,13 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
         &format!(r#"--json '{{"for":"{name}"}}' $clinic/notes/{ssn}"#),
         ["200 OK", name],
     );
+    agent.expect(&format!("$clinic/by-name/{name}:export"), ["200 OK", name]);
     let requests = api.take_requests();
     for expected in [
         "GET /patient/all?family=Smith&n=2 ",
         "GET /patient/all?family=Smith ",
         "range: 0-9",
+        "GET /by-name/John%20Smith:export ",
         "POST /notes/123-45-6789 ",
         r#"{"for":"John Smith"}"#,
     ] {
@@ -206,6 +208,10 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
     agent.expect("-F a=b $clinic/notes/1", ["415", "JSON or a form"]);
     agent.expect("-H 'Upgrade: websocket' $clinic/patient/1", ["403", "WebSocket"]);
     assert_eq!(api.take_requests(), "");
+
+    api.respond("302 Found\r\nlocation: /patient/more", b"");
+    let redirect = agent.curl(&format!("$clinic/find?name={name}"));
+    let next_page = after(&redirect, "location: ");
 
     // An API that repeats its input shows no value.
     api.respond(
@@ -243,6 +249,7 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
             "<a>Smith</a>",
             ["502", "content type"],
         ),
+        ("429 X\r\nretry-after: 30", "Smith", ["429", "retry-after: 30"]),
         ("404 X\r\ncontent-type: text/html", "no Smith", ["404", "content type"]),
         (
             "422 X\r\ncontent-type: application/problem+json",
@@ -295,6 +302,11 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
     gets("was erased").await;
     api.respond("200 OK\r\ncontent-type: application/json", br#"{"diagnosis":"E11.9"}"#);
     agent.expect("$clinic/patient/012345?fields=diagnosis", ["403", "was erased"]);
+    api.take_requests();
+    agent.expect(&format!("$clinic/find?name={name}"), ["403", "was erased"]);
+    agent.expect(&format!("$clinic{next_page}"), ["403", "was erased"]);
+    agent.expect(&format!("$clinic/patient/all?ssn={ssn}"), ["403", "was erased"]);
+    assert_eq!(api.take_requests(), "");
     without_values(fs::read_to_string(world.path("run.log")).unwrap());
     without_values(world.expect_exit(0, "symbolon runs show; symbolon audit search --limit 1000"));
 
@@ -360,6 +372,17 @@ async fn a_model_gets_no_known_name_and_nothing_if_the_finder_fails() {
         after(&model.take_requests(), "find ")
     ));
     assert!(clinic.take_requests().contains("email=ada%40example.org"));
+    // An erased person's name is still replaced, but not stored again.
+    world.expect_exit(
+        0,
+        "symbolon data erase research 12345 --yes; symbolon agent suspend billing-bot other",
+    );
+    let is_erased = async || agent.curl("$clinic/patient/12345").contains("was erased");
+    eventually("the erasure", is_erased).await;
+    let stored = world.ok(&["list", "data/research/values"]);
+    agent.expect(&ask("Smith, John"), ["200", "the answer"]);
+    without_values(model.take_requests());
+    assert_eq!(world.ok(&["list", "data/research/values"]), stored);
     agent.expect("--json '{}' $model/embeddings", ["403", "only these paths"]);
     agent.expect(&ask("exit, John Smith"), ["403", "the finder has exited"]);
     agent.expect(&ask("Jane Doe"), ["403", "the finder has failed earlier"]);
@@ -383,7 +406,7 @@ async fn an_mcp_server_returns_only_stand_ins() {
     fs::write(world.path("server.py"), SERVER).unwrap();
     world.expect_exit(
         0,
-        r#"symbolon get data/research/rules --reveal | sed 's|^plain = .*|plain = ["list_*"]|' | symbolon put data/research/rules -
+        r#"symbolon get data/research/rules --reveal | sed 's|^plain = .*|plain = ["list_*"]\nwrites = ["add_note"]|' | symbolon put data/research/rules -
         symbolon mcp add --untried db --env URL=prod/clinic -- python3 server.py"#,
     );
     let mut server = world.start_as_bot(&["mcp", "serve", "db"], "serve.log", |command| command);
@@ -397,7 +420,12 @@ async fn an_mcp_server_returns_only_stand_ins() {
         writeln!(server.0.stdin.as_mut().unwrap(), "{message}").unwrap();
         without_values(server.read_line())
     };
-    let tools = json!([{"name": "query", "outputSchema": {}}, {"name": "list_tables", "outputSchema": {}}]);
+    let tools = json!([
+        {"name": "query", "outputSchema": {}},
+        {"name": "list_tables", "outputSchema": {}},
+        {"name": "save", "annotations": {"readOnlyHint": false}},
+        {"name": "add_note", "annotations": {"destructiveHint": true}},
+    ]);
     let listed = request(
         "tools/list",
         json!(1),
@@ -407,6 +435,8 @@ async fn an_mcp_server_returns_only_stand_ins() {
     assert_eq!(listed.matches("outputSchema").count(), 1, "{listed}");
     assert!(request("resources/read", json!(1), json!({}), &[]).contains("could return personal data"));
     assert!(request("ping", json!(1.5), json!({}), &[]).contains("as its id"));
+    let progress = json!({"method": "notifications/progress", "params": {"progress": 7, "message": "Smith"}});
+    assert!(request("ping", json!(2), json!({}), &[progress]).contains(r#"{"progress":7}"#));
 
     let mut call = |tool: &str, sql: &str, result: Value| {
         let log = json!({"method": "notifications/message", "params": {"data": "Smith"}});
@@ -429,6 +459,12 @@ async fn an_mcp_server_returns_only_stand_ins() {
     assert!(call("query", &format!("name = '{o_brien}'"), text("[]")).contains("special characters"));
     assert!(call("list_tables", smith, text("patients")).contains("patients"));
     assert!(!fs::read_to_string(world.path("received")).unwrap().contains("Smith"));
+    for sql in [smith, &format!("WITH a AS (SELECT 1) UPDATE p SET name = '{smith}'")] {
+        assert!(call("save", sql, text("[]")).contains("under 'writes'"));
+    }
+    assert!(call("save", &format!("SELECT '{smith}'"), text("[]")).contains(r#""isError":false"#));
+    assert!(call("add_note", smith, text("[]")).contains(r#""isError":false"#));
+    assert!(call("list_tables", "", text("John Smith.md")).contains(&format!("{smith}.md")));
     for (result, expected) in [
         (
             json!({"content": [], "structuredContent": {"id": 1, "name": "John Smith"}}),

@@ -227,9 +227,9 @@ fn choose_rules(add: &Add, sample: &mut Sample, existing: Option<&[u8]>) -> Resu
     let starts_fhir = add.like.is_some() || add.rules.is_none() && sample.is_fhir && !rules.writes_fhir();
     if starts_fhir && !rules.is_fhir {
         let own_rules = rules.own_rules();
-        let (allow, plain, needs_finder) = (rules.allow, rules.plain, rules.needs_finder);
+        let settings = (rules.allow, rules.plain, rules.writes, rules.needs_finder);
         rules = parse(FHIR_RULES.as_bytes())?;
-        (rules.allow, rules.plain, rules.needs_finder) = (allow, plain, needs_finder);
+        (rules.allow, rules.plain, rules.writes, rules.needs_finder) = settings;
         own_rules.into_iter().for_each(|rule| drop(rules.set(rule)));
     }
     add.rule.iter().cloned().for_each(|rule| drop(rules.set(rule)));

@@ -9,8 +9,8 @@ use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::json::Members;
 use symbolon_proxy::data_filter::{DataFilter, DataRefusal, FilteredRequest, parameters_of};
 use symbolon_proxy::host::{HTTPS_PORT, Target};
-use symbolon_proxy::rules::AllowRule;
-use symbolon_tokenizer::{IssuedStandIns, LINK_PARAMETER};
+use symbolon_proxy::rules::{AllowRule, is_ambiguous};
+use symbolon_tokenizer::{IssuedStandIns, LINK_PARAMETER, Rules};
 use symbolon_wire::Code;
 
 use crate::Origin;
@@ -87,51 +87,27 @@ impl ApiFilter {
         }
     }
 
-    fn restore_request(
+    async fn restore_request(
         &self,
         target: &Target,
         head: &mut request::Parts,
         body: Bytes,
     ) -> Result<FilteredRequest, DataRefusal> {
-        self.session
-            .check_open()
-            .map_err(|error| refusal_for(&error, StatusCode::FORBIDDEN))?;
+        let forbidden = |error: Error| refusal_for(&error, StatusCode::FORBIDDEN);
+        self.session.check_open().map_err(forbidden)?;
         if overrides_method(head, &body) {
             return Err(refusal(StatusCode::FORBIDDEN, "a request must not override its method"));
         }
-        let own_path = head.uri.path().to_owned();
-        let link_token = take_link_parameter(head)?;
         let mut origin = Origin::new(&self.issued, !matches!(head.method, Method::GET | Method::HEAD));
-        let (link, uri) = self
-            .session
-            .restore(&mut origin, |issued| {
-                let link = issued
-                    .link(
-                        link_token
-                            .as_deref()
-                            .or(own_path.rsplit('/').next())
-                            .unwrap_or_default(),
-                    )
-                    .map(str::to_owned);
-                if let (None, Some(token)) = (&link, &link_token) {
-                    return Err(symbolon_tokenizer::Error::UnknownToken(token.clone()));
-                }
-                let query = issued.restore_form(head.uri.query().unwrap_or_default())?;
-                let uri = match &link {
-                    Some(link) => follow_link(link, &query, target),
-                    None => Ok(join_query(&issued.restore_path(&own_path)?, &query)),
-                };
-                Ok((link, uri))
-            })
-            .map_err(bad_request)?;
-        let uri = parse_address(&uri?)?;
+        origin.path = head.uri.path().to_owned();
+        let (uri, follows_link) = self.restore_address(target, head, &mut origin)?;
         let parameters = parameters_of(head, Some(&body));
-        for path in link.is_none().then_some(&*own_path).into_iter().chain([uri.path()]) {
-            self.check_allowed(&head.method, path, &parameters)
-                .map_err(|reason| refusal(StatusCode::FORBIDDEN, reason))?;
-        }
-        if !body.is_empty() && matches!(head.method, Method::GET | Method::HEAD) && !is_json(&media_type(&head.headers))
-        {
+        // A value in place of a stand-in must not lead to another path.
+        let is_own_path_enough = !follows_link && !is_ambiguous(uri.path());
+        let path = if is_own_path_enough { &origin.path } else { uri.path() };
+        self.check_allowed(&head.method, path, &parameters)
+            .map_err(|reason| refusal(StatusCode::FORBIDDEN, reason))?;
+        if !body.is_empty() && !origin.may_write && !is_json(&media_type(&head.headers)) {
             return Err(refusal(
                 StatusCode::BAD_REQUEST,
                 "the body of a GET request must be JSON",
@@ -139,14 +115,10 @@ impl ApiFilter {
         }
         named_people::in_path(uri.path(), &mut origin.named_people);
         self.note_people_in_form(uri.query().unwrap_or_default(), uri.path(), &mut origin);
-        (origin.path, origin.api_path) = (own_path, uri.path().to_owned());
+        origin.api_path = uri.path().to_owned();
         self.restore_conditions(&mut head.headers, &mut origin)?;
-        let request = FilteredRequest {
-            body: self.restore_body(head, body, &mut origin)?,
-            follows_link: link.is_some(),
-            parameters,
-            response_filter: Some(Box::new(ResponseTokenizer::new(Arc::clone(&self.session), origin))),
-        };
+        let body = self.restore_body(head, body, &mut origin)?;
+        self.session.check_owners(&origin).await.map_err(forbidden)?;
         head.uri = uri;
         // A part of a document cannot be parsed. Other units select records.
         if head
@@ -156,7 +128,34 @@ impl ApiFilter {
         {
             head.headers.remove(header::RANGE);
         }
-        Ok(request)
+        Ok(FilteredRequest {
+            body,
+            follows_link,
+            parameters,
+            response_filter: Some(Box::new(ResponseTokenizer::new(Arc::clone(&self.session), origin))),
+        })
+    }
+
+    /// Returns the address that the API gets, and whether it is that of a link.
+    fn restore_address(
+        &self,
+        target: &Target,
+        head: &mut request::Parts,
+        origin: &mut Origin,
+    ) -> Result<(Uri, bool), DataRefusal> {
+        let link_token = take_link_parameter(head)?;
+        let (path, is_fhir) = (head.uri.path(), self.session.with_rules(Rules::writes_fhir));
+        let restore = |issued: &mut IssuedStandIns| {
+            let token = link_token.as_deref().or(path.rsplit('/').next());
+            let query = issued.restore_form(head.uri.query().unwrap_or_default(), is_fhir)?;
+            match (issued.link(token.unwrap_or_default()), &link_token) {
+                (Some(link), _) => Ok((follow_link(link, &query, target), true)),
+                (None, Some(token)) => Err(symbolon_tokenizer::Error::UnknownToken(token.clone())),
+                (None, None) => Ok((Ok(join_query(&issued.restore_path(path)?, &query)), false)),
+            }
+        };
+        let (address, follows_link) = self.session.restore(origin, restore).map_err(bad_request)?;
+        Ok((parse_address(&address?)?, follows_link))
     }
 
     /// Turns back the entity tag that guards a write. A read loses its conditions, which would reveal real dates, and let
@@ -200,7 +199,10 @@ impl ApiFilter {
             _ if body.is_empty() => return Ok(body),
             Some(text) if is_json(&media_type) => self.session.restore_json(origin, text),
             Some(text) if media_type == "application/x-www-form-urlencoded" => {
-                let form = self.session.restore(origin, |issued| issued.restore_form(text));
+                let is_fhir = self.session.with_rules(Rules::writes_fhir);
+                let form = self
+                    .session
+                    .restore(origin, |issued| issued.restore_form(text, is_fhir));
                 form.inspect(|form| self.note_people_in_form(form, head.uri.path(), origin))
             }
             _ => {
@@ -285,7 +287,8 @@ fn overrides_method(head: &request::Parts, body: &[u8]) -> bool {
         Ok(members) => members.0.iter().any(|(name, _)| is_override(name)),
         Err(_) => form_has_override(body),
     };
-    METHOD_HEADERS.iter().any(|name| head.headers.contains_key(*name))
+    // Some servers treat the underscores in a header's name as hyphens.
+    (head.headers.keys()).any(|name| METHOD_HEADERS.contains(&&*name.as_str().replace('_', "-")))
         || form_has_override(head.uri.query().unwrap_or_default().as_bytes())
         || body_has_override
 }
@@ -301,6 +304,6 @@ impl DataFilter for ApiFilter {
         head: &'a mut request::Parts,
         body: Bytes,
     ) -> BoxFuture<'a, Result<FilteredRequest, DataRefusal>> {
-        Box::pin(async move { self.restore_request(target, head, body) })
+        Box::pin(async move { self.restore_request(target, head, body).await })
     }
 }

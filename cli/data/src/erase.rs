@@ -13,11 +13,13 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::{Readers, Settings, new_file};
 use symbolon_client::audit::{PROOF_FORMAT, ProofFile, Wanted, prove};
 use symbolon_client::{AuditRange, Client, v1};
+use symbolon_tokenizer::{KeyVersion, PersonToken};
 use symbolon_wire::Code;
 
 use crate::RuleSet;
 use crate::people::{People, create_key};
 use crate::related_ids::{Relation, find_spellings, has_values};
+use crate::rule_set::bare_id;
 
 /// How far before the last read the audit logs are searched for it. It allows for the nodes' clocks.
 const SEARCHED_MS: u64 = 120_000;
@@ -27,7 +29,7 @@ const SEARCHED_MS: u64 = 120_000;
 pub struct Erase {
     /// Name of the rule set
     name: RuleSet,
-    /// The person's id, or one of their data tokens
+    /// The person's id, or the data token for it
     person: String,
     /// Write a proof that the nodes no longer release the person's key to this new file
     #[arg(long, value_name = "FILE")]
@@ -47,9 +49,10 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
     if let Some(path) = &erase.proof {
         check_can_prove(client, path).await?;
     }
-    rule_set.read_stored_keys(client, &purpose).await?;
+    let key_version = rule_set.read_stored_keys(client, &purpose).await?.key_version;
     let spellings = find_spellings(client, rule_set, &erase.person, &purpose).await?;
     let person = *spellings.first().ok_or_else(|| usage("name a person"))?;
+    check_not_a_name(erase, person, key_version)?;
     let people = People::new(client.clone(), rule_set.clone(), purpose.clone());
     let (mut has_names, mut companions) = (false, BTreeSet::new());
     for spelling in &spellings {
@@ -61,10 +64,10 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
         say("warning: no name is stored for this person. Check the id: it can never be shown again afterwards");
     }
     say("note: ids that differ only in leading zeros, case or the grouping of digits count as the same person");
-    if erase.person.starts_with("TKN-") && erase.person.matches('-').count() > 1 {
-        say(
-            "warning: this erases the person whose record has that name, even if the name is a relative's or a doctor's",
-        );
+    for spelling in spellings.iter().skip(1) {
+        say(&format!(
+            "note: {spelling} is another spelling of this id, and will be erased too"
+        ));
     }
     if !erase.yes {
         confirm(&format!("Erase {person} from {rule_set} permanently?"))?;
@@ -109,6 +112,26 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
             .output
             .one(&Record::new().with("person", person.to_string()).with("path", key_path)),
     }
+}
+
+/// Fails for the token of a name, which begins with the patient's token even if the name is a relative's. The rule sets
+/// of earlier releases accepted it, and get a warning.
+fn check_not_a_name(erase: &Erase, person: PersonToken, key_version: KeyVersion) -> Result<(), Error> {
+    let name = bare_id(&erase.person).to_ascii_lowercase();
+    if !name.starts_with(&format!("tkn-{}-", person.letters())) {
+        return Ok(());
+    }
+    let reason = format!("it is from the record of {person}, but may be a relative's or a doctor's");
+    if key_version == KeyVersion::One {
+        say(&format!("warning: this token stands for a name; {reason}"));
+        return Ok(());
+    }
+    Err(usage("nothing was erased, because this token stands for a name")
+        .because(reason)
+        .next(format!(
+            "to erase the person whose record that is: symbolon data erase {} {person}",
+            erase.name
+        )))
 }
 
 /// Fails if the erasure of an id without stored values would mislead: the id may be a stand-in, or a proof would hide

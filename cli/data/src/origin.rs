@@ -1,9 +1,10 @@
 //! What is known about the request that some records answer.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use symbolon_tokenizer::{IssuedStandIns, Lookups, OpenRequest};
+use symbolon_tokenizer::{IssuedStandIns, Lookups, OpenRequest, PersonToken, StandIn, StandInKind};
 
 /// The stand-ins that one API or server turns back.
 pub type SharedStandIns = Arc<Mutex<IssuedStandIns>>;
@@ -21,6 +22,8 @@ pub struct Origin {
     /// Whether the request can store its values.
     pub(crate) may_write: bool,
     pub(crate) restored_values: Vec<OpenRequest>,
+    /// The people whose values the request has in place of stand-ins.
+    pub(crate) owners: BTreeSet<PersonToken>,
 }
 
 impl Origin {
@@ -30,6 +33,14 @@ impl Origin {
             api_path: self.api_path.clone(),
             ..Lookups::default()
         }
+    }
+
+    /// Gives the links in a response the owners of the request, because the link to the next page repeats its values.
+    pub(crate) fn share_links(&self, stand_ins: &mut [StandIn]) {
+        let links = stand_ins
+            .iter_mut()
+            .filter(|stand_in| matches!(stand_in.kind, StandInKind::Link));
+        links.for_each(|link| link.owners.extend(&self.owners));
     }
 
     /// Begins a request to the API or server that has given out `issued`.

@@ -260,7 +260,7 @@ fn new_values(documents: &[Vec<StandIn>], cache: &Cache) -> BTreeMap<PersonToken
     let mut added_tokens = HashSet::new();
     for stand_ins in documents {
         let mut has_batch = HashSet::new();
-        for StandIn { shown, value, kind } in stand_ins {
+        for StandIn { shown, value, kind, .. } in stand_ins {
             let StandInKind::Personal(person) = kind else { continue };
             let is_stored = cache
                 .get(&person.token())

@@ -196,7 +196,7 @@ pub(crate) struct StoredKeys {
     people: Secret<32>,
     identifiers: Secret<32>,
     pub(crate) stores_people: bool,
-    key_version: KeyVersion,
+    pub(crate) key_version: KeyVersion,
     /// The version of the secret, or 0 if the keys are new.
     pub(crate) version: u64,
 }

@@ -12,8 +12,8 @@ use symbolon_cli_common::output::printable;
 use symbolon_client::{Client, Rights};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    Document, FormCounts, IssuedStandIns, KeyVersion, Lookups, NoticeKind, Outcome, RecordReader, Rules, StandIn,
-    TEXT_BYTES_MAX, Tokenizer, prompt, unescape,
+    Document, FormCounts, IssuedStandIns, KeyVersion, Lookups, NoticeKind, Outcome, PersonToken, RecordReader, Rules,
+    StandIn, TEXT_BYTES_MAX, Tokenizer, prompt, unescape,
 };
 use symbolon_wire::Code;
 use symbolon_wire::codes::Exit;
@@ -133,6 +133,7 @@ impl Session {
         let issued = origin.issued.clone().unwrap_or_default();
         let mut issued = issued.lock();
         let (result, restored) = (restore(&mut issued), issued.take_restored());
+        origin.owners.append(&mut issued.take_owners());
         let result = result?;
         origin
             .restored_values
@@ -145,6 +146,23 @@ impl Session {
         let restored = self.restore(origin, |issued| issued.restore_json(json))?;
         self.with_rules(|rules| named_people::in_json(&restored, rules, &mut origin.named_people));
         Ok(restored)
+    }
+
+    /// Fails if a request has the values of a person who was erased or denied after the program got their stand-ins.
+    pub async fn check_owners(&self, origin: &Origin) -> Result<(), Error> {
+        let refusals = self.refusals_among(origin.owners.clone()).await?;
+        refusals.into_values().next().map_or(Ok(()), Err)
+    }
+
+    /// Returns those of `people` whose keys the nodes do not release, with the reasons.
+    async fn refusals_among(&self, people: BTreeSet<PersonToken>) -> Result<BTreeMap<PersonToken, Error>, Error> {
+        if !self.tokenizer.lock().keys().stores_people() {
+            return Ok(BTreeMap::new());
+        }
+        let decisions = self.people.decide(people).await?.into_iter();
+        Ok(decisions
+            .filter_map(|(person, decision)| Some((person, decision.err()?)))
+            .collect())
     }
 
     /// Replaces the values that requests have had in place of stand-ins.
@@ -350,6 +368,7 @@ impl Session {
             let (mut tokenizer, mut stand_ins) = (self.tokenizer.lock(), Vec::new());
             let outcome = tokenizer.tokenize(document, &lookups, &mut stand_ins);
             batch.removed_fields.append(&mut tokenizer.take_removed_fields());
+            origin.share_links(&mut stand_ins);
             let is_needed = matches!(outcome, Outcome::Shown(_)) && (stores_people || origin.issued.is_some());
             (outcome, if is_needed { stand_ins } else { Vec::new() })
         };
@@ -409,6 +428,7 @@ impl Session {
         let lookups = origin.lookups();
         let mut stand_ins = Vec::new();
         let shown = self.tokenizer.lock().tokenize_link(link, &lookups, &mut stand_ins);
+        origin.share_links(&mut stand_ins);
         if let Some(issued) = &origin.issued {
             issued.lock().remember(stand_ins);
         }
@@ -460,6 +480,11 @@ impl Session {
         let mut stand_ins = Vec::new();
         let result = rewrite(&mut |text| self.tokenizer.lock().tokenize_text(text, &lookups, &mut stand_ins));
         let result = result.map_err(|error| refused(input, &error))?;
+        // The name of an erased person is still replaced, but neither stored nor turned back.
+        let refusals = self
+            .refusals_among(stand_ins.iter().flat_map(|stand_in| stand_in.owners.clone()).collect())
+            .await?;
+        stand_ins.retain(|stand_in| !stand_in.owners.iter().any(|owner| refusals.contains_key(owner)));
         self.give_out(vec![stand_ins], receivers).await?;
         Ok(result)
     }

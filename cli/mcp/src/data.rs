@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use symbolon_cli_common::json::Members;
 use symbolon_data::{Origin, Session, SharedStandIns, TokenizedValues};
-use symbolon_tokenizer::{find_tokens, python};
+use symbolon_tokenizer::{Rules, python};
 use tokio::runtime::Handle;
 
+use super::error_text::{ERROR_CHARS_MAX, without_values};
 use super::message::{Invalid, encode_line};
 use super::rules::matches_pattern;
 
@@ -28,8 +29,6 @@ const PROTOCOL_REQUESTS: [&str; 6] = [
 const PENDING_MAX: usize = 10_000;
 /// The largest integer that every server echoes exactly.
 const ID_MAX: u64 = 1 << 53;
-/// The maximum number of characters of an error that the client gets.
-const ERROR_CHARS_MAX: usize = 300;
 
 /// What happens to the response to a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,8 +85,8 @@ impl ToolDataFilter {
     }
 
     /// Returns a valid call of `tool` with values in place of the stand-ins in its arguments, or the reason why it is
-    /// denied. A plain tool gets no values, because it could echo them.
-    pub(super) fn restore_arguments(&self, tool: &str, line: &[u8]) -> Result<Vec<u8>, String> {
+    /// denied. A plain tool gets no values, because it could echo them. `declares_writes` is what the tool says of itself.
+    pub(super) fn restore_arguments(&self, tool: &str, declares_writes: bool, line: &[u8]) -> Result<Vec<u8>, String> {
         self.session.check_open().map_err(|error| error.message.clone())?;
         let text = std::str::from_utf8(line).map_err(|error| error.to_string())?;
         let message: Members<'_> = serde_json::from_str(text).map_err(|error| error.to_string())?;
@@ -100,6 +99,20 @@ impl ToolDataFilter {
             .session
             .restore_json(&mut origin, arguments)
             .map_err(|error| error.to_string())?;
+        let may_write = |rules: &Rules| rules.writes.iter().any(|pattern| matches_pattern(pattern, tool));
+        if declares_writes
+            && restored != arguments
+            && !only_queries_differ(arguments, &restored)
+            && !self.session.with_rules(may_write)
+        {
+            return Err(format!(
+                "it writes, and tokenized data has shifted dates and lacks fields; the user can list it under 'writes' in the \
+                 rules of {}",
+                self.session.rule_set()
+            ));
+        }
+        let owners = self.runtime.block_on(self.session.check_owners(&origin));
+        owners.map_err(|error| error.message.clone())?;
         let id = member(&message, "id").and_then(|id| serde_json::from_str(id.get()).ok());
         if let Some(key) = id.as_ref().and_then(id_key) {
             let (pending, mut origins) = (self.pending.lock(), self.origins.lock());
@@ -171,7 +184,10 @@ impl ToolDataFilter {
     pub(super) fn filter_message(&self, line: Vec<u8>) -> Vec<u8> {
         let mut message: Value = serde_json::from_slice(&line).unwrap_or_default();
         if let Some(method) = message.get("method") {
-            // Log messages, progress reports and requests for sampling can quote rows.
+            if method == "notifications/progress" {
+                return bare_progress(&message);
+            }
+            // Log messages and requests for sampling can quote rows.
             let is_harmless = method.as_str().is_some_and(|method| {
                 matches!(
                     method,
@@ -295,25 +311,44 @@ impl ToolDataFilter {
         Ok(documents)
     }
 
-    /// Cuts an error before the first place where it could quote a value. Known values are replaced first, because a part
-    /// of one would not be recognized.
+    /// Returns what the client may see of an error. Known values become their tokens, so that the agent recognizes them.
     async fn shorten_error(&self, error: Option<&str>) -> String {
         let error: String = error.unwrap_or_default().chars().take(10 * ERROR_CHARS_MAX).collect();
-        let text = match self.session.tokenize_text(&error, &self.issued).await {
-            Ok(text) => text,
-            Err(error) => return format!("the tool failed, and symbolon withheld the reason: {}", error.message),
-        };
-        let tokens: Vec<_> = find_tokens(&text).collect();
-        let ends_text = |(count, (offset, sign)): &(usize, (usize, char))| {
-            let could_begin_value = "\"'`([{<«„“‘»=\n".contains(*sign) || sign.is_ascii_digit();
-            (could_begin_value || *count >= ERROR_CHARS_MAX) && !tokens.iter().any(|token| token.contains(offset))
-        };
-        match text.char_indices().enumerate().find(ends_text) {
-            Some((_, (end, _))) => format!(
-                "{}… (symbolon withheld the rest, which could quote personal data)",
-                &text[..end]
-            ),
-            None => text,
+        match self.session.tokenize_text(&error, &self.issued).await {
+            Ok(text) => without_values(&text),
+            Err(error) => format!("the tool failed, and symbolon withheld the reason: {}", error.message),
         }
     }
+}
+
+/// Returns whether all stand-ins in a tool's `arguments` are in an SQL query. Some servers have one tool for all statements.
+fn only_queries_differ(arguments: &str, restored: &str) -> bool {
+    let is_query = |text: &str| {
+        let text = text.to_ascii_lowercase();
+        let mut words = text
+            .split(|sign: char| !sign.is_alphanumeric() && sign != '_')
+            .filter(|word| !word.is_empty());
+        matches!(words.next(), Some("select" | "with"))
+            && !words.any(|word| ["update", "into", "delete"].contains(&word))
+    };
+    let parse = serde_json::from_str::<Map<String, Value>>;
+    let (Ok(arguments), Ok(restored)) = (parse(arguments), parse(restored)) else {
+        return false;
+    };
+    let mut differing = arguments
+        .iter()
+        .filter(|(name, value)| restored.get(*name) != Some(value));
+    differing.all(|(_, value)| value.as_str().is_some_and(is_query))
+}
+
+/// Returns a server's progress report without its text, which could quote rows.
+fn bare_progress(message: &Value) -> Vec<u8> {
+    let mut params = message
+        .get("params")
+        .and_then(Value::as_object)
+        .cloned()
+        .unwrap_or_default();
+    params
+        .retain(|name, value| name == "progressToken" || ["progress", "total"].contains(&&**name) && value.is_number());
+    encode_line(&json!({"jsonrpc": "2.0", "method": "notifications/progress", "params": params}))
 }

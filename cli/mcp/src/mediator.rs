@@ -152,7 +152,7 @@ impl Mediator {
         let Some(data) = &self.data else {
             return Ok(line.to_vec());
         };
-        let line = data.restore_arguments(&call.tool, line)?;
+        let line = data.restore_arguments(&call.tool, self.pins.declares_writes(&call.tool), line)?;
         // The rules' own reason could quote a value.
         match read(&line) {
             Ok(Some(restored)) if check_rules(&restored).is_ok() => Ok(line),

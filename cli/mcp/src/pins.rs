@@ -58,6 +58,13 @@ impl PinnedTools {
         }
     }
 
+    /// Returns whether the tool's definition says that it changes data.
+    pub(super) fn declares_writes(&self, tool: &str) -> bool {
+        let state = self.state.lock();
+        let hint = |name: &str| state.tools.seen.get(tool)?.get("annotations")?.get(name)?.as_bool();
+        hint("readOnlyHint").map_or(hint("destructiveHint").is_some(), |is_read_only| !is_read_only)
+    }
+
     fn blocked_reason(&self, tool: &str, is_known: bool) -> String {
         let server = &self.server;
         let reason = match (tool, is_known) {

@@ -11,7 +11,7 @@ use hyper::body::{Frame, Incoming};
 
 use crate::bound_service::{ActiveKey, BoundService, abort_refusal};
 use crate::exchange::Exchange;
-use crate::forward::{ResponseBody, refusal_body};
+use crate::forward::{ResponseBody, refusal_body, refusal_response};
 use crate::host::Target;
 use crate::keys::SelectedKey;
 use crate::limits::{BUFFERED_OUTPUT_BYTES, DECOMPRESSED_AT_ONCE_BYTES, FILTERED_REQUEST_BYTES_MAX, FLUSH_DELAY};
@@ -193,9 +193,17 @@ impl FilteredBody {
         };
         let mut start = Vec::new();
         while !pipeline.source.filter.is_live() && start.len() < BUFFERED_OUTPUT_BYTES {
-            match pipeline.next_output().await? {
-                Some(output) => start.extend(output),
-                None => {
+            match pipeline.next_output().await {
+                // A client needs `Retry-After` and the rate limits even if it cannot get the error's body.
+                Err(refusal) if refusal.status() == head.status => {
+                    let mut response = refusal_response(&refusal);
+                    head.headers.remove(header::CONTENT_TYPE);
+                    response.headers_mut().extend(head.headers);
+                    return Ok(response);
+                }
+                Err(refusal) => return Err(refusal),
+                Ok(Some(output)) => start.extend(output),
+                Ok(None) => {
                     head.headers.extend(pipeline.source.filter.body_headers());
                     return Ok(Response::from_parts(
                         head,

@@ -208,7 +208,7 @@ struct PreparedKeys {
 }
 
 /// Checks that a proxied request is allowed, rewrites it for the upstream host, and inserts the real API keys in
-/// `selected`. The parameters of a filtered request were checked before the filter has changed them.
+/// `selected`. A filtered request was checked before the filter has changed it.
 fn prepare(
     shared: &ProxyState,
     selected: &[SelectedKey],
@@ -234,14 +234,15 @@ fn prepare(
         keys::insert_keys(&mut parts.headers, selected, &active_keys)?
     };
     request::check_no_placeholder(parts, &shared.placeholders)?;
-    let query = match body {
-        Either::Left(body) => data_filter::parameters_of(parts, body.is_end_stream().then_some(&[])),
-        Either::Right(_) => String::new(),
-    };
-    for key in selected {
-        key.bound
-            .rules
-            .admit_request(&key.bound.service.name, &parts.method, parts.uri.path(), &query)?;
+    for BoundService { rules, service, .. } in selected.iter().map(|key| &*key.bound) {
+        let (method, path) = (&parts.method, parts.uri.path());
+        match body {
+            Either::Left(body) => {
+                let query = data_filter::parameters_of(parts, body.is_end_stream().then_some(&[]));
+                rules.admit_request(&service.name, method, path, &query)?;
+            }
+            Either::Right(_) => rules.admit_filtered_request(&service.name, method, path)?,
+        }
     }
     Ok(PreparedKeys {
         active_keys,

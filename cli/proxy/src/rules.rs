@@ -155,6 +155,19 @@ impl Rules {
     /// Checks a request against the `--allow` rules and the limits, and counts it if it may be sent.
     pub(crate) fn admit_request(&self, service: &str, method: &Method, path: &str, query: &str) -> Result<(), Refusal> {
         self.check_allowed(service, method, path, query)?;
+        self.count_request(service)
+    }
+
+    /// Admits a request that the `--allow` rules have covered while its path had stand-ins. A value in their place must not
+    /// lead elsewhere.
+    pub(crate) fn admit_filtered_request(&self, service: &str, method: &Method, path: &str) -> Result<(), Refusal> {
+        match is_ambiguous(path) {
+            true => self.admit_request(service, method, path, ""),
+            false => self.count_request(service),
+        }
+    }
+
+    fn count_request(&self, service: &str) -> Result<(), Refusal> {
         self.count_bytes(service, 0)?;
         let Some(limit) = self.requests_max else { return Ok(()) };
         let increment = |count: u64| (count < limit).then_some(count + 1);
@@ -191,7 +204,8 @@ impl Rules {
 }
 
 /// Returns whether a server could interpret this URL path differently from how it is written.
-fn is_ambiguous(path: &str) -> bool {
+#[must_use]
+pub fn is_ambiguous(path: &str) -> bool {
     let lower = path.to_ascii_lowercase();
     let is_encoded = ["%2e", "%2f", "%5c", "%25", "%00", "%3b"]
         .iter()

@@ -9,7 +9,7 @@ use crate::escapes::unescape;
 use crate::keys::Person;
 use crate::notices::NoticeKind;
 use crate::numbers::digits_of;
-use crate::patterns::find_patterns;
+use crate::patterns::{find_labelled_names, find_patterns};
 use crate::rules::Kind;
 use crate::stand_ins::StandInWriter;
 use crate::text::{Finding, Replacement, disjoint, find_through_escapes, splice};
@@ -63,6 +63,14 @@ impl StandInWriter<'_> {
         self.tokenizer.known_values.prepare_for_anyone()?;
         let findings = find_through_escapes(text, |text| {
             let mut findings = self.add_other_findings(text, self.tokenizer.known_values.find_for_anyone(text), None);
+            // These tokens match no record and never turn back, or a program could get the token for any guess.
+            findings.extend(find_labelled_names(text).map(|range| {
+                let token = self
+                    .tokenizer
+                    .keys
+                    .identifier(&format!("\0name {}", &text[range.clone()]));
+                Finding::new(range, Replacement::StandIn(token.into()))
+            }));
             let is_stand_in = |finding: &Finding| {
                 matches!(finding.replacement, Replacement::Field(Kind::Number, _))
                     && (self.tokenizer.shown_numbers)

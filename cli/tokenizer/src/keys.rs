@@ -165,6 +165,22 @@ pub(crate) fn in_original_case(token: &str) -> String {
     token.to_ascii_lowercase().replacen("tkn", "TKN", 1)
 }
 
+/// Returns the tokens of names that begin with `token`, and whose letters differ from `suffix` by one more or one less.
+pub(crate) fn similar_aliases(token: &str, suffix: &str) -> impl Iterator<Item = String> {
+    let mut suffixes = Vec::new();
+    for (position, sign) in suffix.char_indices().filter(|_| suffix.len() == ALIAS_LETTERS + 1) {
+        suffixes.push([&suffix[..position], &suffix[position + sign.len_utf8()..]].concat());
+    }
+    if suffix.len() == ALIAS_LETTERS - 1 {
+        for (start, end) in (0..ALIAS_LETTERS).filter_map(|position| suffix.split_at_checked(position)) {
+            suffixes.extend(ALPHABET.map(|letter| format!("{start}{}{end}", char::from(letter))));
+        }
+    }
+    suffixes
+        .into_iter()
+        .map(move |suffix| in_original_case(&format!("{token}-{suffix}")))
+}
+
 /// The data token that stands for a person.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PersonToken([u8; PERSON_LETTERS]);

@@ -8,7 +8,7 @@ use crate::numbers::digits_of;
 use crate::person_ids::is_person_id;
 use crate::recent::Recent;
 use crate::rules::Kind;
-use crate::text::{Finding, FoldedText, Replacement, fold, is_unspaced, words};
+use crate::text::{Finding, FoldedText, Replacement, fold, is_unspaced, split_at_fields, words};
 use crate::value_searcher::ValueSearcher;
 use crate::{Error, REPLACEMENTS_MAX};
 
@@ -276,12 +276,22 @@ impl KnownValues {
     pub(crate) fn find_for_anyone(&self, text: &str) -> Vec<Finding> {
         let folded = FoldedText::new(text);
         let mut findings = Vec::new();
-        for folded in folded.without_name_separators().iter().chain([&folded]) {
+        let without_separators = folded.without_name_separators();
+        for (folded, may_span_fields) in without_separators
+            .iter()
+            .map(|folded| (folded, true))
+            .chain([(&folded, false)])
+        {
             let matches = self.searcher.iter().flat_map(|searcher| searcher.find(&folded.text));
             let whole_matches =
                 matches.filter_map(|(range, replacement)| Some((folded.whole_words(range)?, replacement)));
-            let limited = whole_matches.take(REPLACEMENTS_MAX + 1);
-            findings.extend(limited.map(|(range, replacement)| Finding::new(range, replacement.clone())));
+            for (range, replacement) in whole_matches.take(REPLACEMENTS_MAX + 1) {
+                let parts = match may_span_fields || text[range.clone()].contains('\t') {
+                    true => split_at_fields(text, range),
+                    false => vec![range],
+                };
+                findings.extend(parts.into_iter().map(|part| Finding::new(part, replacement.clone())));
+            }
         }
         findings
     }

@@ -70,6 +70,20 @@ pub(crate) fn find_patterns(text: &str) -> Vec<Finding> {
     findings
 }
 
+/// Finds the values of members such as `"last_name": "White"`, which are names whether they are known or not.
+pub(crate) fn find_labelled_names(text: &str) -> impl Iterator<Item = Range<usize>> {
+    static MEMBER: LazyLock<Regex> = LazyLock::new(|| {
+        let name = r"(?i:(?:first|middle|last|given|family|maiden|sur)_?name)";
+        crate::compile(&format!(
+            r#"{name}(?:"\s*:\s*"(\p{{Lu}}[^"\\\n]{{1,60}})"|'\s*:\s*'(\p{{Lu}}[^'\\\n]{{1,60}})')"#
+        ))
+    });
+    let values = MEMBER
+        .captures_iter(text)
+        .filter_map(|member| member.get(1).or(member.get(2)));
+    values.take(REPLACEMENTS_MAX + 1).map(|value| value.range())
+}
+
 fn is_card(text: &str) -> bool {
     let digits = digits_of(text);
     let (body, last_digit) = digits.split_at(digits.len() - 1);

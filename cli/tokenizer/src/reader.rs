@@ -57,6 +57,8 @@ pub struct RecordReader {
     /// The number of unread bytes that must have arrived before the next attempt to parse them.
     awaited_bytes: usize,
     json_scanner: JsonScanner,
+    /// Whether the documents begin with the record separator of RFC 7464.
+    has_record_separators: bool,
     table: Option<Table>,
     has_dropped_text: bool,
 }
@@ -175,9 +177,9 @@ impl RecordReader {
 
     fn next_json(&mut self) -> Result<Option<Record>, Error> {
         let text = &self.text[self.position..];
-        // RFC 7464 puts a record separator before each document.
         let gap = text.len() - text.trim_start_matches([' ', '\t', '\r', '\n', '\x1e']).len();
         if gap > 0 {
+            self.has_record_separators |= text[..gap].contains('\x1e');
             self.advance(gap);
             return Ok(None);
         }
@@ -300,6 +302,7 @@ impl RecordReader {
             }
             (Layout::Event(head), Outcome::Shown(value)) => output.extend([head, "data: ", &value.to_json(), "\n\n"]),
             (layout, Outcome::Shown(value)) => {
+                output.extend(self.has_record_separators.then_some('\x1e'));
                 value.write(output, matches!(layout, Layout::Indented).then_some(0));
                 output.push('\n');
             }

@@ -3,6 +3,7 @@
 //! Only stand-ins that were given out are turned back. Nothing is decrypted, because a number with one wrong digit would
 //! then be another person's.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -12,7 +13,7 @@ use crate::Error;
 use crate::dates::is_date;
 use crate::echoes::RestoredValue;
 use crate::json::{EditedJson, Node, names_and_values, parse_raw};
-use crate::keys::{find_tokens, in_original_case};
+use crate::keys::{PersonToken, find_tokens, in_original_case, similar_aliases};
 use crate::numbers::{digit_groups, digits_of, with_digits};
 use crate::patterns::is_part_of_other_value;
 use crate::recent::Recent;
@@ -25,10 +26,15 @@ const STAND_INS_MAX: usize = 100_000;
 const RESTORED_DIGITS: Range<usize> = 9..32;
 /// The characters that are escaped in a part of a URL.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// The characters that can be syntax inside a part of a URL, as in `/patients/7:export`.
+const DELIMITERS: &str = ":,;()$=|'*!/";
+/// The characters that need a backslash in the value of a FHIR search, beginning with the backslash itself.
+const FHIR_SEPARATORS: [char; 4] = ['\\', ',', '|', '$'];
 
 struct Original {
     value: String,
     form: Form,
+    owners: Vec<PersonToken>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -48,6 +54,8 @@ enum Form {
 pub struct IssuedStandIns {
     originals: Recent<String, Original>,
     restored: Vec<RestoredValue>,
+    /// The people who own the values in `restored`.
+    owners: BTreeSet<PersonToken>,
 }
 
 impl Default for IssuedStandIns {
@@ -55,6 +63,7 @@ impl Default for IssuedStandIns {
         Self {
             originals: Recent::new(STAND_INS_MAX),
             restored: Vec::new(),
+            owners: BTreeSet::new(),
         }
     }
 }
@@ -63,7 +72,13 @@ impl IssuedStandIns {
     /// Remembers stand-ins that are about to be shown.
     pub fn remember(&mut self, stand_ins: Vec<StandIn>) {
         let significant_digits = |number: &str| digits_of(number).trim_start_matches('0').to_owned();
-        for StandIn { shown, value, kind } in stand_ins {
+        for StandIn {
+            shown,
+            value,
+            kind,
+            mut owners,
+        } in stand_ins
+        {
             let (shown, value, form) = match kind {
                 StandInKind::Number => (significant_digits(&shown), significant_digits(&value), Form::Digits),
                 StandInKind::PublicId => (shown, value, Form::PublicId),
@@ -71,7 +86,11 @@ impl IssuedStandIns {
                 StandInKind::Personal(_) | StandInKind::Token => (shown, value, Form::Token),
             };
             let weight = 1 + value.len() / 256;
-            self.originals.insert(shown, Original { value, form }, weight);
+            // A reference to a person does not say whose token it is, but their own record has.
+            if let Some(earlier) = self.originals.get(&shown).filter(|_| owners.is_empty()) {
+                owners.clone_from(&earlier.owners);
+            }
+            self.originals.insert(shown, Original { value, form, owners }, weight);
         }
     }
 
@@ -88,6 +107,7 @@ impl IssuedStandIns {
                     Original {
                         value: String::new(),
                         form: Form::Foreign,
+                        owners: Vec::new(),
                     },
                     1,
                 );
@@ -101,61 +121,95 @@ impl IssuedStandIns {
         std::mem::take(&mut self.restored)
     }
 
+    /// Returns the people whose values were turned back since the last call.
+    pub fn take_owners(&mut self) -> BTreeSet<PersonToken> {
+        std::mem::take(&mut self.owners)
+    }
+
     /// Returns the link for which `token` stands.
-    pub fn link(&self, token: &str) -> Option<&str> {
-        let original = self.originals.get(token).filter(|original| original.form == Form::Link);
-        original.map(|original| original.value.as_str())
+    pub fn link(&mut self, token: &str) -> Option<&str> {
+        let original = self
+            .originals
+            .get(token)
+            .filter(|original| original.form == Form::Link)?;
+        self.owners.extend(&original.owners);
+        Some(&original.value)
     }
 
     /// Turns back the stand-ins in one argument, such as a query parameter or an SQL statement.
     pub fn restore(&mut self, argument: &str) -> Result<String, Error> {
         let mut replacements = Vec::new();
         let mut position = 0;
-        for range in find_tokens(argument) {
+        // Some programs convert their arguments to lower case.
+        for range in find_tokens(&argument.replace("tkn-", "TKN-")) {
             let token = &argument[range.clone()];
-            let original = self.originals.get(&in_original_case(token));
-            #[cfg(feature = "sabotage")]
-            let original = original.or(self
-                .originals
-                .values()
-                .find(|_| symbolon_sabotage::Bug::ForeignTokenRestored.on()));
-            let value = &original.ok_or_else(|| Error::UnknownToken(token.to_owned()))?.value;
-            if token != argument && !is_inert(value) {
-                return Err(Error::UnsafeValue(token.to_owned()));
+            if token.starts_with("tkn") && self.originals.get(&in_original_case(token)).is_none() {
+                continue;
             }
-            // A search skips invisible characters and accents.
-            let continues_word = |sign: char| continues_word(sign) || fold(&sign.to_string()).is_empty();
-            if argument[..range.start].ends_with(continues_word) || argument[range.end..].starts_with(continues_word) {
-                return Err(Error::TokenInWord(token.to_owned()));
-            }
+            let original = self.original_of_token(argument, range.clone())?;
             self.find_numbers(argument, position..range.start, &mut replacements)?;
             position = range.end;
-            replacements.push((range, value.clone()));
+            replacements.push((range, original.value.clone(), original));
         }
         self.find_numbers(argument, position..argument.len(), &mut replacements)?;
-        let is_personal = |(range, _): &&(Range<usize>, String)| {
-            let original = self.originals.get(&in_original_case(&argument[range.clone()]));
-            original.is_none_or(|original| original.form != Form::PublicId)
-        };
-        self.restored.extend(
-            replacements
-                .iter()
-                .filter(is_personal)
-                .map(|(range, value)| RestoredValue {
-                    value: value.clone(),
-                    stand_in: argument[range.clone()].to_owned(),
-                }),
+
+        let (mut restored, mut owners) = (Vec::new(), Vec::new());
+        for (range, value, original) in replacements
+            .iter()
+            .filter(|(.., original)| original.form != Form::PublicId)
+        {
+            owners.extend_from_slice(&original.owners);
+            restored.push(RestoredValue {
+                value: value.clone(),
+                stand_in: argument[range.clone()].to_owned(),
+            });
+        }
+        let result = splice(
+            argument,
+            replacements.into_iter().map(|(range, value, _)| (range, value)),
         );
-        Ok(splice(argument, replacements))
+        self.restored.extend(restored);
+        self.owners.extend(owners);
+        Ok(result)
+    }
+
+    /// Returns what the token at `range` stands for. Fails if that cannot take its place in `argument`.
+    fn original_of_token(&self, argument: &str, range: Range<usize>) -> Result<&Original, Error> {
+        let token = &argument[range.clone()];
+        let original = self.originals.get(&in_original_case(token));
+        #[cfg(feature = "sabotage")]
+        let original = original.or(self
+            .originals
+            .values()
+            .find(|_| symbolon_sabotage::Bug::ForeignTokenRestored.on()));
+        let original = original.ok_or_else(|| Error::UnknownToken(token.to_owned()))?;
+        if token != argument && !is_inert(&original.value) {
+            return Err(Error::UnsafeValue(token.to_owned()));
+        }
+        // A search skips invisible characters and accents.
+        let continues_word = |sign: char| continues_word(sign) || fold(&sign.to_string()).is_empty();
+        let after = &argument[range.end..];
+        if argument[..range.start].ends_with(continues_word) || after.starts_with(continues_word) {
+            return Err(Error::TokenInWord(token.to_owned()));
+        }
+        // With a letter too few or too many, the token of a name would pass for that of its person.
+        let suffix = after
+            .strip_prefix('-')
+            .and_then(|rest| rest.split(|sign| !continues_word(sign)).next());
+        let suffix = suffix.unwrap_or_default();
+        match similar_aliases(token, suffix).any(|alias| self.originals.get(&alias).is_some()) {
+            true => Err(Error::UnknownToken(format!("{token}-{suffix}"))),
+            false => Ok(original),
+        }
     }
 
     /// Adds a replacement for each known number in a part of `text`, however its digits are grouped. Fails for a short one,
     /// which the API would take for the real number of another record.
-    fn find_numbers(
-        &self,
+    fn find_numbers<'a>(
+        &'a self,
         text: &str,
         part: Range<usize>,
-        replacements: &mut Vec<(Range<usize>, String)>,
+        replacements: &mut Vec<(Range<usize>, String, &'a Original)>,
     ) -> Result<(), Error> {
         let groups = digit_groups(text, part);
         let mut rest = groups.as_slice();
@@ -171,7 +225,7 @@ impl IssuedStandIns {
                 (length, Form::Digits) => with_digits(number, &format!("{:0>length$}", original.value)),
                 _ => original.value.clone(),
             };
-            replacements.push((range, value));
+            replacements.push((range, value, original));
             rest = rest.split_at(count).1;
         }
         Ok(())
@@ -209,7 +263,7 @@ impl IssuedStandIns {
 
     /// Turns back the stand-ins in each segment of a URL's path.
     pub fn restore_path(&mut self, path: &str) -> Result<String, Error> {
-        let restore_segment = |segment: &str| match self.restore_encoded(segment, segment)? {
+        let restore_segment = |segment: &str| match self.restore_encoded(segment, segment, false)? {
             restored if restored != segment && matches!(&*restored, "." | "..") => {
                 Err(Error::UnsafeValue(segment.to_owned()))
             }
@@ -222,11 +276,11 @@ impl IssuedStandIns {
             .join("/"))
     }
 
-    /// Turns back the stand-ins in the values of a query or a form.
-    pub fn restore_form(&mut self, form: &str) -> Result<String, Error> {
+    /// Turns back the stand-ins in the values of a query or a form. `is_fhir` says whether that is a FHIR search.
+    pub fn restore_form(&mut self, form: &str, is_fhir: bool) -> Result<String, Error> {
         let restore_pair = |pair: &str| {
             let (name, value) = pair.split_at(pair.find('=').map_or(0, |position| position + 1));
-            Ok([name, &self.restore_encoded(value, &value.replace('+', " "))?].concat())
+            Ok([name, &self.restore_encoded(value, &value.replace('+', " "), is_fhir)?].concat())
         };
         Ok(form
             .split('&')
@@ -236,12 +290,31 @@ impl IssuedStandIns {
     }
 
     /// Restores `encoded`, and returns it percent-encoded, or `unchanged` if it has no stand-in.
-    fn restore_encoded(&mut self, unchanged: &str, encoded: &str) -> Result<String, Error> {
+    fn restore_encoded(&mut self, unchanged: &str, encoded: &str, is_fhir_search: bool) -> Result<String, Error> {
         let decoded = percent_decode_str(encoded).decode_utf8_lossy();
-        Ok(match self.restore(&decoded)? {
-            restored if restored == decoded => unchanged.to_owned(),
-            restored => utf8_percent_encode(&restored, RESERVED).to_string(),
-        })
+        let mut restored = self.restore(&decoded)?;
+        if restored == decoded {
+            return Ok(unchanged.to_owned());
+        }
+        // A comma would mean "or". Only a token that is the whole argument can bring one.
+        if is_fhir_search && !decoded.contains(FHIR_SEPARATORS) && restored.contains(FHIR_SEPARATORS) {
+            restored = FHIR_SEPARATORS
+                .iter()
+                .fold(restored, |text, sign| text.replace(*sign, &format!("\\{sign}")));
+            self.restored.push(RestoredValue {
+                value: restored.clone(),
+                stand_in: decoded.into_owned(),
+            });
+        }
+        // A value inside a longer argument has no delimiter, so each one is the program's own.
+        let mut result = utf8_percent_encode(&restored, RESERVED).to_string();
+        for delimiter in DELIMITERS.chars().filter(|delimiter| unchanged.contains(*delimiter)) {
+            let escape = format!("%{:02X}", u32::from(delimiter));
+            if !unchanged.to_ascii_uppercase().contains(&escape) {
+                result = result.replace(&escape, &delimiter.to_string());
+            }
+        }
+        Ok(result)
     }
 
     /// Turns back the stand-ins in the strings and numbers of a JSON document. All other bytes stay.

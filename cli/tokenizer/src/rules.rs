@@ -154,6 +154,8 @@ pub struct Rules {
     pub allow: Vec<String>,
     /// The patterns of MCP tools and methods whose results have no personal data.
     pub plain: Vec<String>,
+    /// The patterns of MCP tools that may get stand-ins although they say that they write.
+    pub writes: Vec<String>,
     /// Whether the rules may be used only with a program that finds names in text.
     pub needs_finder: bool,
     /// Whether the elements of FHIR resources that have no rule here get that of their type.
@@ -169,6 +171,8 @@ struct RulesFile {
     allow: Vec<String>,
     #[serde(default)]
     plain: Vec<String>,
+    #[serde(default)]
+    writes: Vec<String>,
     #[serde(default)]
     finder: bool,
     standard: Option<Standard>,
@@ -199,6 +203,7 @@ impl Rules {
         let mut rules = Self {
             allow: file.allow,
             plain: file.plain,
+            writes: file.writes,
             needs_finder: file.finder,
             is_fhir: file.standard.is_some(),
             ..Self::default()
@@ -242,6 +247,10 @@ impl Rules {
                 false => "\n# A field without a rule is removed.",
             }
         );
+        // Earlier releases reject this setting.
+        if !self.writes.is_empty() {
+            text.insert_str(0, &format!("writes = {}\n", toml::Value::from(self.writes.clone())));
+        }
         let mut rules: Vec<&Rule> = self.iter().collect();
         rules.sort_by_key(|rule| &rule.field);
         for rule in rules {

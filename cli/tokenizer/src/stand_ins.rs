@@ -8,7 +8,7 @@ use crate::dates::Shift;
 use crate::document::{Field, MemberName, Part};
 use crate::fhir::{Reference, rewrite_query};
 use crate::json::{Scalar, Value};
-use crate::keys::{KeyVersion, Person};
+use crate::keys::{KeyVersion, Person, PersonToken};
 use crate::notices::NoticeKind;
 use crate::numbers::digits_of;
 use crate::rules::{Kind, PersonForm};
@@ -31,6 +31,8 @@ pub(crate) struct StandInWriter<'a> {
     pub(crate) stand_ins: &'a mut Vec<StandIn>,
     pub(crate) fields: &'a [Field],
     pub(crate) people: &'a [Option<Arc<Person>>],
+    /// The people of the records that enclose the current part.
+    pub(crate) owners: Vec<PersonToken>,
     /// The number of values that were replaced inside texts.
     pub(crate) replacement_count: usize,
 }
@@ -43,10 +45,13 @@ impl<'a> StandInWriter<'a> {
             Part::Empty(value) => Some(value.clone()),
             Part::Field(position) => self.render_field(*position),
             Part::Record(people, record) => {
-                for person in people {
-                    self.people.get(*person).and_then(Option::as_ref).ok_or(MissingKey)?;
-                }
-                self.render(record)?
+                let token_of = |person: &usize| Some(self.people.get(*person)?.as_ref()?.token());
+                let owners: Vec<PersonToken> = people.iter().map(token_of).collect::<Option<_>>().ok_or(MissingKey)?;
+                let count_before = self.owners.len();
+                self.owners.extend(owners);
+                let value = self.render(record);
+                self.owners.truncate(count_before);
+                value?
             }
             Part::LeftOut => return Err(MissingKey),
             Part::Required(part, _) => self.render(part)?,
@@ -107,6 +112,7 @@ impl<'a> StandInWriter<'a> {
 
     fn render_field(&mut self, position: usize) -> Option<Value> {
         let field = self.fields.get(position)?;
+        let count_before = self.stand_ins.len();
         let result = match self.first_date_within(position) {
             Some(other) => {
                 let length = field.value.canonical().len();
@@ -115,6 +121,12 @@ impl<'a> StandInWriter<'a> {
             }
             None => self.stand_in(field),
         };
+        // Many records refer to the same doctor or ward.
+        if matches!(field.kind, Kind::OtherPerson | Kind::Reference | Kind::Canonical) {
+            let stand_ins = self.stand_ins.iter_mut().skip(count_before);
+            let references = stand_ins.filter(|stand_in| !matches!(stand_in.kind, StandInKind::Personal(_)));
+            references.for_each(|stand_in| stand_in.owners.clear());
+        }
         // FHIR has only one date format, so its rules cannot have the wrong one.
         if matches!(
             field.kind,
@@ -242,6 +254,11 @@ impl<'a> StandInWriter<'a> {
         self.stand_ins.push(StandIn {
             shown: shown.clone(),
             value: value.to_owned(),
+            owners: match &kind {
+                _ if !self.tokenizer.tracks_owners() => Vec::new(),
+                StandInKind::Personal(person) if self.owners.is_empty() => vec![person.token()],
+                _ => self.owners.clone(),
+            },
             kind,
         });
         shown

@@ -24,6 +24,9 @@ const STROKED_LETTERS: [(char, &str); 8] = [
     ('þ', "th"),
 ];
 
+/// What lies between two neighbouring values in JSON, in Python's notation, in XML, or in a table.
+const FIELD_BOUNDARY: &str = r#"["']\]?\s*,\s*["'](?:\w+["']\s*:\s*\[?\s*["'])?|</[\w:]+>\s*<[\w:]+>|\s*[|;]\s*"#;
+
 /// A part of a text that must be replaced.
 pub(crate) struct Finding {
     pub(crate) range: Range<usize>,
@@ -149,9 +152,11 @@ impl FoldedText {
         Self { text, offsets }
     }
 
-    /// Returns the text without the commas, underscores and initials that can separate the parts of a name, if it has any.
+    /// Returns the text without the commas, underscores, initials and boundaries of fields that can separate the parts of
+    /// a name, if it has any.
     pub(crate) fn without_name_separators(&self) -> Option<Self> {
-        static SEPARATOR: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"(?: ?, ?| )(?:\p{Ll}\.? )+| ?, ?|_"));
+        static SEPARATOR: LazyLock<Regex> =
+            LazyLock::new(|| crate::compile(&format!(r"{FIELD_BOUNDARY}|(?: ?, ?| )(?:\p{{Ll}}\.? )+| ?, ?|_")));
         let (mut text, mut offsets, mut position) = (String::new(), Vec::new(), 0);
         for separator in SEPARATOR.find_iter(&self.text) {
             text.extend([&self.text[position..separator.start()], " "]);
@@ -192,6 +197,18 @@ impl FoldedText {
         let original = *self.offsets.get(range.start)? as usize..*self.offsets.get(range.end)? as usize;
         Some(original).filter(|original| !original.is_empty())
     }
+}
+
+/// Splits the `range` of a name whose parts may be in several fields, so that the syntax between them stays.
+pub(crate) fn split_at_fields(text: &str, range: Range<usize>) -> Vec<Range<usize>> {
+    static BOUNDARY: LazyLock<Regex> = LazyLock::new(|| crate::compile(&format!(r"{FIELD_BOUNDARY}|\t|\b,\b")));
+    let (mut parts, mut start) = (Vec::new(), range.start);
+    for boundary in BOUNDARY.find_iter(&text[range.clone()]) {
+        parts.push(start..range.start + boundary.start());
+        start = range.start + boundary.end();
+    }
+    parts.push(start..range.end);
+    parts
 }
 
 /// Sorts `findings`, and joins those that overlap. Of findings with the same range, the first one stays.

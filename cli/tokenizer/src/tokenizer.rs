@@ -52,6 +52,8 @@ pub struct StandIn {
     pub value: String,
     /// How the stand-in can be turned back.
     pub kind: StandInKind,
+    /// The people whose keys were needed to show it. It must not be turned back once one of them is erased or denied.
+    pub owners: Vec<PersonToken>,
 }
 
 /// The kinds of stand-ins that can be turned back.
@@ -201,7 +203,15 @@ impl Tokenizer {
             people: &people,
             ..self.writer(lookups, stand_ins)
         };
-        match writer.render(&document.root) {
+        let rendered = writer.render(&document.root);
+        if self.tracks_owners() {
+            let usual_spellings: HashMap<PersonToken, PersonToken> =
+                document.other_spellings(&self.keys).map(Into::into).collect();
+            for StandIn { owners, .. } in stand_ins {
+                owners.extend(owners.clone().iter().filter_map(|owner| usual_spellings.get(owner)));
+            }
+        }
+        match rendered {
             Ok(value) => Outcome::Shown(value.unwrap_or_else(|| document.root.empty_value())),
             Err(MissingKey) => Outcome::LeftOut,
         }
@@ -227,6 +237,11 @@ impl Tokenizer {
         self.writer(&Lookups::default(), stand_ins).version(tag)
     }
 
+    /// Returns whether stand-ins can be turned back, and their people be erased in the meantime.
+    pub(crate) fn tracks_owners(&self) -> bool {
+        self.serves_prompts && self.keys.stores_people()
+    }
+
     /// Returns a writer for values outside records.
     fn writer<'a>(&'a mut self, lookups: &'a Lookups, stand_ins: &'a mut Vec<StandIn>) -> StandInWriter<'a> {
         StandInWriter {
@@ -235,6 +250,7 @@ impl Tokenizer {
             stand_ins,
             fields: &[],
             people: &[],
+            owners: Vec::new(),
             replacement_count: 0,
         }
     }

@@ -27,7 +27,7 @@ fn masked() -> Value {
 #[test]
 fn a_modifier_stays_or_its_resource_is_left_out() {
     let dosage = json!([{"timing": {"repeat": {"frequency": 1, "frequencyMax": 3, "when": ["HS"]}}}]);
-    let kept = [
+    let with_modifiers = [
         (
             "MedicationRequest",
             json!({"doNotPerform": true, "dosageInstruction": dosage}),
@@ -43,7 +43,7 @@ fn a_modifier_stays_or_its_resource_is_left_out() {
         json!({"notGiven": true}),
     ];
     for mut run in both_runs(false) {
-        for (resource_type, members) in &kept {
+        for (resource_type, members) in &with_modifiers {
             let output = run.json(&about_patient(resource_type, members.clone()));
             assert!(
                 members
@@ -215,4 +215,17 @@ fn a_clinical_term_is_not_taken_for_a_name() {
             assert_eq!((&output["code"], &output["note"]), (&members["code"], &members["note"]));
         }
     }
+}
+
+#[test]
+fn a_version_reveals_no_time_and_a_restored_comma_separates_no_alternatives() {
+    let [mut run, _] = both_runs(false);
+    let mut patient = |version: &str| {
+        run.json(&json!({"resourceType": "Patient", "id": "7", "meta": {"versionId": version}, "name": [{"text": "Doe, Jo"}]}))
+    };
+    assert_eq!(patient("12")["meta"]["versionId"], "12");
+    let shown = patient("MTU0MDU4NTcxOTI2MTUxNDAwMA");
+    assert_eq!(blank(shown["meta"]["versionId"].as_str().unwrap()), "_");
+    let search = format!("name={}", shown["name"][0]["text"].as_str().unwrap());
+    assert_eq!(run.issued.restore_form(&search, true).unwrap(), "name=Doe%5C%2C%20Jo");
 }

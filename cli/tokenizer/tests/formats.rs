@@ -251,3 +251,9 @@ fn a_revealed_file_keeps_its_format_and_a_damaged_token_stays() {
         assert_eq!(reveal(&utf16(&input)), utf16(expected));
     }
 }
+
+#[test]
+fn a_json_sequence_keeps_its_separators() {
+    let sequence = "\x1e{\"ward\":1}\n\x1e{\"ward\":2}\n";
+    assert_eq!(Run::new("ward=keep").hide(sequence), sequence);
+}

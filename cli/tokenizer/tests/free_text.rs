@@ -214,7 +214,7 @@ fn a_prompt_loses_a_full_name_in_any_script_and_with_any_separator() {
         ("鑫", "李", "李鑫"),
         ("आदित्य", "पाटिल", "आदित्य पाटिल"),
         ("Samuel", "Jackson", "Samuel L. Jackson"),
-        ("John", "Smith", "SMITH,JOHN"),
+        ("John", "Smith", "SMITH, JOHN"),
     ] {
         for resource_type in ["Patient", "Practitioner"] {
             let mut run = Run::with_rules(Rules::parse(FHIR_RULES).unwrap(), false);
@@ -262,4 +262,27 @@ fn neither_a_placeholder_nor_a_title_nor_a_relatives_name_counts_as_the_persons_
     run.json(&json!({"resourceType": "RelatedPerson", "patient": patient, "name": [{"family": "Roe"}]}));
     let condition = json!({"resourceType": "Condition", "subject": patient, "note": [{"text": "Jane Doe"}]});
     assert_eq!(run.json(&condition)["note"][0]["text"], "[removed]");
+}
+
+#[test]
+fn a_name_in_several_fields_of_a_prompt_is_replaced_in_each() {
+    let mut run = Run::new("id=person; first=name; last=name");
+    let shown = run.json(&json!({"id": 7, "first": "John", "last": "White"}));
+    let [first, last] = ["first", "last"].map(|field| shown[field].as_str().unwrap());
+    for form in [
+        r#"{"first": "<1>", "last": "<2>"}"#,
+        r#"{"family":"<2>","given":["<1>"]}"#,
+        "('<1>', '<2>')",
+        "| <1> | <2> |",
+        "7,<1>,<2>",
+        "<1>\t<2>",
+        "<a><1></a> <b><2></b>",
+    ] {
+        let fill = |first, last| form.replace("<1>", first).replace("<2>", last);
+        assert_eq!(run.prompt(&fill("John", "White")), fill(first, last));
+    }
+    let unknown = r#"{"firstName": "Ada", "ward": "White", "last_name": "string"}"#;
+    assert_eq!(blank(&run.prompt(unknown)), unknown.replace("Ada", "_"));
+    let guess = run.prompt(unknown);
+    assert!(run.issued.restore(&guess).is_err(), "{guess}");
 }

@@ -222,7 +222,7 @@ fn stand_ins_turn_back_in_paths_forms_and_json() {
     }
     let form = format!("a=x+y&name={}&ssn=771+53+6827", text("name").to_uppercase(),);
     let expected = "a=x+y&name=O%27Brien&ssn=123%2045%206789";
-    assert_eq!(run.issued.restore_form(&form).unwrap(), expected);
+    assert_eq!(run.issued.restore_form(&form, false).unwrap(), expected);
     let body = format!(
         r#"{{ "n": ["{}", 771536827, 1.10], "q": "7 771536827 x" }}"#,
         text("name")
@@ -231,6 +231,28 @@ fn stand_ins_turn_back_in_paths_forms_and_json() {
         run.issued.restore_json(&body).unwrap(),
         r#"{ "n": ["O'Brien", 123456789, 1.10], "q": "7 123456789 x" }"#
     );
+}
+
+#[test]
+fn a_stand_in_belongs_to_all_people_of_its_record_and_to_their_usual_spellings() {
+    let mut run = Run::with_rules(crate::rules("mrn=person; mother=person; email=id"), true);
+    ["007", "8"].into_iter().for_each(|id| run.release(id));
+    let shown = run.json(&json!({"mrn": "007", "mother": "8", "email": "a@example.org"}));
+    run.issued.restore(shown["email"].as_str().unwrap()).unwrap();
+    let expected = ["007", "7", "8"].map(|id| run.tokenizer.keys().person_token(id));
+    assert_eq!(run.issued.take_owners(), expected.into());
+}
+
+#[test]
+fn a_damaged_token_never_turns_into_another_value() {
+    let mut run = Run::new("id=person; name=name");
+    let shown = run.json(&json!({"id": "10001", "name": "White"}));
+    let [id, name] = ["id", "name"].map(|field| shown[field].as_str().unwrap());
+    for damaged in [&name[..name.len() - 1], &format!("{name}x")] {
+        assert!(matches!(run.issued.restore(damaged), Err(Error::UnknownToken(_))));
+    }
+    assert_eq!(run.issued.restore(&name.to_lowercase()).unwrap(), "White");
+    assert_eq!(run.issued.restore(&format!("{id}-notes")).unwrap(), "10001-notes");
 }
 
 #[test]

@@ -79,7 +79,7 @@ pub(crate) fn texts(data: &[u8]) {
     let rewritten = prompt::rewrite(&text, &mut replace);
     let mut issued = IssuedStandIns::default();
     issued.remember(stand_ins);
-    let _ = (issued.restore_path(&text), issued.restore_form(&text));
+    let _ = (issued.restore_path(&text), issued.restore_form(&text, true));
     for json in [rewritten, issued.restore_json(&text)].into_iter().flatten() {
         assert!(!matches!(Value::parse(&json), Err(Error::InvalidJson(_))) || Value::parse(&text).is_err());
     }
