@@ -286,6 +286,17 @@ async fn an_erasure_reaches_every_spelling_of_an_id_and_names_the_other_ids_of_i
     );
     world.expect_output(7, "symbolon data reveal research copy", "2 other people failed too");
 
+    write("labs.csv", "id,visit_id,code\n1,9,E11\n");
+    world.expect_output(
+        2,
+        "symbolon data add research labs.csv --replace --yes",
+        "'id' and 'visit_id'",
+    );
+    world.expect_output(
+        2,
+        "symbolon data add research --replace --rule 'a #=keep' --rule a=name",
+        "the same field",
+    );
     world.expect_exit(0, "symbolon data add research --replace --rule patient=person --yes");
     write("two.csv", "mrn,patient,name\nM-5,5,Ed\n");
     assert_eq!(world.hidden_rows("two.csv").len(), 1);

@@ -233,6 +233,8 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
         requests.contains("if-match: John Smith") && !requests.contains("if-none-match"),
         "{requests}"
     );
+    api.respond("200 OK\r\ncontent-type: text/plain", b"Smith");
+    agent.expect("--json '{}' $clinic/notes/1", ["422", "has accepted the request"]);
     api.respond("201 Created\r\ncontent-type: text/plain", b"Smith");
     agent.expect("--json '{}' $clinic/notes/1", ["201", "has accepted the request"]);
     api.respond(

@@ -14,6 +14,7 @@ use symbolon_client::{Client, MetadataChange, PutOptions};
 use symbolon_tokenizer::proposal::{Sample, header_score};
 use symbolon_tokenizer::{FHIR_RULES, Lookups, RecordReader, Rule, Rules, Tokenizer};
 use symbolon_wire::Code;
+use tokio::task::yield_now;
 
 use crate::input::Input;
 use crate::proposed_rules::add_proposed_rules;
@@ -49,7 +50,7 @@ pub struct Add {
     /// Apply the rules wherever run --proxy or mcp serve uses this secret (repeatable)
     #[arg(long, value_name = "PATH")]
     key: Vec<String>,
-    /// Change an existing rule set; its keys and its rules stay, and a sample adds rules for further fields
+    /// Change an existing rule set; its keys stay, a sample adds rules for further fields, and --rules replaces all
     #[arg(long)]
     replace: bool,
     /// Do not ask for confirmation
@@ -105,7 +106,7 @@ pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), 
     let starts_storing = add.store && !keys.stores_people;
     keys.stores_people |= add.store;
 
-    show_rules(&rules, &sample, &sample_files, settings)?;
+    show_rules(&rules, &sample, &sample_files, settings).await?;
     warn_about_unused_rules(&add.rule, &rules, &sample);
     warn_about_rules(&rules, keys.stores_people)?;
     if starts_storing && !is_new {
@@ -143,6 +144,7 @@ pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), 
     }
     say(&format!("stored the rule set {rule_set}"));
     if !add.key.is_empty() {
+        say("warning: programs that already have the key get real data until they are restarted");
         say(
             "warning: a run that may not read the key's metadata applies no rules. The policies below prevent that, but only for their group",
         );
@@ -183,15 +185,14 @@ async fn read_sample(path: &Path, sample: &mut Sample) -> Result<SampleFile, Err
     while !file.is_complete && record_count < SAMPLE_RECORDS {
         let chunk = input.next_chunk().await?;
         file.is_complete = chunk.is_empty();
-        let mut read_records = || {
-            reader.push(&chunk, file.is_complete)?;
-            while let Some(record) = reader.next_record(&header_score)? {
-                sample.add(&record);
-                record_count += 1;
-            }
-            Ok(())
-        };
-        read_records().map_err(|error| refused(&input.name, &error))?;
+        let refused = |error| refused(&input.name, &error);
+        reader.push(&chunk, file.is_complete).map_err(refused)?;
+        while let Some(record) = reader.next_record(&header_score).map_err(refused)? {
+            sample.add(&record);
+            record_count += 1;
+            // A wide sample takes long, and the connections must stay alive.
+            yield_now().await;
+        }
         file.bytes.extend(chunk);
     }
     Ok(file)
@@ -232,33 +233,73 @@ fn choose_rules(add: &Add, sample: &mut Sample, existing: Option<&[u8]>) -> Resu
         (rules.allow, rules.plain, rules.writes, rules.needs_finder) = settings;
         own_rules.into_iter().for_each(|rule| drop(rules.set(rule)));
     }
-    add.rule.iter().cloned().for_each(|rule| drop(rules.set(rule)));
+    for rule in &add.rule {
+        let earlier = rules.set(rule.clone());
+        if let Some(earlier) = earlier.filter(|earlier| add.rule.contains(earlier) && earlier.field != rule.field) {
+            return Err(usage(printable(&format!(
+                "'{}' and '{}' are the same field",
+                earlier.field, rule.field
+            )))
+            .because("only letters and digits count")
+            .next("rename one of them in the data"));
+        }
+    }
     if add.rules.is_none() && add.like.is_none() && !sample.is_fhir {
         add_proposed_rules(sample, &mut rules)?;
     }
     if rules.iter().next().is_none() {
         return Err(usage("no field has a rule").next("pass a sample with a header and records, or --rule FIELD=KIND"));
     }
-    for earlier in existing.iter().flat_map(Rules::iter).filter(|_| add.rules.is_some()) {
-        if let Some(rule) = rules
-            .iter()
-            .find(|rule| rule.field == earlier.field && rule.spelling != earlier.spelling)
-        {
-            say(&printable(&format!(
-                "note: {} changes from {} to {}",
-                rule.field, earlier.spelling, rule.spelling
-            )));
-        }
+    let has_own_rule_for_id = add.rules.is_some() || add.rule.iter().any(|rule| rule.field.eq_ignore_ascii_case("id"));
+    if let Some(other_id) = sample
+        .misleading_id(&rules)
+        .filter(|_| !has_own_rule_for_id && !sample.is_fhir)
+    {
+        return Err(usage(format!(
+            "it is unclear whose records those with 'id' and '{}' are",
+            printable(other_id)
+        ))
+        .because("their id would be taken for a person's, so an erasure could remove another person's record")
+        .next("add the person's id to those records; or if it is their id, say so with --rule id=person"));
+    }
+    if let Some(existing) = existing.filter(|_| add.rules.is_some()) {
+        announce_changes(&existing, &rules);
     }
     Ok(rules)
 }
 
+/// Names the rules and settings that a file of rules changes or lacks.
+fn announce_changes(existing: &Rules, rules: &Rules) {
+    for earlier in existing.iter() {
+        let rule = rules.iter().find(|rule| rule.field == earlier.field);
+        let spelling = rule.map_or("having no rule", |rule| &rule.spelling);
+        if spelling != earlier.spelling {
+            say(&printable(&format!(
+                "note: {} changes from {} to {spelling}",
+                earlier.field, earlier.spelling
+            )));
+        }
+    }
+    for (setting, has_changed) in [
+        ("allow", existing.allow != rules.allow),
+        ("plain", existing.plain != rules.plain),
+        ("writes", existing.writes != rules.writes),
+        ("finder", existing.needs_finder != rules.needs_finder),
+    ] {
+        if has_changed {
+            say(&format!("note: the setting {setting} changes"));
+        }
+    }
+}
+
 /// Lists the sample's fields with their rules, and with examples that are made with throwaway keys.
-fn show_rules(rules: &Rules, sample: &Sample, files: &[SampleFile], settings: &Settings) -> Result<(), Error> {
+async fn show_rules(rules: &Rules, sample: &Sample, files: &[SampleFile], settings: &Settings) -> Result<(), Error> {
     let mut tokenizer = Tokenizer::new(rules.clone(), StoredKeys::generate().into_keys(), false);
     let mut examples = Sample::default();
     for file in files {
-        add_examples(&mut tokenizer, file, &mut examples).map_err(|error| refused("the sample", &error))?;
+        add_examples(&mut tokenizer, file, &mut examples)
+            .await
+            .map_err(|error| refused("the sample", &error))?;
     }
     let row = |field: &str, kind: &str, example: &str| {
         let cut = if example.chars().count() > EXAMPLE_CHARS {
@@ -280,12 +321,16 @@ fn show_rules(rules: &Rules, sample: &Sample, files: &[SampleFile], settings: &S
     let mut rows = Vec::new();
     for field in sample.fields().iter().filter(|field| field.has_values()) {
         let rule = field.rule(rules);
-        let name = rule.map_or(&field.name, |rule| &rule.field);
-        if listed.insert(name) {
+        let mut name = rule.map_or(&field.name, |rule| &rule.field).clone();
+        // The user must see every field that is kept.
+        if listed.contains(&name) && !sample.is_fhir && rule.is_some_and(Rule::keeps_values) {
+            name = field.qualified_name();
+        }
+        if listed.insert(name.clone()) {
             let example = field.value_in(&examples).filter(|_| rule.is_some() || sample.is_fhir);
             let default_kind = if example.is_some() { "(FHIR)" } else { "(no rule)" };
             rows.push(row(
-                name,
+                &name,
                 rule.map_or(default_kind, |rule| &rule.spelling),
                 example.unwrap_or("(removed)"),
             ));
@@ -300,7 +345,7 @@ fn show_rules(rules: &Rules, sample: &Sample, files: &[SampleFile], settings: &S
     settings.output.list(&rows, "")
 }
 
-fn add_examples(
+async fn add_examples(
     tokenizer: &mut Tokenizer,
     file: &SampleFile,
     examples: &mut Sample,
@@ -315,11 +360,13 @@ fn add_examples(
             &tokenizer.tokenize(&document, &Lookups::default(), &mut Vec::new()),
             &mut output,
         );
+        yield_now().await;
     }
     let mut reader = RecordReader::new(None);
     reader.push(output.as_bytes(), true)?;
     while let Some(record) = reader.next_record(&header_score)? {
         examples.add(&record);
+        yield_now().await;
     }
     Ok(())
 }

@@ -197,7 +197,7 @@ impl ApiFilter {
             .filter(|_| !headers.contains_key(header::CONTENT_ENCODING));
         let restored = match text {
             _ if body.is_empty() => return Ok(body),
-            Some(text) if is_json(&media_type) => self.session.restore_json(origin, text),
+            Some(text) if is_json(&media_type) => self.session.restore_json(origin, head.uri.path(), text),
             Some(text) if media_type == "application/x-www-form-urlencoded" => {
                 let is_fhir = self.session.with_rules(Rules::writes_fhir);
                 let form = self

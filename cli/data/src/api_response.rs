@@ -81,10 +81,11 @@ impl ResponseTokenizer {
         let mut refusal = refusal_for(error, self.failure_status);
         if let Some(status) = self.write_status {
             refusal.reason = format!("the API has accepted the request with {status}, but {}", refusal.reason);
-            refusal.status = if status == StatusCode::OK {
-                refusal.status
-            } else {
-                status
+            // With 200, it could be a search, whose refusal must not pass for a result.
+            refusal.status = match status {
+                StatusCode::OK if refusal.status.is_server_error() => StatusCode::UNPROCESSABLE_ENTITY,
+                StatusCode::OK => refusal.status,
+                status => status,
             };
         }
         refusal

@@ -18,7 +18,7 @@ use symbolon_wire::Code;
 
 use crate::RuleSet;
 use crate::people::{People, create_key};
-use crate::related_ids::{Relation, find_spellings, has_values};
+use crate::related_ids::{Relation, find_spellings, has_values, with_stored_spellings};
 use crate::rule_set::bare_id;
 
 /// How far before the last read the audit logs are searched for it. It allows for the nodes' clocks.
@@ -75,7 +75,7 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
 
     // The named person comes last, because a repetition finds the other spellings through that folder.
     for spelling in spellings.iter().rev() {
-        erase_key(client, &rule_set.person_path(*spelling)).await?;
+        erase_spelling(client, &rule_set.person_path(*spelling)).await?;
     }
     let key_path = rule_set.person_path(person);
     match people.read(person).await {
@@ -166,8 +166,27 @@ pub fn is_erased(key: &v1::MetadataReply) -> bool {
     first.is_none_or(|version| version.destroyed)
 }
 
-/// Destroys the person's key at `key_path`, and their stored values. It can be repeated if it is interrupted.
+/// Destroys the person's key at `key_path` and their stored values, also for the other spellings of their id. It can be
+/// repeated if it is interrupted.
 pub async fn erase_key(client: &Client, key_path: &str) -> Result<(), Error> {
+    let names = key_path
+        .strip_prefix("data/")
+        .and_then(|rest| rest.split_once("/people/"));
+    let person = names.and_then(|(rule_set, letters)| rule_set.parse().ok().zip(format!("TKN-{letters}").parse().ok()));
+    if let Some((rule_set, person)) = person {
+        for spelling in with_stored_spellings(client, &rule_set, vec![person])
+            .await?
+            .iter()
+            .skip(1)
+            .rev()
+        {
+            erase_spelling(client, &rule_set.person_path(*spelling)).await?;
+        }
+    }
+    erase_spelling(client, key_path).await
+}
+
+async fn erase_spelling(client: &Client, key_path: &str) -> Result<(), Error> {
     // The destroyed secret remains, and keeps a key from being created for this person again.
     create_key(client, key_path).await?;
 

@@ -4,23 +4,37 @@ use symbolon_tokenizer::json::{Scalar, Value};
 use symbolon_tokenizer::proposal::precedes_person;
 use symbolon_tokenizer::{Rules, unescape};
 
-/// The maximum number of people that are looked up for one request.
-const PEOPLE_MAX: usize = 100;
+/// The maximum number of people that one request may name.
+pub(crate) const PEOPLE_MAX: usize = 1_000;
 
 /// The words that frameworks put around the name of a field by which they filter.
-const SYNTAX_WORDS: [&str; 10] = [
-    "", "filter", "filters", "_filter", "where", "eq", "_eq", "in", "exact", "Patient",
+const SYNTAX_WORDS: [&str; 15] = [
+    "", "filter", "filters", "_filter", "where", "q", "or", "and", "eq", "_eq", "equals", "in", "_in", "exact",
+    "Patient",
+];
+/// The words that follow `/patients/` in a path without being an id.
+const OPERATIONS: [&str; 12] = [
+    "all", "bulk", "count", "export", "find", "list", "me", "new", "query", "search", "stats", "summary",
 ];
 
 /// Adds the ids in a path, as in `/patients/7.json`.
 pub(crate) fn in_path(path: &str, ids: &mut Vec<String>) {
     let pairs = path.split('/').zip(path.split('/').skip(1));
     for (_, id) in pairs.filter(|(name, id)| precedes_person(name) && !id.starts_with(['$', '_'])) {
+        // Google's APIs write `/patients/7:export`.
+        let id = id
+            .rsplit_once(':')
+            .filter(|(_, verb)| {
+                verb.bytes().all(|byte| byte.is_ascii_alphabetic()) && verb.starts_with(char::is_lowercase)
+            })
+            .map_or(id, |(id, _)| id);
         let id = [".json", ".csv"]
             .iter()
             .find_map(|end| id.strip_suffix(end))
             .unwrap_or(id);
-        add(&unescape(id), ids);
+        if !OPERATIONS.contains(&id) {
+            add(&unescape(id), ids);
+        }
     }
     // OData writes `/Patients(7)`.
     let path = unescape(path);
@@ -29,21 +43,42 @@ pub(crate) fn in_path(path: &str, ids: &mut Vec<String>) {
         .for_each(|(_, id)| add(id, ids));
 }
 
+/// Returns whether a parameter with this name has people's ids. `subject` is the request's path or its tool's name, on
+/// which the meaning of a plain `id` depends.
+fn names_people(name: &str, subject: &str, rules: &Rules) -> bool {
+    let name = ["_eq", "_in"]
+        .iter()
+        .find_map(|end| name.strip_suffix(end))
+        .unwrap_or(name);
+    let singular = name.strip_suffix('s').unwrap_or(name);
+    if matches!(singular, "id" | "_id") {
+        let last_segment = subject
+            .trim_end_matches("/_search")
+            .trim_end_matches('/')
+            .rsplit('/')
+            .next();
+        let last_segment = last_segment.unwrap_or_default().replace("get", "_");
+        let mut words = last_segment.rsplit(['_', '-', '.']);
+        return words
+            .find(|word| !["", "by", "id", "json", "details", "info", "record"].contains(word))
+            .is_some_and(precedes_person);
+    }
+    [name, singular]
+        .iter()
+        .any(|name| precedes_person(name) || rules.name_person(name))
+}
+
+fn is_syntax(word: &str) -> bool {
+    SYNTAX_WORDS.contains(&word.trim_start_matches('$'))
+}
+
 /// Adds the ids in the query or the form of a request for `path`, as in `patient_id=7`.
 pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<String>) {
-    let is_about_people = path
-        .trim_end_matches("/_search")
-        .rsplit('/')
-        .next()
-        .is_some_and(precedes_person);
-    let is_person = |name: &str| match name {
-        "id" | "_id" => is_about_people,
-        name => precedes_person(name) || rules.name_person(name),
-    };
+    let is_person = |name: &str| names_people(name, path, rules);
     for (name, values) in form_urlencoded::parse(form.as_bytes()) {
         let parts = name.split("__").flat_map(|part| part.split(['[', ']', ':', '.']));
         let parts: Vec<&str> = parts
-            .filter(|part| !SYNTAX_WORDS.contains(&part.trim_start_matches('$')))
+            .filter(|part| !is_syntax(part) && part.parse::<u32>().is_err())
             .collect();
         match parts.as_slice() {
             [name] | [name, "id" | "_id"] if is_person(name) => {
@@ -52,33 +87,51 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
                     .find_map(|operator| values.strip_prefix(operator));
                 list.unwrap_or(&values).split(',').for_each(|id| add(id, ids));
             }
-            // A filter such as `patient_id eq 7`, `patient_id=7` or `{"patient_id": 7}`.
+            // A filter such as `patient_id eq 7`, `patient_id in (7,8)` or `{"patient_id": 7}`.
             [] => {
-                let words = values.split(|sign: char| " ()[]{}=:,'\"".contains(sign));
-                let words: Vec<&str> = words
-                    .filter(|word| !SYNTAX_WORDS.contains(&word.trim_start_matches('$')))
-                    .collect();
-                let pairs = words.iter().zip(words.iter().skip(1));
-                pairs
-                    .filter(|(name, _)| is_person(name))
-                    .for_each(|(_, id)| add(id, ids));
+                let filter = values.replace(".eq.", " ").replace(".in.", " ");
+                let words = filter.split(|sign: char| " ()[]{}=:,'\"".contains(sign));
+                let mut count_since_name = None;
+                for word in words.filter(|word| !is_syntax(word)) {
+                    let is_id = |count: &usize| *count == 0 || word.starts_with(|sign: char| sign.is_ascii_digit());
+                    count_since_name = match count_since_name.filter(is_id) {
+                        Some(count) => {
+                            add(word, ids);
+                            Some(count + 1)
+                        }
+                        None => is_person(word).then_some(0),
+                    };
+                }
             }
             _ => {}
         }
     }
 }
 
-/// Adds the ids in the members of a JSON document, as in `{"patient_id": 7}`.
-pub(crate) fn in_json(json: &str, rules: &Rules, ids: &mut Vec<String>) {
-    fn walk(value: &Value, name: &str, rules: &Rules, ids: &mut Vec<String>) {
+/// Adds the ids in the members of a JSON document, as in `{"patient_id": 7}`. It was sent to `subject`, a path or a tool.
+pub(crate) fn in_json(json: &str, subject: &str, rules: &Rules, ids: &mut Vec<String>) {
+    fn walk(value: &Value, [parent, name]: [&str; 2], rules: &Rules, ids: &mut Vec<String>) {
         match value {
-            Value::Scalar(id) if precedes_person(name) || rules.name_person(name) => add(id.canonical(), ids),
-            Value::Array(items) => items.iter().for_each(|item| walk(item, name, rules, ids)),
-            Value::Object(members) => members.iter().for_each(|(name, value)| walk(value, name, rules, ids)),
+            Value::Scalar(id) if names_people(name, parent, rules) => add(id.canonical(), ids),
+            Value::Array(items) => items.iter().for_each(|item| walk(item, [parent, name], rules, ids)),
+            Value::Object(members) => {
+                for (member, value) in members {
+                    let names = if is_syntax(member) {
+                        [parent, name]
+                    } else if name.is_empty() {
+                        [parent, member]
+                    } else {
+                        [name, member]
+                    };
+                    walk(value, names, rules, ids);
+                }
+            }
             _ => {}
         }
     }
-    Value::parse(json).iter().for_each(|value| walk(value, "", rules, ids));
+    Value::parse(json)
+        .iter()
+        .for_each(|value| walk(value, [subject, ""], rules, ids));
 }
 
 fn add(id: &str, ids: &mut Vec<String>) {
@@ -89,8 +142,8 @@ fn add(id: &str, ids: &mut Vec<String>) {
         .trim_matches(['(', ')', '\'', '"']);
     let id = Scalar::Text(id.to_owned());
     let id = id.canonical();
-    // A sentence is no id, and neither is a reference to another type.
-    if !id.contains(['/', ' ']) && ids.len() < PEOPLE_MAX {
+    // A sentence is no id, and neither is a reference to another type. One id beyond the limit gets the request refused.
+    if !id.contains(['/', ' ']) && ids.len() <= PEOPLE_MAX && !ids.iter().any(|other| other == id) {
         ids.push(id.to_owned());
     }
 }
@@ -108,12 +161,35 @@ mod tests {
             ("/visits?patient_id=in.(7,8)", "7 8"),
             ("/visits?filter[patient_id][$eq]=7&patient__id__in=8", "7 8"),
             ("/Visits?$filter=PatientId+eq+7", "7"),
+            (
+                "/visits?patient_ids[0]=7&q[patient_id_eq]=8&patient_id.equals=9",
+                "7 8 9",
+            ),
+            (
+                "/visits?$filter=PatientId+in+(7,8)+and+ward+eq+3&or=(patient_id.eq.9)",
+                "7 8 9",
+            ),
+            ("/patients/count?", ""),
             ("/wards/7?id=7&patient.name=Ada", ""),
         ] {
             let ((path, query), mut ids) = (request.split_once('?').unwrap(), Vec::new());
             in_path(path, &mut ids);
             in_form(query, path, &Rules::default(), &mut ids);
             assert_eq!(ids.join(" "), expected, "{request}");
+        }
+    }
+
+    #[test]
+    fn a_plain_id_is_a_person_s_only_for_a_tool_about_people() {
+        for (tool, json, count) in [
+            ("get_patient", r#"{"id": 7}"#, 1),
+            ("getPatient", r#"{"where": {"id": {"in": [7, 8]}}}"#, 2),
+            ("get_patient_visit", r#"{"id": 7}"#, 0),
+            ("get_ward", r#"{"patient": {"id": 7}}"#, 1),
+        ] {
+            let mut ids = Vec::new();
+            in_json(json, tool, &Rules::default(), &mut ids);
+            assert_eq!(ids.len(), count, "{tool} {json}");
         }
     }
 }

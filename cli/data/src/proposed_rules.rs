@@ -24,17 +24,30 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules) -> Resu
     guesses.retain(|(_, field, _)| field.rule(&earlier_rules).is_none());
     // If two fields have the same name, the later guess replaces the earlier one.
     guesses.sort_by_key(|(_, field, _)| (field.is_person(), field.has_values()));
-    for (name, _, guess) in guesses {
+    let mut unknown_fields = Vec::new();
+    for (name, field, guess) in guesses {
         let kind = match guess {
-            Guess::Unknown => continue,
+            Guess::Unknown => {
+                unknown_fields.push(field);
+                continue;
+            }
             Guess::Kind(kind) => kind,
-            Guess::Ambiguous(kinds) => choose_date_format(&name, kinds)?,
+            Guess::Ambiguous(kinds) => choose_date_format(&name, &kinds)?,
         };
         // A new field must join with the earlier ones of its kind.
         let token_kind = kind.trim_end_matches(" integer");
-        let forms = [format!("{token_kind} integer"), token_kind.to_owned()];
+        let forms = [" integer", "", " keep", " number"].map(|form| [token_kind, form].concat());
         let kind = forms.iter().find(|form| has_kind(form)).unwrap_or(&kind);
         rules.set(Rule::new(&name, kind).map_err(usage)?);
+    }
+    // The rule for a column `Code` would also keep `Badge.Code`.
+    for field in unknown_fields {
+        if field
+            .rule(rules)
+            .is_some_and(|rule| rule.keeps_values() && !rule.field.eq_ignore_ascii_case(&field.name))
+        {
+            rules.set(Rule::new(&field.qualified_name(), "remove").map_err(usage)?);
+        }
     }
     Ok(())
 }
@@ -74,14 +87,14 @@ fn choose_person(sample: &Sample, question: &PersonQuestion, rules: &Rules) -> R
         .next(next))
 }
 
-fn choose_date_format(field: &str, kinds: [String; 2]) -> Result<String, Error> {
+fn choose_date_format(field: &str, kinds: &[String]) -> Result<String, Error> {
     let field = printable(field);
-    if let Some(kind) = ask(&format!("What is {field}"), &kinds)?.and_then(|position| kinds.get(position)) {
+    if let Some(kind) = ask(&format!("What is {field}"), kinds)?.and_then(|position| kinds.get(position)) {
         return Ok(kind.clone());
     }
-    let [first, second] = kinds;
-    Err(usage(format!("the dates in {field} fit two formats"))
-        .next(format!("add --rule '{field}={first}' or --rule '{field}={second}'")))
+    let options: Vec<String> = kinds.iter().map(|kind| format!("--rule '{field}={kind}'")).collect();
+    let formats = if kinds.len() == 2 { "two" } else { "several" };
+    Err(usage(format!("the dates in {field} fit {formats} formats")).next(format!("add {}", options.join(" or "))))
 }
 
 /// Returns the position of the choice that the user makes at a terminal.

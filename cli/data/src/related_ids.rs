@@ -103,10 +103,16 @@ impl Ids {
             let decision = decisions.get(person).or(usual_decisions.get(person));
             decision.is_some_and(|decision| decision.as_ref().err().is_none_or(|error| error.code == Code::NotFound))
         };
+        let is_shown = |person| {
+            decisions
+                .get(person)
+                .or(usual_decisions.get(person))
+                .is_some_and(Result::is_ok)
+        };
         let spellings = self.spellings.iter().map(|pair| (Relation::Spelling, pair));
         let relations = spellings.chain(self.shared_records.iter().map(|pair| (Relation::SharedRecord, pair)));
         let requests: Vec<_> = relations
-            .filter(|(_, pair)| pair.iter().all(is_permitted))
+            .filter(|(_, pair)| pair.iter().all(is_permitted) && pair.iter().any(is_shown))
             .map(|(relation, pair)| people.store_relation(relation, *pair))
             .collect();
         stream::iter(requests)
@@ -125,7 +131,7 @@ pub(crate) async fn find_spellings(
     purpose: &str,
 ) -> Result<Vec<PersonToken>, Error> {
     let (person, keys) = rule_set.find_person(client, name, purpose).await?;
-    let mut people = match keys {
+    let people = match keys {
         Some(keys) => {
             spellings_of_id(
                 client,
@@ -137,6 +143,15 @@ pub(crate) async fn find_spellings(
         }
         None => vec![person],
     };
+    with_stored_spellings(client, rule_set, people).await
+}
+
+/// Returns `people`, and then all other spellings that runs have stored for them.
+pub(crate) async fn with_stored_spellings(
+    client: &Client,
+    rule_set: &RuleSet,
+    mut people: Vec<PersonToken>,
+) -> Result<Vec<PersonToken>, Error> {
     let mut position = 0;
     while let Some(person) = people.get(position).copied() {
         for other in Relation::Spelling.find(client, rule_set, person).await? {

@@ -222,9 +222,12 @@ impl PersonHistory {
             (Reason::Policy(id), Some(policies)) => {
                 // A policy without `@id` is named after its file and its position there.
                 let file_name = id.rsplit_once('#').map(|(name, _)| name);
-                policies
-                    .iter()
-                    .any(|file| file.text.contains(&format!("\"{id}\"")) || Some(&*file.name) == file_name)
+                policies.iter().any(|file| {
+                    let mut code = file.text.lines().filter(|line| !line.trim_start().starts_with("//"));
+                    code.any(|line| {
+                        line.contains(&format!("\"{id}\"")) || Some(&*file.name) == file_name && line.contains("permit")
+                    })
+                })
             }
             (Reason::Policy(_), None) => true,
             (Reason::Approver(_), _) => false,

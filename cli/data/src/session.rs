@@ -18,6 +18,7 @@ use symbolon_tokenizer::{
 use symbolon_wire::Code;
 use symbolon_wire::codes::Exit;
 
+use crate::named_people::PEOPLE_MAX;
 use crate::people::{DECISION_LIFETIME, People};
 use crate::related_ids::Ids;
 use crate::rule_set::StoredKeys;
@@ -141,15 +142,26 @@ impl Session {
         Ok(result)
     }
 
-    /// Turns the stand-ins in a request's JSON back, and notes the people whom it names.
-    pub fn restore_json(&self, origin: &mut Origin, json: &str) -> Result<String, symbolon_tokenizer::Error> {
+    /// Turns the stand-ins in a request's JSON back, and notes the people whom it names. `subject` is its path or tool.
+    pub fn restore_json(
+        &self,
+        origin: &mut Origin,
+        subject: &str,
+        json: &str,
+    ) -> Result<String, symbolon_tokenizer::Error> {
         let restored = self.restore(origin, |issued| issued.restore_json(json))?;
-        self.with_rules(|rules| named_people::in_json(&restored, rules, &mut origin.named_people));
+        self.with_rules(|rules| named_people::in_json(&restored, subject, rules, &mut origin.named_people));
         Ok(restored)
     }
 
-    /// Fails if a request has the values of a person who was erased or denied after the program got their stand-ins.
+    /// Fails if a request has the values of a person who was erased or denied after the program got their stand-ins, or
+    /// if it names more people than can be checked.
     pub async fn check_owners(&self, origin: &Origin) -> Result<(), Error> {
+        if origin.named_people.len() > PEOPLE_MAX && self.tokenizer.lock().keys().stores_people() {
+            return Err(usage(format!(
+                "a request may name at most {PEOPLE_MAX} people; split it"
+            )));
+        }
         let refusals = self.refusals_among(origin.owners.clone()).await?;
         refusals.into_values().next().map_or(Ok(()), Err)
     }

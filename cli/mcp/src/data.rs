@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use symbolon_cli_common::json::Members;
 use symbolon_data::{Origin, Session, SharedStandIns, TokenizedValues};
 use symbolon_tokenizer::{Rules, python};
@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 use super::error_text::{ERROR_CHARS_MAX, without_values};
 use super::message::{Invalid, encode_line};
 use super::rules::matches_pattern;
+use super::sql::{has_only_query, only_queries_differ};
 
 /// The client's requests whose responses describe the server, and hold no records.
 const PROTOCOL_REQUESTS: [&str; 6] = [
@@ -25,8 +26,8 @@ const PROTOCOL_REQUESTS: [&str; 6] = [
     "logging/setLevel",
     "subscriptions/listen",
 ];
-/// The maximum number of requests that may wait for a response.
-const PENDING_MAX: usize = 10_000;
+/// The maximum number of requests that may wait for a response. A cancelled one counts too, because it may still get one.
+const PENDING_MAX: usize = 1_000_000;
 /// The largest integer that every server echoes exactly.
 const ID_MAX: u64 = 1 << 53;
 
@@ -36,6 +37,8 @@ enum Treatment {
     Pass,
     ListTools,
     Tokenize,
+    /// The client has cancelled the request.
+    Drop,
 }
 
 /// The rule set of one server.
@@ -86,7 +89,12 @@ impl ToolDataFilter {
 
     /// Returns a valid call of `tool` with values in place of the stand-ins in its arguments, or the reason why it is
     /// denied. A plain tool gets no values, because it could echo them. `declares_writes` is what the tool says of itself.
-    pub(super) fn restore_arguments(&self, tool: &str, declares_writes: bool, line: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn restore_arguments(
+        &self,
+        tool: &str,
+        declares_writes: Option<bool>,
+        line: &[u8],
+    ) -> Result<Vec<u8>, String> {
         self.session.check_open().map_err(|error| error.message.clone())?;
         let text = std::str::from_utf8(line).map_err(|error| error.to_string())?;
         let message: Members<'_> = serde_json::from_str(text).map_err(|error| error.to_string())?;
@@ -94,13 +102,16 @@ impl ToolDataFilter {
         let Some(arguments) = arguments.map(RawValue::get).filter(|_| !self.is_plain(tool)) else {
             return Ok(line.to_vec());
         };
-        let mut origin = Origin::new(&self.issued, true);
+        let mut origin = Origin::new(
+            &self.issued,
+            declares_writes != Some(false) && !has_only_query(arguments),
+        );
         let restored = self
             .session
-            .restore_json(&mut origin, arguments)
+            .restore_json(&mut origin, tool, arguments)
             .map_err(|error| error.to_string())?;
         let may_write = |rules: &Rules| rules.writes.iter().any(|pattern| matches_pattern(pattern, tool));
-        if declares_writes
+        if declares_writes == Some(true)
             && restored != arguments
             && !only_queries_differ(arguments, &restored)
             && !self.session.with_rules(may_write)
@@ -146,6 +157,14 @@ impl ToolDataFilter {
     /// Notes how the response to a client's valid message must be treated. Fails if the server must not get it.
     pub(super) fn expect_response(&self, line: &[u8]) -> Result<(), Invalid> {
         let message: Value = serde_json::from_slice(line).unwrap_or_default();
+        if message
+            .get("method")
+            .is_some_and(|method| method == "notifications/cancelled")
+            && let Some(key) = message.pointer("/params/requestId").and_then(id_key)
+            && self.origins.lock().remove(&key).is_some()
+        {
+            self.pending.lock().insert(key, Treatment::Drop);
+        }
         let (Some(id), Some(method)) = (message.get("id"), message.get("method")) else {
             return Ok(());
         };
@@ -203,7 +222,7 @@ impl ToolDataFilter {
         let origin = id_key(&id).and_then(|key| self.origins.lock().remove(&key));
         let origin = origin.unwrap_or_else(|| Origin::new(&self.issued, true));
         match id_key(&id).and_then(|key| self.pending.lock().remove(&key)) {
-            None => Vec::new(),
+            None | Some(Treatment::Drop) => Vec::new(),
             Some(Treatment::Pass) => match message.get_mut("result").is_some_and(|result| self.hide_echoes(result)) {
                 true => encode_line(&message),
                 false => line,
@@ -319,26 +338,6 @@ impl ToolDataFilter {
             Err(error) => format!("the tool failed, and symbolon withheld the reason: {}", error.message),
         }
     }
-}
-
-/// Returns whether all stand-ins in a tool's `arguments` are in an SQL query. Some servers have one tool for all statements.
-fn only_queries_differ(arguments: &str, restored: &str) -> bool {
-    let is_query = |text: &str| {
-        let text = text.to_ascii_lowercase();
-        let mut words = text
-            .split(|sign: char| !sign.is_alphanumeric() && sign != '_')
-            .filter(|word| !word.is_empty());
-        matches!(words.next(), Some("select" | "with"))
-            && !words.any(|word| ["update", "into", "delete"].contains(&word))
-    };
-    let parse = serde_json::from_str::<Map<String, Value>>;
-    let (Ok(arguments), Ok(restored)) = (parse(arguments), parse(restored)) else {
-        return false;
-    };
-    let mut differing = arguments
-        .iter()
-        .filter(|(name, value)| restored.get(*name) != Some(value));
-    differing.all(|(_, value)| value.as_str().is_some_and(is_query))
 }
 
 /// Returns a server's progress report without its text, which could quote rows.

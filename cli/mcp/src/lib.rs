@@ -21,6 +21,7 @@ mod rules;
 mod serve;
 mod server_message;
 mod servers;
+mod sql;
 mod toml;
 mod tools;
 mod trial;

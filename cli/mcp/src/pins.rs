@@ -58,11 +58,12 @@ impl PinnedTools {
         }
     }
 
-    /// Returns whether the tool's definition says that it changes data.
-    pub(super) fn declares_writes(&self, tool: &str) -> bool {
+    /// Returns whether the tool changes data, if its definition says so.
+    pub(super) fn declares_writes(&self, tool: &str) -> Option<bool> {
         let state = self.state.lock();
         let hint = |name: &str| state.tools.seen.get(tool)?.get("annotations")?.get(name)?.as_bool();
-        hint("readOnlyHint").map_or(hint("destructiveHint").is_some(), |is_read_only| !is_read_only)
+        let is_read_only = hint("readOnlyHint").or(hint("destructiveHint").map(|_| false));
+        is_read_only.map(|is_read_only| !is_read_only)
     }
 
     fn blocked_reason(&self, tool: &str, is_known: bool) -> String {

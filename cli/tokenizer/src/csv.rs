@@ -246,8 +246,14 @@ impl Table {
                 && self.columns_by_heading.contains_key(&normalize(&cell.text))
         };
         let heading_count = cells.iter().filter(is_heading).count();
-        let has_digits = cells.iter().any(|cell| cell.text.contains(char::is_numeric));
-        if heading_count == 0 && has_digits {
+        let is_value = |cell: &Cell| {
+            cell.text.starts_with(char::is_numeric)
+                || cell.text.contains('@')
+                || cell.text.contains(char::is_numeric)
+                    && score(&cell.text).max(header_score(&cell.text)) < KNOWN_COLUMN_SCORE
+        };
+        let has_values = cells.iter().any(is_value);
+        if heading_count == 0 && has_values {
             return false;
         }
         if cells
@@ -259,9 +265,15 @@ impl Table {
         let is_known =
             |cell: &&Cell| is_heading(cell) || score(&cell.text).max(header_score(&cell.text)) >= KNOWN_COLUMN_SCORE;
         let known_count = cells.iter().filter(is_known).count();
-        // Values can equal headings, as `status` does in a column that names a changed field. But nearly all rows have digits.
-        match has_digits {
-            true => heading_count >= 2 && 2 * known_count > cells.len(),
+        // Values can equal headings, as `status` does in a column that names a changed field, or a ticked box in a survey.
+        match has_values {
+            true => {
+                heading_count >= 2
+                    && 2 * known_count > cells.len()
+                    && !cells
+                        .first()
+                        .is_some_and(|cell| cell.text.starts_with(char::is_numeric))
+            }
             false => {
                 let repeats_heading =
                     |(cell, heading): (&Cell, &String)| is_heading(&cell) && normalize(&cell.text) == *heading;
@@ -308,11 +320,7 @@ impl Table {
             output.extend((position > 0).then_some(self.separator));
             let Value::Scalar(scalar) = value else { continue };
             let text = scalar.as_str();
-            // Where the input has a quotation mark as an ordinary character, its reader expects the same of the output.
-            match !was_quoted && text.contains('"') && !text.contains([self.separator, '\r', '\n']) {
-                true => output.push_str(text),
-                false => write_cell(text, *was_quoted, self.separator, output),
-            }
+            write_cell(text, text, *was_quoted, self.separator, output);
         }
         // Readers skip an empty line.
         if output.len() == start {
@@ -322,8 +330,10 @@ impl Table {
     }
 }
 
-pub(crate) fn write_cell(text: &str, was_quoted: bool, separator: char, output: &mut String) {
-    match was_quoted || text.contains([separator, '"', '\r', '\n']) {
+/// Appends `text`, which replaces `original`. Where that has a quotation mark as an ordinary character, its reader expects
+/// the same of the output.
+pub(crate) fn write_cell(text: &str, original: &str, was_quoted: bool, separator: char, output: &mut String) {
+    match was_quoted || text.contains([separator, '\r', '\n']) || text.contains('"') && !original.contains('"') {
         true => output.extend(["\"", &text.replace('"', "\"\""), "\""]),
         false => output.push_str(text),
     }

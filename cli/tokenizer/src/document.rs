@@ -29,6 +29,8 @@ pub struct Document {
     pub(crate) layout: Layout,
     /// The token and the id of each person who has a record here.
     pub(crate) people: Vec<(PersonToken, String)>,
+    /// Whether any of the people is more than the target of a link.
+    pub(crate) has_records: bool,
     /// The values that have a rule.
     pub(crate) fields: Vec<Field>,
     pub(crate) shared_records: Vec<[PersonToken; 2]>,
@@ -71,9 +73,9 @@ impl Document {
         if !self.has_values() || !keys.stores_people() {
             return;
         }
-        let (has_records, first_position) = (!self.people.is_empty(), self.people.len());
+        let first_position = self.people.len();
         for id in ids.iter().filter(|id| is_person_id(id)) {
-            if !has_records || self.people.iter().any(|(_, other)| other == id) {
+            if !self.has_records || self.people.iter().any(|(_, other)| other == id) {
                 self.people.push((keys.person_token(id), id.clone()));
             }
         }
@@ -99,6 +101,8 @@ pub(crate) struct Field {
     pub(crate) person: Option<usize>,
     /// The number of the FHIR resource or the item of a list that has the value.
     pub(crate) resource: u32,
+    /// Whether the value has no person, but is in an item that needs the keys of all people inside it.
+    pub(crate) is_guarded: bool,
     pub(crate) is_fhir: bool,
     /// Whether the value is in a FHIR resource that describes no person.
     pub(crate) is_public: bool,

@@ -107,5 +107,8 @@ impl TextDecoder {
 /// Western words have few accented letters in a row.
 fn is_other_script(text: &str) -> bool {
     let is_long = |run: &str| run.chars().nth(3).is_some() && run.chars().any(|sign| !run.starts_with(sign));
-    text.contains(|sign| ('\u{80}'..='\u{9f}').contains(&sign)) || text.split(|sign: char| sign.is_ascii()).any(is_long)
+    text.contains(|sign| ('\u{80}'..='\u{9f}').contains(&sign))
+        || text
+            .split(|sign: char| sign.is_ascii() || "\u{a0}«»…’".contains(sign))
+            .any(is_long)
 }

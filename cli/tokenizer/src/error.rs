@@ -59,6 +59,9 @@ pub enum Error {
         /// The number of cells in the header.
         expected: usize,
     },
+    /// A prompt could have the name of a person whom the run no longer remembers.
+    #[error("this run has seen too many people to find all their names; start a new one, or add --finder")]
+    ForgottenPeople,
     /// A prompt has a part that cannot be searched for names.
     #[error(
         "the prompt has a part that is not text, such as an image, a file or audio, or has invalid Unicode, in which names cannot be replaced"

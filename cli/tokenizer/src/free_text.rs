@@ -1,5 +1,6 @@
 //! Replaces the personal data inside a text: a note in a record, a prompt, or a kept value that repeats a request.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use unicode_normalization::UnicodeNormalization as _;
@@ -15,6 +16,9 @@ use crate::stand_ins::StandInWriter;
 use crate::text::{Finding, Replacement, disjoint, find_through_escapes, splice};
 use crate::tokenizer::StandInKind;
 use crate::{Error, REPLACEMENTS_MAX, TEXT_BYTES_MAX};
+
+/// The most digits with which a kept value equals an id by chance.
+const KEPT_DIGITS_MAX: usize = 8;
 
 impl StandInWriter<'_> {
     /// Replaces the known values, the patterns and the finder's names in a field of a record.
@@ -60,6 +64,9 @@ impl StandInWriter<'_> {
     /// Replaces the known full names, the patterns and the finder's names in a text that belongs to no record.
     pub(crate) fn prompt_text(&mut self, text: &str) -> Result<String, Error> {
         within_limit(text).map_err(|_| Error::TextTooLong)?;
+        if self.tokenizer.known_values.has_forgotten() && self.lookups.names.is_empty() {
+            return Err(Error::ForgottenPeople);
+        }
         self.tokenizer.known_values.prepare_for_anyone()?;
         let findings = find_through_escapes(text, |text| {
             let mut findings = self.add_other_findings(text, self.tokenizer.known_values.find_for_anyone(text), None);
@@ -79,11 +86,32 @@ impl StandInWriter<'_> {
             };
             // A search that has reached the limit must still exceed it.
             if findings.len() <= REPLACEMENTS_MAX {
-                findings.retain(|finding| !is_stand_in(finding));
+                findings.retain(|finding| !is_stand_in(finding) && !self.is_kept_number(text, finding.range.clone()));
             }
             findings
         });
         self.replace_findings(text, findings).map_err(|_| Error::TextTooLong)
+    }
+
+    /// Returns whether `range` is a short integer in a kept member, as in `"cost": 10020`. It can equal a person's id.
+    fn is_kept_number(&self, text: &str, range: Range<usize>) -> bool {
+        const QUOTES: [char; 2] = ['"', '\''];
+        if range.len() > KEPT_DIGITS_MAX || !text[range.clone()].bytes().all(|byte| byte.is_ascii_digit()) {
+            return false;
+        }
+        let before = &text[..range.start];
+        let label = before
+            .strip_suffix(QUOTES)
+            .unwrap_or(before)
+            .trim_end()
+            .strip_suffix(':');
+        let name = label.and_then(|label| label.strip_suffix(QUOTES)?.rsplit(QUOTES).next());
+        let rules = &self.tokenizer.rules;
+        name.is_some_and(|name| {
+            // In FHIR, an identifier has a `value` too, but in quotes.
+            let is_fhir_fact = name == "code" || name.starts_with("value") && !before.ends_with(QUOTES);
+            rules.for_column(name).is_some_and(|rule| rule.kind == Kind::Keep) || rules.is_fhir && is_fhir_fact
+        })
     }
 
     /// Replaces the values that were sent in place of stand-ins.

@@ -4,11 +4,12 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::keys::{Person, PersonToken};
+use crate::name_matches::{split_at_fields, without_overlaps};
 use crate::numbers::digits_of;
 use crate::person_ids::is_person_id;
 use crate::recent::Recent;
 use crate::rules::Kind;
-use crate::text::{Finding, FoldedText, Replacement, fold, is_unspaced, split_at_fields, words};
+use crate::text::{Finding, FoldedText, Replacement, fold, is_unspaced, words};
 use crate::value_searcher::ValueSearcher;
 use crate::{Error, REPLACEMENTS_MAX};
 
@@ -31,6 +32,27 @@ const CHANGED_PEOPLE_MAX: usize = 20_000;
 /// The words in a name that say nothing about who has it, and that have medical meanings too.
 const TITLES: [&str; 13] = [
     "mr", "mrs", "ms", "miss", "dr", "prof", "md", "jr", "sr", "ii", "iii", "iv", "patient",
+];
+/// The words of which placeholders such as "No next of kin" consist. Replacing them would remove negations.
+const PLACEHOLDER_WORDS: [&str; 18] = [
+    "no",
+    "not",
+    "none",
+    "unknown",
+    "known",
+    "provided",
+    "given",
+    "available",
+    "applicable",
+    "specified",
+    "next",
+    "of",
+    "kin",
+    "middle",
+    "first",
+    "last",
+    "name",
+    "null",
 ];
 
 /// The class of a remembered value. Each class has its own limit, so that many ids cannot displace a name.
@@ -74,6 +96,12 @@ impl KnownPerson {
         }
         let entry = (class, fold(&value[..value.floor_char_boundary(VALUE_BYTES_MAX)]));
         if !entry.1.contains(char::is_alphanumeric) || self.values.contains(&entry) {
+            return false;
+        }
+        let is_placeholder_word = |word| PLACEHOLDER_WORDS.contains(&word);
+        // Last and Given are surnames too.
+        let could_be_placeholder = words(&entry.1).nth(1).is_some() || ["none", "unknown"].contains(&&*entry.1);
+        if could_be_placeholder && words(&entry.1).all(is_placeholder_word) {
             return false;
         }
         if self.values.iter().filter(|(other, _)| *other == class).count() >= VALUES_MAX
@@ -223,7 +251,7 @@ impl KnownValues {
             }
         }
         for (class, value) in &known.values {
-            let is_name = |word: &&str| !TITLES.contains(word);
+            let is_name = |word: &&str| !TITLES.contains(word) && !["no", "not", "none"].contains(word);
             if matches!(class, ValueClass::Name | ValueClass::Display) {
                 words(value)
                     .filter(is_name)
@@ -275,24 +303,33 @@ impl KnownValues {
     /// Finds the full names and the other distinctive values of all people, after [`Self::prepare_for_anyone`].
     pub(crate) fn find_for_anyone(&self, text: &str) -> Vec<Finding> {
         let folded = FoldedText::new(text);
-        let mut findings = Vec::new();
+        let (mut findings, mut plain_ranges) = (Vec::new(), HashSet::new());
         let without_separators = folded.without_name_separators();
-        for (folded, may_span_fields) in without_separators
-            .iter()
-            .map(|folded| (folded, true))
-            .chain([(&folded, false)])
+        for (is_plain, folded) in [true, false]
+            .into_iter()
+            .zip([&folded].into_iter().chain(&without_separators))
         {
             let matches = self.searcher.iter().flat_map(|searcher| searcher.find(&folded.text));
             let whole_matches =
                 matches.filter_map(|(range, replacement)| Some((folded.whole_words(range)?, replacement)));
             for (range, replacement) in whole_matches.take(REPLACEMENTS_MAX + 1) {
-                let parts = match may_span_fields || text[range.clone()].contains('\t') {
-                    true => split_at_fields(text, range),
-                    false => vec![range],
-                };
-                findings.extend(parts.into_iter().map(|part| Finding::new(part, replacement.clone())));
+                plain_ranges.extend(is_plain.then(|| range.clone()));
+                findings.push(Finding::new(range, replacement.clone()));
             }
         }
-        findings
+        // The caller must learn that the search has stopped at the limit.
+        if findings.len() > REPLACEMENTS_MAX {
+            return findings;
+        }
+        let split = |Finding { range, replacement, .. }| {
+            let parts = match plain_ranges.contains(&range) && !text[range.clone()].contains('\t') {
+                true => vec![range],
+                false => split_at_fields(text, range),
+            };
+            parts
+                .into_iter()
+                .map(move |part| Finding::new(part, replacement.clone()))
+        };
+        without_overlaps(text, findings).into_iter().flat_map(split).collect()
     }
 }

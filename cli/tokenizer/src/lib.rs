@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 mod csv;
+mod date_guess;
 mod dates;
 mod document;
 mod echoes;
@@ -19,6 +20,7 @@ mod free_text;
 pub mod json;
 mod keys;
 mod known_values;
+mod name_matches;
 mod notices;
 mod numbers;
 mod owners;

@@ -9,7 +9,7 @@ use crate::keys::KeyVersion;
 use crate::notices::NoticeKind;
 use crate::person_ids::{is_person_id, is_rounded};
 use crate::planner::{Place, Planner, type_name};
-use crate::proposal::{personal_kind, precedes_person};
+use crate::proposal::{is_subject_of_record, personal_kind, precedes_person};
 use crate::rules::{Kind, Rule, normalize};
 
 /// The words in the names of the ids that belong to a response, and not to a record.
@@ -96,6 +96,25 @@ impl Planner<'_> {
         Some(owners)
     }
 
+    /// Returns the stored person of the member that has a name such as `patient`.
+    pub(crate) fn find_neighbour<'v>(&mut self, members: &'v [(String, Value)]) -> Option<usize> {
+        let is_person = |(name, value): &&(String, Value)| value.is_object() && is_subject_of_record(name);
+        let (name, Value::Object(fields)) = members.iter().find(is_person).filter(|_| self.keys.stores_people())?
+        else {
+            return None;
+        };
+        self.path.push(name);
+        let with_rule = |(name, value): &'v (String, Value)| {
+            self.path.push(name);
+            let rule = self.rules.for_path(&self.path);
+            self.path.pop();
+            (&**name, rule, value)
+        };
+        let fields: Vec<Member<'_, '_>> = fields.iter().map(with_rule).collect();
+        self.path.pop();
+        self.find_owners(fields.into_iter(), false)?.people.first().copied()
+    }
+
     /// Plans a whole document, or an item of an array.
     pub(crate) fn plan_item(&mut self, value: Value, place: Place<'_>) -> Part {
         self.resource_count += u32::from(!place.is_fhir && value.is_object());
@@ -105,19 +124,21 @@ impl Planner<'_> {
         let is_other_type = type_name(&value).is_some_and(|name| self.rules.describe_only_other_types(name));
         let start = (self.fields.len(), self.appearances.len());
         let part = self.plan(value, place);
-        self.guard_unowned_fields(part, start, is_other_type)
+        self.guard_unowned_fields(part, start, place.neighbour, is_other_type)
     }
 
     /// With stored people, keeps `part` from describing an erased person outside their record. It then needs the keys of
-    /// all people inside it, and is left out if there are none. The part began at these positions.
+    /// all people inside it, or else of its `neighbour`, and is left out if there are none.
+    /// The part began at these positions.
     pub(crate) fn guard_unowned_fields(
         &mut self,
         part: Part,
         (first_field, first_appearance): (usize, usize),
+        neighbour: Option<usize>,
         is_other_type: bool,
     ) -> Part {
         let identifies = |field: &&Field| match field.kind {
-            _ if field.is_fhir || field.person.is_some() => false,
+            _ if field.is_fhir || field.person.is_some() || field.is_guarded => false,
             Kind::Alias | Kind::Number | Kind::Date(Shift::Birthday) => true,
             Kind::Id if field.value.as_str().contains('@') => true,
             // A product has a name and an id too.
@@ -133,7 +154,16 @@ impl Planner<'_> {
             return part;
         };
         let people = self.appearances.get(first_appearance..).unwrap_or_default();
+        let people = if people.is_empty() {
+            neighbour.as_slice()
+        } else {
+            people
+        };
         if !people.is_empty() {
+            self.fields
+                .iter_mut()
+                .skip(first_field)
+                .for_each(|field| field.is_guarded = true);
             return Part::record(people.iter().copied(), part);
         }
         let rule = Arc::clone(&field.rule);

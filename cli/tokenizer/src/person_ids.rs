@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use crate::numbers::digits_of;
+use crate::proposal::precedes_person;
 use crate::rules::Kind;
 
 /// The length from which an id in mixed case counts as case-sensitive, like those of Salesforce and Stripe.
@@ -34,7 +35,9 @@ pub(crate) fn is_person_id(text: &str) -> bool {
         "total",
         "sum",
     ];
+    let is_formula_error = text.starts_with('#') && text.ends_with(['!', '?']);
     !is_rounded(text)
+        && !is_formula_error
         && !PLACEHOLDERS
             .iter()
             .any(|placeholder| placeholder.eq_ignore_ascii_case(text))
@@ -59,12 +62,37 @@ pub(crate) fn is_rounded(text: &str) -> bool {
     SCIENTIFIC.is_match(text)
 }
 
+/// Returns the id of the person to whom a link leads, as in `https://clinic.example/patients/7/` or `Patient/7`.
+pub(crate) fn id_in_link(link: &str) -> Option<&str> {
+    let (folder, id) = link.trim_end_matches('/').rsplit_once('/')?;
+    let (base, name) = folder.rsplit_once('/').unwrap_or(("", folder));
+    let is_link = link.starts_with('/') || link.contains("://") || folder == "Patient";
+    // In `/customers/12/contacts/3`, the last id may be unique only within the first.
+    let is_nested = base.split('/').any(precedes_person);
+    let is_id = id.contains(|sign: char| sign.is_ascii_digit()) && !id.contains(['?', '#']);
+    (is_link && precedes_person(name) && !is_nested && is_id).then(|| id.trim_end_matches(".json"))
+}
+
+/// Returns the id inside `="00123"`, `'00123` or `123.00`, as spreadsheets write it.
+fn id_in_spreadsheet(text: &str) -> Option<&str> {
+    let formula = || text.strip_prefix("=\"")?.strip_suffix('"');
+    let integer = || {
+        text.strip_suffix(".00")
+            .filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))
+    };
+    text.strip_prefix('\'')
+        .or_else(formula)
+        .or_else(integer)
+        .filter(|id| !id.is_empty())
+}
+
 /// Returns the spelling that all spellings of `id` have in common, unless that is `id` itself.
 pub fn usual_spelling(id: &str) -> Option<String> {
     static UUID: LazyLock<Regex> = LazyLock::new(|| {
         let groups = [8, 4, 4, 4, 12].map(|length| format!("([0-9a-f]{{{length}}})"));
         crate::compile(&format!(r"(?i)^(?:urn:uuid:|\{{)?{}\}}?$", groups.join("-?")))
     });
+    let (text, id) = (id, id_in_link(id).or_else(|| id_in_spreadsheet(id)).unwrap_or(id));
     let has_letters = id.contains(|sign: char| sign.is_alphanumeric() && !sign.is_ascii_digit());
     let digits = digits_of(id);
     let is_mixed_case = id.contains(char::is_lowercase) && id.contains(char::is_uppercase);
@@ -75,11 +103,14 @@ pub fn usual_spelling(id: &str) -> Option<String> {
     } else if id.contains('@') {
         id.to_lowercase()
     } else if is_mixed_case && id.len() >= CASE_SENSITIVE_CHARS_MIN {
-        return None;
+        id.to_owned()
     } else {
-        id.to_uppercase()
+        let is_separator = |sign| digits.len() >= GROUPED_DIGITS_MIN && " -./".contains(sign);
+        let unpadded =
+            Some(id.trim_start_matches('0')).filter(|rest| rest.starts_with(|sign: char| sign.is_ascii_digit()));
+        unpadded.unwrap_or(id).replace(is_separator, "").to_uppercase()
     };
-    (usual != id).then_some(usual)
+    (usual != text).then_some(usual)
 }
 
 #[cfg(test)]
@@ -98,6 +129,15 @@ mod tests {
             ("0a1b2c3d00004000800000000000abcd", Some(uuid)),
             ("Ada@Example.org", Some("ada@example.org")),
             ("mr-17", Some("MR-17")),
+            ("https://clinic.example/api/patients/007/", Some("7")),
+            ("Patient/7", Some("7")),
+            ("01234567l", Some("1234567L")),
+            ("110105 19491231 002X", Some("11010519491231002X")),
+            ("=\"00123\"", Some("123")),
+            ("'00123", Some("123")),
+            ("123.00", Some("123")),
+            ("EMP/2021/045", None),
+            ("/CUSTOMERS/12/CONTACTS/3", None),
             (uuid, None),
             ("1001", None),
             ("1-23", None),

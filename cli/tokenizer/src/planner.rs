@@ -10,7 +10,7 @@ use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::{Keys, PersonToken};
 use crate::notices::{NoticeKind, Notices};
 use crate::owners::is_named_id;
-use crate::person_ids::{is_null_marker, is_person_id};
+use crate::person_ids::{id_in_link, is_null_marker, is_person_id};
 use crate::proposal::{is_word_for_person, looks_like_field_name};
 use crate::rules::{FieldPath, Kind, Rule, Rules};
 
@@ -55,6 +55,8 @@ pub(crate) struct Place<'a> {
     pub(crate) name: &'a str,
     pub(crate) rule: Option<&'a Arc<Rule>>,
     pub(crate) person: Option<usize>,
+    /// The person who stands beside the value in an enclosing object, as in `{"patient": {…}, "allergies": […]}`.
+    pub(crate) neighbour: Option<usize>,
     pub(crate) is_fhir: bool,
     pub(crate) fhir: FhirPlace,
     /// Whether this member is called `id`, and another one says whose record its object is.
@@ -102,6 +104,7 @@ impl<'a> Planner<'a> {
             root,
             layout,
             people: self.people,
+            has_records: !self.appearances.is_empty(),
             fields: self.fields,
             shared_records: self.shared_records,
             omission: self.omission,
@@ -151,7 +154,7 @@ impl<'a> Planner<'a> {
             };
             parts.push(self.plan(value, place));
         }
-        let row = self.guard_unowned_fields(Part::record(owners.people, Part::Row(parts)), (0, 0), false);
+        let row = self.guard_unowned_fields(Part::record(owners.people, Part::Row(parts)), (0, 0), None, false);
         self.finish(row, layout)
     }
 
@@ -213,12 +216,17 @@ impl<'a> Planner<'a> {
             Kind::Alias => place.referenced_patient.map(Box::from),
             _ => None,
         };
-        let mentioned_id = referenced_patient
-            .as_deref()
-            .or(matches!(kind, Kind::Person(_)).then(|| value.canonical()));
+        let mentioned_id = match kind {
+            Kind::Person(_) => Some(value.canonical()),
+
+            _ => referenced_patient.as_deref(),
+        };
         if let Some(id) = mentioned_id.filter(|_| place.person.is_none() && self.keys.stores_people()) {
             let person = self.add_person(id);
             self.mentioned_people.push(person);
+        }
+        if kind == Kind::Link && !place.is_fhir && place.person.is_none() && self.keys.stores_people() {
+            self.note_linked_person(value.canonical());
         }
         self.ruled_count += usize::from(!place.fhir.is_supplement);
         self.fields.push(Field {
@@ -228,6 +236,7 @@ impl<'a> Planner<'a> {
             kind,
             person: place.person,
             resource: self.resource_count,
+            is_guarded: false,
             is_fhir: place.is_fhir,
             is_public: place.fhir.is_public(),
             names_thing: place.fhir.names_thing,
@@ -235,6 +244,14 @@ impl<'a> Planner<'a> {
             has_inferred_person: place.fhir.has_inferred_person,
         });
         Part::Field(self.fields.len() - 1)
+    }
+
+    /// Makes the enclosing object need the key of the person to whom `link` leads. It does not become their record.
+    fn note_linked_person(&mut self, link: &str) {
+        if let Some(id) = id_in_link(link) {
+            self.people.push((self.keys.person_token(id), id.to_owned()));
+            self.mentioned_people.push(self.people.len() - 1);
+        }
     }
 
     fn plan_object(&mut self, object: Value, mut place: Place<'_>) -> Part {
@@ -314,6 +331,10 @@ impl<'a> Planner<'a> {
             owners.people.extend(subject_id.map(|id| self.add_person(id)));
         }
         let has_own_id = !owners.people.is_empty() && subject_id.is_none();
+        let neighbour = match owners.people.is_empty() && place.person.is_none() && !place.is_fhir {
+            true => self.find_neighbour(&members).or(place.neighbour),
+            false => None,
+        };
         // The names in an object without any rule may be values, as in a map from user names to settings.
         let has_field_names = definition.is_some() || rules.iter().any(|(rule, _)| rule.is_some());
 
@@ -325,6 +346,7 @@ impl<'a> Planner<'a> {
                 name: &name,
                 rule,
                 person: owners.people.first().copied().or(place.person),
+                neighbour,
                 is_fhir: place.is_fhir,
                 fhir,
                 is_record_id: owners.has_record_ids && is_named_id(&name),

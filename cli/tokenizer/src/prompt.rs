@@ -132,7 +132,8 @@ impl Walker<'_, '_> {
             Node::Array(items) => items
                 .into_iter()
                 .try_for_each(|item| self.walk(item, context, depth + 1))?,
-            Node::Object(_) if matches!(context, Context::Embedded | Context::Setting) => {
+            Node::Object(_) if context == Context::Embedded => self.walk_embedded(raw, depth + 1)?,
+            Node::Object(_) if context == Context::Setting => {
                 names_and_values(raw)?.try_for_each(|child| self.walk(child, context, depth + 1))?;
             }
             Node::Object(variables) if context == Context::Variables => {
@@ -141,6 +142,22 @@ impl Walker<'_, '_> {
                     .try_for_each(|(_, value)| self.walk(value, Context::Content, depth + 1))?;
             }
             Node::Object(members) => self.walk_message(members, context, depth + 1)?,
+        }
+        Ok(())
+    }
+
+    /// Walks an object inside a text. Whether an integer is an id or a quantity depends on the name of its member.
+    fn walk_embedded(&mut self, object: &RawValue, depth: usize) -> Result<(), Error> {
+        let mut children = names_and_values(object)?;
+        while let Some((name, value)) = children.next().zip(children.next()) {
+            self.walk(name, Context::Embedded, depth)?;
+            if value.get().trim_matches('"').bytes().all(|byte| byte.is_ascii_digit()) {
+                let member = format!("{}:{}", name.get(), value.get());
+                if (self.replace)(&member)? == member {
+                    continue;
+                }
+            }
+            self.walk(value, Context::Embedded, depth)?;
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::csv::KNOWN_COLUMN_SCORE;
-use crate::dates::is_date;
+use crate::date_guess::guess_date;
 use crate::fhir::Definition;
 use crate::json::{Scalar, Value, is_identifier};
 use crate::owners::is_named_id;
@@ -43,7 +43,7 @@ const KINDS_BY_NAME: [(&str, &str); 8] = [
     ),
     (
         "id",
-        "*email emailaddress *mail username login passport drivers iban uuid guid encounter",
+        "*email emailaddress *mail username login passport drivers iban uuid guid encounter taxcode fiscalcode",
     ),
     (
         "alias",
@@ -60,14 +60,6 @@ const KINDS_BY_NAME: [(&str, &str); 8] = [
         "note notes comment comments history description message summary text remarks bemerkung",
     ),
 ];
-/// The date formats that a sample may need. The two of a pair can be confused.
-const DATE_FORMATS: [[&str; 2]; 5] = [
-    ["MM/DD/YYYY", "DD/MM/YYYY"],
-    ["MM-DD-YYYY", "DD-MM-YYYY"],
-    ["DD.MM.YY", "YY.MM.DD"],
-    ["DD-MMM-YY", ""],
-    ["YYYYMMDD", ""],
-];
 
 /// The fields of one or more samples.
 #[derive(Default)]
@@ -77,6 +69,10 @@ pub struct Sample {
     type_names: HashSet<String>,
     /// The positions of the fields that could say whose record it is, for each form of record that has any.
     candidates: Vec<Vec<usize>>,
+    /// The positions of the fields of each name.
+    positions: HashMap<String, Vec<usize>>,
+    /// For a form of record that has no such candidate: the position of its `id`, and the name of its other id.
+    foreign_key: Option<(usize, String)>,
     /// The number of objects with an id that enclose the current value.
     record_depth: usize,
     /// Whether the sample has a FHIR resource.
@@ -110,8 +106,8 @@ pub enum Guess {
     Unknown,
     /// The field gets this kind.
     Kind(String),
-    /// The field's dates fit both of these kinds equally well, so the user must choose.
-    Ambiguous([String; 2]),
+    /// The field's dates fit all of these kinds equally well, so the user must choose.
+    Ambiguous(Vec<String>),
 }
 
 /// Rates a cell as a column's name, for [`RecordReader::next_record`](crate::RecordReader::next_record).
@@ -179,6 +175,12 @@ pub fn precedes_person(name: &str) -> bool {
     is_word_for_people(&name) || names_person(&name)
 }
 
+/// Returns whether an object under this name is the person whom the members beside it describe.
+pub(crate) fn is_subject_of_record(name: &str) -> bool {
+    let name = normalize(name);
+    PEOPLE.split(' ').any(|word| word == name) && !DOUBTFUL_PEOPLE.contains(&&*name)
+}
+
 /// Returns whether an object under this name is a person.
 pub(crate) fn is_word_for_person(name: &str) -> bool {
     let normalized = normalize(name);
@@ -233,7 +235,9 @@ impl Sample {
             Value::Scalar(scalar) => self.add_scalar(Some(scalar), path, is_column),
             Value::Array(items) => items.iter().for_each(|item| self.add_value(item, path, false)),
             Value::Object(members) => {
-                self.is_fhir |= !is_column && Definition::of(value, None).is_some();
+                // SCIM has a `resourceType` in its `meta`.
+                let is_meta = path.last().is_some_and(|name| name == "meta");
+                self.is_fhir |= !is_column && !is_meta && Definition::of(value, None).is_some();
                 let depth = path.len();
                 let own_type = type_name(value).filter(|_| !is_column);
                 path.extend(own_type.map(str::to_owned));
@@ -265,9 +269,8 @@ impl Sample {
     }
 
     fn position_of(&self, name: &str, parents: &[String]) -> Option<usize> {
-        self.fields
-            .iter()
-            .position(|field| field.name == name && field.parents == parents)
+        let has_parents = |position: &usize| self.fields.get(*position).is_some_and(|field| field.parents == parents);
+        self.positions.get(name)?.iter().copied().find(has_parents)
     }
 
     fn add_scalar(&mut self, scalar: Option<&Scalar>, path: &[String], is_column: bool) {
@@ -279,6 +282,7 @@ impl Sample {
         };
         let position = self.position_of(name, parents).unwrap_or(self.fields.len());
         if position == self.fields.len() && position < FIELDS_MAX {
+            self.positions.entry(name.clone()).or_default().push(position);
             self.fields.push(SampleField {
                 name: name.clone(),
                 parents: parents.to_vec(),
@@ -328,6 +332,15 @@ impl Sample {
         if is_among_people || !is_thing && (!personal.is_empty() || has_only_doubtful) {
             candidates.extend(scalars.iter().find(|(_, name, _)| name == "id"));
         }
+        if candidates.is_empty() && !is_thing && self.foreign_key.is_none() {
+            let own_id = scalars.iter().find(|(_, name, _)| name == "id");
+            let is_other_id =
+                |name: &&String| !is_named_id(name) && (name.to_lowercase().ends_with("_id") || name.ends_with("Id"));
+            let other_id = members.iter().map(|(name, _)| name).find(is_other_id);
+            self.foreign_key = own_id
+                .zip(other_id)
+                .map(|((position, ..), name)| (*position, name.clone()));
+        }
         for (position, _, id) in &candidates {
             let Some(field) = self.fields.get_mut(*position) else {
                 continue;
@@ -374,6 +387,14 @@ impl Sample {
             .iter()
             .any(|(_, kind)| kind != first_kind)
             .then(|| PersonQuestion(kinds.iter().map(|(position, _)| *position).collect()))
+    }
+
+    /// Returns the other id of records that describe no person, if `rules` take their own `id` for a person's. A table of
+    /// results with the columns `id` and `visit_id` is an example.
+    pub fn misleading_id(&self, rules: &Rules) -> Option<&str> {
+        let (position, other_id) = self.foreign_key.as_ref()?;
+        let is_person = self.fields.get(*position)?.rule(rules)?.names_person();
+        (is_person && !rules.name_person(other_id)).then_some(other_id)
     }
 
     /// Returns the fields among which `question` asks to choose.
@@ -431,9 +452,10 @@ impl Sample {
                 .is_some_and(|parent| self.type_names.contains(parent));
             let is_person_id = has_type && name == "id" && field.is_person;
             let needs_parent = is_person_id || self.fields.iter().zip(&guesses).any(differs);
-            match field.parents.last().filter(|parent| needs_parent && *parent != "*") {
-                Some(parent) => format!("{parent}.{}", field.name),
-                None => field.name.clone(),
+            if needs_parent {
+                field.qualified_name()
+            } else {
+                field.name.clone()
             }
         };
         let pairs = self.fields.iter().zip(&guesses);
@@ -452,6 +474,12 @@ impl SampleField {
         let mut path = FieldPath::default();
         self.parents.iter().chain([&self.name]).for_each(|name| path.push(name));
         rules.for_path(&path).map(AsRef::as_ref)
+    }
+
+    /// Returns the field's name, after that of its parent.
+    pub fn qualified_name(&self) -> String {
+        let parent = self.parents.last().filter(|parent| *parent != "*");
+        parent.map_or_else(|| self.name.clone(), |parent| format!("{parent}.{}", self.name))
     }
 
     /// Returns the first value of this field in `other`, which is the same sample after tokenization.
@@ -485,12 +513,8 @@ impl SampleField {
         !self.values.is_empty()
     }
 
-    fn count(&self, is_match: impl Fn(&str) -> bool) -> usize {
-        self.values.iter().filter(|value| is_match(value)).count()
-    }
-
     fn mostly(&self, is_match: impl Fn(&str) -> bool) -> bool {
-        2 * self.count(is_match) > self.values.len()
+        2 * self.values.iter().filter(|value| is_match(value)).count() > self.values.len()
     }
 
     fn guess(&self) -> Guess {
@@ -508,11 +532,14 @@ impl SampleField {
                 .iter()
                 .any(|word| last.eq_ignore_ascii_case(word) || last.ends_with(word))
         };
-        let kind = match kind_by_name(&name) {
+        // The `code` in `postal.code` is not kept like a diagnosis.
+        let with_parent = self
+            .parents
+            .last()
+            .and_then(|parent| kind_by_name(&(normalize(parent) + &name)));
+        let kind = match kind_by_name(&name).map(|kind| with_parent.filter(|_| kind == "keep").unwrap_or(kind)) {
             Some("birthday") => {
-                return self
-                    .guess_date("birthday")
-                    .unwrap_or(Guess::Kind("birthday".to_owned()));
+                return guess_date("birthday", &name, &self.values).unwrap_or(Guess::Kind("birthday".to_owned()));
             }
             Some("number") if self.has_values() && !self.mostly(is_number) => "id",
             Some(kind) => kind,
@@ -523,39 +550,8 @@ impl SampleField {
             None if !self.has_values() && name.ends_with("date") && !matches!(&*name, "mandate" | "candidate") => {
                 "date"
             }
-            None => return self.guess_date("date").unwrap_or(Guess::Unknown),
+            None => return guess_date("date", &name, &self.values).unwrap_or(Guess::Unknown),
         };
         Guess::Kind(kind.to_owned())
-    }
-
-    fn guess_date(&self, kind: &str) -> Option<Guess> {
-        let unambiguous_count = self.count(|value| is_date(value, None));
-        let name = normalize(&self.name);
-        let names_time = kind == "birthday"
-            || ["date", "time", "created", "updated"]
-                .iter()
-                .any(|word| name.contains(word));
-        for (format, digit_counts) in [("unix", 9..=10), ("unix-ms", 12..=13)] {
-            if names_time && self.mostly(|value| digit_counts.contains(&value.len()) && value.parse::<i64>().is_ok()) {
-                return Some(Guess::Kind(format!("{kind} {format}")));
-            }
-        }
-        DATE_FORMATS
-            .iter()
-            .filter(|[first, _]| names_time || *first != "YYYYMMDD")
-            .find_map(|formats| {
-                let [first_count, second_count] =
-                    formats.map(|format| self.count(|value| is_date(value, Some(format))));
-                let [first, second] = formats.map(|format| format!("{kind} {format}"));
-                let count = first_count.max(second_count);
-                (2 * count > self.values.len() && count > unambiguous_count).then(|| {
-                    match first_count.cmp(&second_count) {
-                        std::cmp::Ordering::Greater => Guess::Kind(first),
-                        std::cmp::Ordering::Less => Guess::Kind(second),
-                        std::cmp::Ordering::Equal => Guess::Ambiguous([first, second]),
-                    }
-                })
-            })
-            .or_else(|| (2 * unambiguous_count > self.values.len()).then(|| Guess::Kind(kind.to_owned())))
     }
 }

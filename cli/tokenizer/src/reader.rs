@@ -221,9 +221,7 @@ impl RecordReader {
             match line.trim_end().split_once(':') {
                 _ if is_finished => break,
                 Some(("data", text)) => data.extend([text, "\n"]),
-                Some(("event", name)) if is_identifier(&name.trim().replace(['/', ' '], ".")) => {
-                    head = format!("event:{name}\n")
-                }
+                Some(("event", name)) if is_event_name(name.trim()) => head = format!("event:{name}\n"),
                 // An id or a comment could hold a value.
                 _ => {}
             }
@@ -316,6 +314,14 @@ impl RecordReader {
             _ => output.into_bytes(),
         }
     }
+}
+
+/// Returns whether `name` looks like a type of event, such as `update` or `job/done`, and not like a name or an id.
+fn is_event_name(name: &str) -> bool {
+    let is_lower_case_phrase = name
+        .bytes()
+        .all(|byte| byte.is_ascii_lowercase() || b"_-./ ".contains(&byte));
+    is_identifier(name) || is_lower_case_phrase && !name.is_empty()
 }
 
 fn detect_format(text: &str) -> Result<Option<Format>, Error> {

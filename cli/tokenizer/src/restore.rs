@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::value::RawValue;
+use unicode_normalization::char::is_combining_mark;
 
 use crate::Error;
 use crate::dates::is_date;
@@ -31,15 +32,21 @@ const DELIMITERS: &str = ":,;()$=|'*!/";
 /// The characters that need a backslash in the value of a FHIR search, beginning with the backslash itself.
 const FHIR_SEPARATORS: [char; 4] = ['\\', ',', '|', '$'];
 
+#[derive(Default)]
 struct Original {
     value: String,
     form: Form,
     owners: Vec<PersonToken>,
+    /// Whether the records of different people have had it, so that it has no owners.
+    is_shared: bool,
+    /// Whether the stand-in has the form of a decimal number.
+    has_one_point: bool,
 }
 
-#[derive(PartialEq, Eq)]
+#[derive(Default, PartialEq, Eq)]
 enum Form {
     /// The value replaces the whole stand-in.
+    #[default]
     Token,
     /// Like a token, but the value is not personal data.
     PublicId,
@@ -79,6 +86,10 @@ impl IssuedStandIns {
             mut owners,
         } in stand_ins
         {
+            let (is_personal, has_one_point) = (
+                matches!(kind, StandInKind::Personal(_)),
+                shown.matches('.').count() == 1,
+            );
             let (shown, value, form) = match kind {
                 StandInKind::Number => (significant_digits(&shown), significant_digits(&value), Form::Digits),
                 StandInKind::PublicId => (shown, value, Form::PublicId),
@@ -86,11 +97,25 @@ impl IssuedStandIns {
                 StandInKind::Personal(_) | StandInKind::Token => (shown, value, Form::Token),
             };
             let weight = 1 + value.len() / 256;
-            // A reference to a person does not say whose token it is, but their own record has.
-            if let Some(earlier) = self.originals.get(&shown).filter(|_| owners.is_empty()) {
-                owners.clone_from(&earlier.owners);
+            let mut is_shared = false;
+            match self.originals.get(&shown) {
+                // A reference to a person does not say whose token it is, but their own record has.
+                Some(earlier) if owners.is_empty() => (owners, is_shared) = (earlier.owners.clone(), earlier.is_shared),
+                Some(earlier) if !is_personal => {
+                    let is_others = earlier.owners.iter().all(|owner| !owners.contains(owner));
+                    is_shared = earlier.is_shared || is_others && !earlier.owners.is_empty();
+                    owners.retain(|_| !is_shared);
+                }
+                _ => {}
             }
-            self.originals.insert(shown, Original { value, form, owners }, weight);
+            let original = Original {
+                value,
+                form,
+                owners,
+                is_shared,
+                has_one_point,
+            };
+            self.originals.insert(shown, original, weight);
         }
     }
 
@@ -105,9 +130,8 @@ impl IssuedStandIns {
                 self.originals.insert(
                     digits,
                     Original {
-                        value: String::new(),
                         form: Form::Foreign,
-                        owners: Vec::new(),
+                        ..Original::default()
                     },
                     1,
                 );
@@ -151,7 +175,15 @@ impl IssuedStandIns {
             position = range.end;
             replacements.push((range, original.value.clone(), original));
         }
-        self.find_numbers(argument, position..argument.len(), &mut replacements)?;
+        // A FHIR identifier that is a URN stays one.
+        let last_part = argument.rsplit('|').next().filter(|part| part.starts_with("urn:"));
+        let urn = last_part.and_then(|urn| Some((argument.len() - urn.len(), self.originals.get(urn)?)));
+        self.find_numbers(
+            argument,
+            position..urn.map_or(argument.len(), |(start, _)| start),
+            &mut replacements,
+        )?;
+        replacements.extend(urn.map(|(start, original)| (start..argument.len(), original.value.clone(), original)));
 
         let (mut restored, mut owners) = (Vec::new(), Vec::new());
         for (range, value, original) in replacements
@@ -236,24 +268,31 @@ impl IssuedStandIns {
     fn longest_number(&self, text: &str, groups: &[Range<usize>]) -> Option<(usize, Range<usize>, &Original)> {
         let start = groups.first()?.start;
         let (mut digits, mut end, mut longest) = (String::new(), start, None);
+        let mut has_unusual_gap = false;
         for (count, group) in (1..).zip(groups) {
             let gap = &text[end..group.start];
-            if gap.len() > 2 || gap.contains(|sign| !" ().-/".contains(sign)) || digits.len() >= RESTORED_DIGITS.end {
+            if gap.chars().count() > 3 || gap.contains(char::is_alphabetic) || digits.len() >= RESTORED_DIGITS.end {
                 break;
             }
+            has_unusual_gap |= gap.len() > 2 || gap.contains(|sign| !" ().-/".contains(sign));
             digits += &text[group.clone()];
             end = group.end;
             let significant_digits = digits.trim_start_matches('0');
             let Some(original) = self.originals.get(significant_digits) else {
                 continue;
             };
+            // In `VALUES (0, 123…)`, the zero is a value of its own.
+            let begins_with_zeros = text[groups.first()?.clone()].bytes().all(|byte| byte == b'0');
+            if count > 1 && begins_with_zeros && (has_unusual_gap || original.form == Form::Token) {
+                continue;
+            }
             // Some programs append `.0` to integers.
             let has_zero = text[end..]
                 .strip_prefix(".0")
                 .is_some_and(|rest| !rest.starts_with(char::is_numeric));
-            let is_other_value = count == 2 && gap == "." && !text[..start].ends_with('+')
+            let is_other_value = count == 2 && gap == "." && !original.has_one_point && !text[..start].ends_with('+')
                 || is_part_of_other_value(text, start..end + 2 * usize::from(has_zero))
-                || digits.len() < RESTORED_DIGITS.start && is_date(&text[start..end], None);
+                || digits.len() < RESTORED_DIGITS.start && (has_unusual_gap || is_date(&text[start..end], None));
             if !is_other_value && original.value != significant_digits {
                 longest = Some((count, start..end, original));
             }
@@ -348,6 +387,6 @@ fn is_inert(value: &str) -> bool {
     }
     value
         .chars()
-        .all(|sign| sign.is_alphanumeric() || " .-_@".contains(sign))
+        .all(|sign| sign.is_alphanumeric() || is_combining_mark(sign) || " .-_@".contains(sign))
         && !value.contains("--")
 }

@@ -6,6 +6,7 @@ use std::ops::Range;
 use crate::Error;
 use crate::csv::{Row, SEPARATORS, declared_separator, parse_row, write_cell};
 use crate::encoding::TextDecoder;
+use crate::json::is_identifier;
 use crate::keys::{find_tokens, in_original_case};
 use crate::numbers::digit_groups;
 use crate::text::splice;
@@ -92,7 +93,7 @@ fn rows(text: &str, separator: char) -> impl Iterator<Item = Option<(&str, Row)>
 }
 
 /// Returns the separator and the offset of the first row, if `text` is a table. Unless that is known, all rows but a footer
-/// must have the same width, and a token must be a whole cell, which it rarely is in prose.
+/// must have the same width, and there must be a header or a token that is a whole cell, which prose rarely has.
 fn find_table(text: &str, is_table: Option<bool>) -> Option<(char, usize)> {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::RevealBreaksTable.on() {
@@ -103,9 +104,11 @@ fn find_table(text: &str, is_table: Option<bool>) -> Option<(char, usize)> {
     let width = |separator: char| {
         let rows =
             rows(&text[start..], separator).filter(|row| row.as_ref().is_none_or(|(text, _)| !text.trim().is_empty()));
-        let (mut widths, mut has_token_cell) = (BTreeMap::new(), false);
+        let (mut widths, mut has_header, mut has_token_cell) = (BTreeMap::new(), false, false);
         for row in rows {
             let (_, row) = row?;
+            has_header |=
+                widths.is_empty() && row.cells.len() > 1 && row.cells.iter().all(|cell| is_identifier(&cell.text));
             *widths.entry(row.cells.len()).or_insert(0_usize) += 1;
             has_token_cell |= row
                 .cells
@@ -115,8 +118,10 @@ fn find_table(text: &str, is_table: Option<bool>) -> Option<(char, usize)> {
         let row_count: usize = widths.values().sum();
         let (width, count) = widths.into_iter().max_by_key(|(width, count)| (*count, *width))?;
         // A table in Markdown begins with its separator, and has no quoting.
-        let looks_like_table =
-            has_token_cell && count >= 2 && count + usize::from(width > 1) >= row_count && !text.starts_with('|');
+        let looks_like_table = (has_header || has_token_cell)
+            && count >= 2
+            && count + usize::from(width > 1) >= row_count
+            && !text.starts_with('|');
         is_table.unwrap_or(looks_like_table).then_some((width, separator))
     };
     let separators = declared.map_or(SEPARATORS.to_vec(), |(separator, _)| vec![separator]);
@@ -142,7 +147,7 @@ impl Revealer<'_> {
         }
         for (position, (text, cell)) in cells.iter().zip(&row.cells).enumerate() {
             output.extend((position > 0).then_some(separator));
-            write_cell(text, cell.is_quoted, separator, output);
+            write_cell(text, &cell.text, cell.is_quoted, separator, output);
         }
         output.push_str(row.line_break);
     }

@@ -1,6 +1,6 @@
 //! The rules that say what becomes of each field.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -134,6 +134,11 @@ impl Rule {
             kind,
             date_format: None,
         }
+    }
+
+    /// Returns whether the field's values pass unchanged.
+    pub fn keeps_values(&self) -> bool {
+        matches!(self.kind, Kind::Keep | Kind::Person(PersonForm::Keep))
     }
 
     /// Returns whether the field is free text, in which unknown names stay.
@@ -335,6 +340,19 @@ impl Rules {
             }
         }
         self.for_path(&path)
+    }
+
+    /// Returns the rule for each column. If `Guardian?` is kept, a column `Guardian` beside it is not.
+    pub(crate) fn for_columns(&self, names: &[String]) -> Vec<Option<Arc<Rule>>> {
+        let exact_names: HashSet<&str> = names.iter().map(|name| name.trim()).collect();
+        let is_for_other_column = |rule: &Rule, name: &str| {
+            name.trim() != rule.field && exact_names.contains(&*rule.field) && normalize(name) == normalize(&rule.field)
+        };
+        let rule_for = |name: &String| {
+            self.for_column(name)
+                .filter(|rule| !rule.keeps_values() || !is_for_other_column(rule, name))
+        };
+        names.iter().map(|name| rule_for(name).cloned()).collect()
     }
 
     /// Returns the longest rule that ends `path`.

@@ -16,8 +16,12 @@ use crate::tokenizer::{Lookups, StandIn, StandInKind, Tokenizer};
 
 /// The words in the names of the dates at which something begins.
 const BEGINNINGS: [&str; 6] = ["start", "onset", "begin", "admi", "from", "since"];
+/// The elements of FHIR that have the version of a resource.
+const VERSION_ELEMENTS: [&str; 4] = ["versionId", "etag", "ifMatch", "ifNoneMatch"];
 /// The most digits that a version can have without being a time.
 const COUNTER_DIGITS_MAX: usize = 7;
+/// The most people that one record can be about.
+const OWNERS_MAX: usize = 16;
 /// The number of fields before and after a date among which those of its record are looked for.
 const NEIGHBOURS: usize = 100;
 
@@ -31,7 +35,7 @@ pub(crate) struct StandInWriter<'a> {
     pub(crate) stand_ins: &'a mut Vec<StandIn>,
     pub(crate) fields: &'a [Field],
     pub(crate) people: &'a [Option<Arc<Person>>],
-    /// The people of the records that enclose the current part.
+    /// The people of the innermost record that encloses the current part.
     pub(crate) owners: Vec<PersonToken>,
     /// The number of values that were replaced inside texts.
     pub(crate) replacement_count: usize,
@@ -47,10 +51,11 @@ impl<'a> StandInWriter<'a> {
             Part::Record(people, record) => {
                 let token_of = |person: &usize| Some(self.people.get(*person)?.as_ref()?.token());
                 let owners: Vec<PersonToken> = people.iter().map(token_of).collect::<Option<_>>().ok_or(MissingKey)?;
-                let count_before = self.owners.len();
-                self.owners.extend(owners);
+                // The envelope of a page needs everybody's key, but its own values are nobody's.
+                let owners = if owners.len() > OWNERS_MAX { Vec::new() } else { owners };
+                let outer_owners = std::mem::replace(&mut self.owners, owners);
                 let value = self.render(record);
-                self.owners.truncate(count_before);
+                self.owners = outer_owners;
                 value?
             }
             Part::LeftOut => return Err(MissingKey),
@@ -185,10 +190,11 @@ impl<'a> StandInWriter<'a> {
             self.tokenizer.shown_numbers.insert(value.to_owned(), (), 1);
         }
         let text = match field.kind {
-            Kind::Person(PersonForm::Keep) => return Ok(field.value.clone()),
-            Kind::Keep if field.is_fhir && ["versionId", "etag"].contains(&&*field.rule.field) => self.version(value),
-            Kind::Keep if self.tokenizer.echoes.is_empty() => return Ok(field.value.clone()),
-            Kind::Keep => match self.hide_echoes(original)? {
+            Kind::Keep if field.is_fhir && VERSION_ELEMENTS.contains(&&*field.rule.field) => self.version(value),
+            Kind::Keep | Kind::Person(PersonForm::Keep) if self.tokenizer.echoes.is_empty() => {
+                return Ok(field.value.clone());
+            }
+            Kind::Keep | Kind::Person(PersonForm::Keep) => match self.hide_echoes(original)? {
                 text if text == original => return Ok(field.value.clone()),
                 text => text,
             },
@@ -201,6 +207,14 @@ impl<'a> StandInWriter<'a> {
                 self.alias(value, None)
             }
             Kind::Id if field.is_public && field.rule.field == "id" => self.identifier(value, StandInKind::PublicId),
+            // An identifier of the system `urn:ietf:rfc:3986` must stay a URI.
+            Kind::Id if field.is_fhir && version == KeyVersion::Two && value.starts_with("urn:") => {
+                let urn = match value.strip_prefix("urn:oid:") {
+                    Some(oid) => self.tokenizer.keys.oid(oid),
+                    None => self.tokenizer.keys.uuid(value.trim_start_matches("urn:uuid:")),
+                };
+                self.give_out(urn, value, StandInKind::Token)
+            }
             Kind::Link => self.link(value),
             Kind::Canonical if value.contains(':') => self.hide_echoes(value)?,
             Kind::Reference | Kind::Canonical => self.reference(field, person).ok_or(NoticeKind::WrongForm)?,
@@ -352,7 +366,8 @@ impl<'a> StandInWriter<'a> {
     /// Returns the stand-in for a version or an entity tag. Only a counter stays, because others encode a time or a hash.
     pub(crate) fn version(&mut self, tag: &str) -> String {
         let version = tag.trim_start_matches("W/").trim_matches('"');
-        match version.len() <= COUNTER_DIGITS_MAX && version.bytes().all(|byte| byte.is_ascii_digit()) {
+        match version == "*" || version.len() <= COUNTER_DIGITS_MAX && version.bytes().all(|byte| byte.is_ascii_digit())
+        {
             true => tag.to_owned(),
             false => tag.replace(version, &self.identifier(version, StandInKind::Token)),
         }
@@ -361,7 +376,7 @@ impl<'a> StandInWriter<'a> {
     /// Returns what the id of a FHIR patient becomes in that patient's own resource.
     fn patient_id(&mut self, id: &str, person: Option<&Arc<Person>>) -> Option<String> {
         match self.tokenizer.rules.for_column("Patient.id").map(|rule| rule.kind) {
-            Some(Kind::Person(PersonForm::Keep)) => Some(id.to_owned()),
+            Some(Kind::Person(PersonForm::Keep)) => self.hide_echoes(id).ok(),
             Some(kind @ Kind::Person(_)) => self.token_or_number(kind, id, person),
             _ => Some(self.person_token(id, person)),
         }

@@ -9,6 +9,7 @@ use unicode_normalization::char::decompose_canonical;
 use crate::REPLACEMENTS_MAX;
 use crate::escapes::UnescapedText;
 use crate::keys::{Person, find_tokens};
+use crate::name_matches::FIELD_BOUNDARY;
 use crate::patterns::is_part_of_other_value;
 use crate::rules::Kind;
 
@@ -23,9 +24,6 @@ const STROKED_LETTERS: [(char, &str); 8] = [
     ('œ', "oe"),
     ('þ', "th"),
 ];
-
-/// What lies between two neighbouring values in JSON, in Python's notation, in XML, or in a table.
-const FIELD_BOUNDARY: &str = r#"["']\]?\s*,\s*["'](?:\w+["']\s*:\s*\[?\s*["'])?|</[\w:]+>\s*<[\w:]+>|\s*[|;]\s*"#;
 
 /// A part of a text that must be replaced.
 pub(crate) struct Finding {
@@ -197,18 +195,6 @@ impl FoldedText {
         let original = *self.offsets.get(range.start)? as usize..*self.offsets.get(range.end)? as usize;
         Some(original).filter(|original| !original.is_empty())
     }
-}
-
-/// Splits the `range` of a name whose parts may be in several fields, so that the syntax between them stays.
-pub(crate) fn split_at_fields(text: &str, range: Range<usize>) -> Vec<Range<usize>> {
-    static BOUNDARY: LazyLock<Regex> = LazyLock::new(|| crate::compile(&format!(r"{FIELD_BOUNDARY}|\t|\b,\b")));
-    let (mut parts, mut start) = (Vec::new(), range.start);
-    for boundary in BOUNDARY.find_iter(&text[range.clone()]) {
-        parts.push(start..range.start + boundary.start());
-        start = range.start + boundary.end();
-    }
-    parts.push(start..range.end);
-    parts
 }
 
 /// Sorts `findings`, and joins those that overlap. Of findings with the same range, the first one stays.

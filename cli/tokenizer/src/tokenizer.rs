@@ -171,11 +171,7 @@ impl Tokenizer {
             Record::Verbatim(text) => planner.finish(Part::Removed, Layout::Verbatim(text)),
             Record::Row(columns, cells) => {
                 if !Arc::ptr_eq(&columns, &self.columns.0) {
-                    let rules = columns
-                        .iter()
-                        .map(|name| self.rules.for_column(name).cloned())
-                        .collect();
-                    self.columns = (Arc::clone(&columns), rules);
+                    self.columns = (Arc::clone(&columns), self.rules.for_columns(&columns));
                 }
                 planner.plan_row(&columns, &self.columns.1, cells)
             }

@@ -229,3 +229,18 @@ fn a_version_reveals_no_time_and_a_restored_comma_separates_no_alternatives() {
     let search = format!("name={}", shown["name"][0]["text"].as_str().unwrap());
     assert_eq!(run.issued.restore_form(&search, true).unwrap(), "name=Doe%5C%2C%20Jo");
 }
+
+#[test]
+fn a_document_keeps_a_uri_as_its_identifier_and_goes_with_its_erased_subject() {
+    let [mut run, _] = both_runs(true);
+    let document = json!({"resourceType": "Bundle", "type": "document", "identifier": {"value": "urn:oid:1.2.3"},
+        "entry": [{"resource": about_patient("Composition", json!({}))}]});
+    assert_eq!(run.hide(&document.to_string()), "");
+    run.release("12345");
+    let shown = run.json(&document)["identifier"]["value"].as_str().unwrap().to_owned();
+    assert!(shown.starts_with("urn:oid:2.25."), "{shown}");
+    assert_eq!(
+        run.issued.restore(&format!("uri|{shown}")).unwrap(),
+        "uri|urn:oid:1.2.3"
+    );
+}

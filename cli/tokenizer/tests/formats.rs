@@ -125,7 +125,7 @@ fn json_keeps_its_lines_and_what_clients_expect_of_an_empty_page() {
 
 #[test]
 fn events_lose_their_ids_and_comments() {
-    let input = ": Smith\n\nevent: update\r\nid: Smith\r\ndata: {\"name\":\r\ndata: \"Smith\"}\r\n\r\ndata: [DONE]\n\n";
+    let input = ": Smith\nevent: John Smith\n\nevent: update\r\nid: Smith\r\ndata: {\"name\":\r\ndata: \"Smith\"}\r\n\r\ndata: [DONE]\n\n";
     let output = String::from_utf8(hide(input.as_bytes(), Some(Format::Events)).unwrap()).unwrap();
     assert_eq!(
         blank(&output),
@@ -256,4 +256,33 @@ fn a_revealed_file_keeps_its_format_and_a_damaged_token_stays() {
 fn a_json_sequence_keeps_its_separators() {
     let sequence = "\x1e{\"ward\":1}\n\x1e{\"ward\":2}\n";
     assert_eq!(Run::new("ward=keep").hide(sequence), sequence);
+}
+
+#[test]
+fn a_header_is_told_from_a_row_and_a_kept_column_from_its_namesake() {
+    let mut run = Run::new("id=keep; name=name; diagnosis=keep; email=keep; type=keep; status=keep; Guardian?=keep");
+    let exports = b"id,name,diagnosis\n1,Ada,E11\nid,icd10,full_name\n2,E11,Bob\n";
+    assert!(run.stream(exports, None, usize::MAX).is_err());
+    for table in [
+        "email,type,status\nbob@example.org,member,active\n",
+        "id,type,status\n1,type,status\n",
+    ] {
+        assert_eq!(run.hide(table), table);
+    }
+    assert_eq!(
+        run.hide("id,Guardian?,Guardian\n1,yes,Maria\n"),
+        "id,Guardian?,Guardian\n1,yes,\n"
+    );
+    let french = b"id,status\n1,\xab\xa0fatigu\xe9\xa0\xbb\xa0:\n";
+    assert_eq!(run.stream(french, None, usize::MAX).unwrap(), french);
+}
+
+#[test]
+fn reveal_quotes_only_the_cells_that_need_it_now() {
+    let values = [("TKN-aaaaaaaaaaaa".to_owned(), "King, Bob".to_owned())].into();
+    let file = TokenizedFile::decode(b"height,task\n5'11\",Call TKN-aaaaaaaaaaaa\n").unwrap();
+    assert_eq!(
+        file.reveal(&values).unwrap().bytes,
+        b"height,task\n5'11\",\"Call King, Bob\"\n"
+    );
 }

@@ -276,6 +276,9 @@ fn a_name_in_several_fields_of_a_prompt_is_replaced_in_each() {
         "| <1> | <2> |",
         "7,<1>,<2>",
         "<1>\t<2>",
+        "first_name: <1>\nlast_name: <2>",
+        "Patient(first_name='<1>' last_name='<2>')",
+        "<2>^<1>",
         "<a><1></a> <b><2></b>",
     ] {
         let fill = |first, last| form.replace("<1>", first).replace("<2>", last);
@@ -285,4 +288,60 @@ fn a_name_in_several_fields_of_a_prompt_is_replaced_in_each() {
     assert_eq!(blank(&run.prompt(unknown)), unknown.replace("Ada", "_"));
     let guess = run.prompt(unknown);
     assert!(run.issued.restore(&guess).is_err(), "{guess}");
+}
+
+#[test]
+fn each_person_in_a_list_of_names_keeps_their_own_token() {
+    let mut run = Run::new("id=person; name=name");
+    let names = ["John Smith", "Jane Doe", "Jane Smith"];
+    let [john, jane, _] =
+        names.map(|name| run.json(&json!({"id": name.replace(' ', ""), "name": name}))["name"].clone());
+    for separator in [", ", "\n", " ", " | "] {
+        let expected = [&john, &jane].map(|token| token.as_str().unwrap()).join(separator);
+        assert_eq!(run.prompt(&names[..2].join(separator)), expected);
+    }
+    assert_eq!(blank(&run.prompt("John Smith, Jane")), "_, _");
+}
+
+#[test]
+fn a_kept_number_in_a_prompt_stays_although_it_equals_an_id() {
+    let mut run = Run::new("id=person; name=name; cost=keep");
+    run.json(&json!({"id": 10020, "name": "John Smith"}));
+    let request = json!({"input": r#"{"id": 10020, "cost": 10020}"#}).to_string();
+    let shown = prompt::rewrite(&request, &mut |text| Ok(run.prompt(text))).unwrap();
+    assert_eq!(
+        blank(&shown),
+        json!({"input": r#"{"id": "_", "cost": 10020}"#}).to_string()
+    );
+}
+
+#[test]
+fn a_prompt_is_refused_once_the_run_has_forgotten_somebody() {
+    let mut run = Run::new("id=person; address=alias");
+    let addresses: Vec<String> = (0..200).map(|number| format!("{number:0>1000}")).collect();
+    (0..130).for_each(|id| drop(run.json(&json!({"id": id, "address": addresses}))));
+    let result = run.tokenizer.tokenize_text("Hello", &run.lookups, &mut Vec::new());
+    assert_eq!(result, Err(Error::ForgottenPeople));
+}
+
+#[test]
+fn a_placeholder_in_place_of_a_name_removes_no_negation() {
+    for placeholder in ["None", "Not provided", "No Middle Name", "Not Stated"] {
+        let note = "Allergies: none. Do not crush. No name given.";
+        let record = json!({"id": 7, "name": "Ada", "middle": placeholder, "note": note});
+        assert_eq!(
+            Run::new("id=person; name=name; middle=name; note=text").json(&record)["note"],
+            note
+        );
+    }
+}
+
+#[test]
+fn neither_a_surname_nor_a_number_passes_for_a_placeholder_or_a_code() {
+    let mut run = Run::new("id=person; first=name; last=name; code=keep");
+    run.json(&json!({"id": 10020, "first": "Anna", "last": "Last"}));
+    assert_eq!(
+        blank(&run.prompt("Anna Last, patient code: 10020")),
+        "_, patient code: _"
+    );
 }

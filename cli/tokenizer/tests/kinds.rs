@@ -244,6 +244,67 @@ fn a_stand_in_belongs_to_all_people_of_its_record_and_to_their_usual_spellings()
 }
 
 #[test]
+fn a_number_in_any_format_and_a_name_in_any_script_turn_back() {
+    let mut run = Run::new("id=person; name=name; phone=number");
+    for phone in [
+        "0171 / 2345678",
+        "555–123–4569",
+        "0171.1234567",
+        "121212+1212",
+        "123,456,780",
+    ] {
+        let shown = run.json(&json!({"id": 7, "name": "प्रिया शर्मा", "phone": phone}));
+        let [name, number] = ["name", "phone"].map(|field| shown[field].as_str().unwrap());
+        let restored = run.issued.restore(&format!("{name} at {number}"));
+        assert_eq!(restored, Ok(format!("प्रिया शर्मा at {phone}")));
+    }
+}
+
+#[test]
+fn a_kept_id_does_not_repeat_a_value_that_was_turned_back() {
+    let mut run = Run::new("id=person keep; name=name");
+    let name = run.json(&json!({"id": 7, "name": "John Smith"}))["name"].clone();
+    run.issued.restore(name.as_str().unwrap()).unwrap();
+    let _request = run.tokenizer.expect_echoes(run.issued.take_restored(), false).unwrap();
+    assert_eq!(run.json(&json!({"id": "John Smith"}))["id"], name);
+}
+
+#[test]
+fn an_erasure_takes_only_its_own_items_from_a_page_and_no_shared_id() {
+    let mut run = Run::with_rules(crate::rules("id=person; visit=id; ward=id; of=link; n=keep"), true);
+    ["6", "7"].into_iter().for_each(|id| run.release(id));
+    let visits = [6, 7, 8].map(|id| json!({"visit": id, "ward": "W1", "patient": {"id": id}}));
+    let notes = [7, 8].map(|id| json!({"n": id, "of": format!("https://clinic.example/patients/{id}/")}));
+    let page = run.json(&json!({"visits": visits, "notes": notes}));
+    assert_eq!(
+        ["visits", "notes"].map(|list| page[list].as_array().unwrap().len()),
+        [2, 1]
+    );
+    run.issued.restore(page["visits"][0]["ward"].as_str().unwrap()).unwrap();
+    assert!(run.issued.take_owners().is_empty());
+}
+
+#[test]
+fn a_list_beside_a_patient_is_shown_with_that_patient_s_key() {
+    let mut run = Run::with_rules(crate::rules("patient.id=person; id=id; code=keep"), true);
+    run.release("1");
+    let charts = [1, 2].map(|id| json!({"allergies": [{"id": 9, "code": "Z88.0"}], "patient": {"id": id}}));
+    let shown = run.json(&json!(charts));
+    assert_eq!(
+        (&shown[0]["allergies"][0]["code"], shown.get(1)),
+        (&json!("Z88.0"), None)
+    );
+}
+
+#[test]
+fn an_integer_that_turns_back_takes_no_neighbour_with_it() {
+    let mut run = Run::new("id=person integer; ssn=number");
+    let shown = run.json(&json!({"id": 7, "ssn": "123456789"}));
+    let statement = format!("VALUES (0, {}, 0, {})", shown["id"], shown["ssn"].as_str().unwrap());
+    assert_eq!(run.issued.restore(&statement).unwrap(), "VALUES (0, 7, 0, 123456789)");
+}
+
+#[test]
 fn a_damaged_token_never_turns_into_another_value() {
     let mut run = Run::new("id=person; name=name");
     let shown = run.json(&json!({"id": "10001", "name": "White"}));

@@ -83,3 +83,22 @@ fn a_proposed_format_covers_years_of_two_digits_and_of_four() {
         "id=person; dob=birthday DD.MM.YY"
     );
 }
+
+#[test]
+fn digits_and_short_years_become_dates_only_if_that_is_certain() {
+    for (table, expected) in [
+        ("id,name,admit_time\n1,Ada,202603011230\n", "admit_time=?"),
+        ("id,name,candidate_ssn\n1,Ada,123456789\n", "candidate_ssn=?"),
+        (
+            "id,name,seen\n1,Ada,25-12-28\n",
+            "seen=date DD-MM-YYYY or date YY-MM-DD",
+        ),
+        ("id,name,seen\n1,Ada,98/12/28\n", "seen=date YY/MM/DD"),
+    ] {
+        assert_eq!(propose(table), format!("id=person; name=name; {expected}"));
+    }
+    assert_eq!(
+        propose(r#"{"diagnosis":{"code":"E11"},"postal":{"code":"80331"}}"#),
+        "diagnosis.code=keep; postal.code=alias"
+    );
+}

@@ -96,10 +96,10 @@ impl<'a> Planner<'a> {
 
         let is_patient = text_of(&resource, "resourceType") == Some("Patient");
         place.fhir.is_about_other = !is_patient && has_person;
-        let linked_people = if is_patient && self.keys.stores_people() {
-            self.add_linked_patients(&resource)
-        } else {
-            Vec::new()
+        let linked_people = match self.keys.stores_people() {
+            true if is_patient => self.add_linked_patients(&resource),
+            true => self.add_subject_of_document(&resource).into_iter().collect(),
+            false => Vec::new(),
         };
 
         let outer_modifier = self.lost_modifier.take();
@@ -114,6 +114,19 @@ impl<'a> Planner<'a> {
             }
             Some(name) => self.leave_out(NoticeKind::Modified, &name),
         }
+    }
+
+    /// Adds the patient whom a document is about. Its first entry says that.
+    fn add_subject_of_document(&mut self, bundle: &Value) -> Option<usize> {
+        let Value::Array(entries) = bundle
+            .member("entry")
+            .filter(|_| text_of(bundle, "type") == Some("document"))?
+        else {
+            return None;
+        };
+        let subject = entries.first()?.member("resource")?.member("subject")?;
+        let id = self.patient_at(text_of(subject, "reference")?)?.to_owned();
+        Some(self.add_person(&id))
     }
 
     /// Adds the other records of the same person that `patient` names, such as those that it has replaced.

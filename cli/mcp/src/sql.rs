@@ -1,0 +1,61 @@
+//! Recognizes the calls that only read, because some servers have one tool for all SQL statements.
+
+use serde_json::{Map, Value};
+
+/// Returns whether `text` is an SQL statement that changes nothing. It is meant to catch mistakes, and not attacks.
+fn is_query(text: &str) -> bool {
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with("--"));
+    let text = lines.collect::<Vec<_>>().join("\n").to_ascii_lowercase();
+    let after_comment = text
+        .trim_start()
+        .strip_prefix("/*")
+        .and_then(|rest| rest.split_once("*/"));
+    let words = after_comment
+        .map_or(&*text, |(_, rest)| rest)
+        .split(|sign: char| !sign.is_alphanumeric() && sign != '_');
+    let mut words = words.filter(|word| !word.is_empty());
+    matches!(words.next(), Some("select" | "with")) && !words.any(|word| ["update", "into", "delete"].contains(&word))
+}
+
+fn parse(arguments: &str) -> Option<Map<String, Value>> {
+    serde_json::from_str(arguments).ok()
+}
+
+/// Returns whether a tool's `arguments` are nothing but a query.
+pub(super) fn has_only_query(arguments: &str) -> bool {
+    parse(arguments).is_some_and(|arguments| arguments.values().all(|value| value.as_str().is_some_and(is_query)))
+}
+
+/// Returns whether all stand-ins in a tool's `arguments` are in a query.
+pub(super) fn only_queries_differ(arguments: &str, restored: &str) -> bool {
+    let Some((arguments, restored)) = parse(arguments).zip(parse(restored)) else {
+        return false;
+    };
+    let mut differing = arguments
+        .iter()
+        .filter(|(name, value)| restored.get(*name) != Some(value));
+    differing.all(|(_, value)| value.as_str().is_some_and(is_query))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_query_may_follow_a_comment_and_must_not_contain_a_write() {
+        for text in [
+            "-- update nothing\nSELECT 1",
+            "/* a */ (select last_update from p)",
+            "WITH a AS (SELECT 1) TABLE a",
+        ] {
+            assert!(is_query(text), "{text}");
+        }
+        for text in [
+            "SELECT 1; UPDATE p SET a = 1",
+            "WITH a AS (INSERT INTO p VALUES (1)) SELECT 1",
+            "selected",
+        ] {
+            assert!(!is_query(text), "{text}");
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Decides which of the known values that match in a text are meant. In `John Smith, Jane Doe`, Jane Smith matches too.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use crate::text::{Finding, Replacement};
+
+/// What lies between two neighbouring fields: the label of a part of a name, or the syntax of JSON, XML, HL7 or a table.
+pub(crate) const FIELD_BOUNDARY: &str = concat!(
+    r"(?-u:[\s[:punct:]]{1,16})(?i-u:(?:first|middle|last|given|family|sur)[_ ]?(?:name| value)?)(?-u:[\s[:punct:]0-9]{1,24})",
+    r#"|["']\]?\s*,\s*["'](?:\w+["']\s*:\s*\[?\s*["'])?|</[\w:]+>\s*<[\w:]+>|\s*[|;^]\s*"#,
+);
+
+/// Returns findings that cover all `matches`, and do not overlap. A name whose words are closer together wins, and another
+/// one keeps only the words that remain.
+pub(crate) fn without_overlaps(text: &str, mut matches: Vec<Finding>) -> Vec<Finding> {
+    matches.sort_by_key(|finding| (finding.range.start, Reverse(finding.range.end)));
+    matches.dedup_by(|later, earlier| later.range.end <= earlier.range.end);
+    matches.sort_by_cached_key(|finding| {
+        let value = &text[finding.range.clone()];
+        (value.contains('\n'), value.contains([',', ';', '|', '\t']))
+    });
+    let (mut chosen, mut others) = (BTreeMap::<usize, Finding>::new(), Vec::new());
+    for finding in matches {
+        match uncovered_part(&chosen, finding.range.clone()) == finding.range {
+            true => drop(chosen.insert(finding.range.start, finding)),
+            false => others.push(finding),
+        }
+    }
+    for other in others {
+        let range = uncovered_part(&chosen, other.range.clone());
+        let part = text.get(range.clone()).unwrap_or_default();
+        let words = part.trim_matches(|sign: char| sign.is_whitespace() || sign.is_ascii_punctuation());
+        let Some(start) = part
+            .find(words)
+            .filter(|_| !words.is_empty())
+            .map(|offset| range.start + offset)
+        else {
+            continue;
+        };
+        let range = start..start + words.len();
+        match chosen.range_mut(..start).next_back() {
+            // A third word of one person's name joins the first two.
+            Some((_, before)) if before.range.end > other.range.start && is_same_person(before, &other) => {
+                before.range.end = range.end;
+            }
+            _ => drop(chosen.insert(start, Finding::new(range, other.replacement))),
+        }
+    }
+    chosen.into_values().collect()
+}
+
+/// Returns `range` without what the `chosen` findings cover of its beginning and its end.
+fn uncovered_part(chosen: &BTreeMap<usize, Finding>, mut range: Range<usize>) -> Range<usize> {
+    if let Some((_, before)) = chosen.range(..=range.start).next_back() {
+        range.start = before.range.end.clamp(range.start, range.end);
+    }
+    if let Some((_, after)) = chosen
+        .range(range.clone())
+        .next_back()
+        .filter(|(_, after)| after.range.end >= range.end)
+    {
+        range.end = after.range.start;
+    }
+    range
+}
+
+fn is_same_person(first: &Finding, second: &Finding) -> bool {
+    match (&first.replacement, &second.replacement) {
+        (Replacement::Field(_, Some(first)), Replacement::Field(_, Some(second))) => first.token() == second.token(),
+        _ => false,
+    }
+}
+
+/// Splits the `range` of a name whose parts may be in several fields, so that the syntax between them stays.
+pub(crate) fn split_at_fields(text: &str, range: Range<usize>) -> Vec<Range<usize>> {
+    static BOUNDARY: LazyLock<Regex> = LazyLock::new(|| crate::compile(&format!(r"{FIELD_BOUNDARY}|\t|\b,\b")));
+    let (mut parts, mut start) = (Vec::new(), range.start);
+    for boundary in BOUNDARY.find_iter(&text[range.clone()]) {
+        parts.push(start..range.start + boundary.start());
+        start = range.start + boundary.end();
+    }
+    parts.push(start..range.end);
+    parts
+}
