@@ -16,6 +16,12 @@ const FORMATS: [&[&str]; 5] = [
 pub(crate) fn guess_date(kind: &str, name: &str, values: &[String]) -> Option<Guess> {
     let count = |is_match: &dyn Fn(&str) -> bool| values.iter().filter(|value| is_match(value)).count();
     let is_majority = |count: usize| 2 * count > values.len();
+    // Parsing is slow, and a survey has hundreds of columns with short answers.
+    if !is_majority(count(&|value| {
+        value.len() >= "2026".len() && value.contains(char::is_numeric)
+    })) {
+        return None;
+    }
     let names_time = kind == "birthday" || names_time(name);
     // HL7 version 2 writes 202603011230.
     let begins_with_date = |value: &str| {

@@ -25,8 +25,10 @@ const UNAMBIGUOUS_FORMATS: [&str; 9] = [
 /// The only text that may follow a date: a time of day and a time zone. Anything else could be personal data.
 static TIME_OF_DAY: LazyLock<Regex> = LazyLock::new(|| {
     let time = r"(?:T|,? +)[0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:[.,][0-9]{1,9})?)?(?: ?[AaPp][Mm])?";
+    let named_zone =
+        r"\[(?:Africa|America|Asia|Atlantic|Australia|Etc|Europe|Indian|Pacific|US|Canada)/[A-Za-z0-9_/+-]{2,30}\]";
     crate::compile(&format!(
-        r"^(?:{time} ?(?:Z|UTC|GMT)?(?:[+-][0-9]{{2}}(?::?[0-9]{{2}})?)?|Z)$"
+        r"^(?:{time} ?(?:Z|UTC|GMT)?(?:[+-][0-9]{{2}}(?::?[0-9]{{2}})?)?(?:{named_zone})?|Z)$"
     ))
 });
 

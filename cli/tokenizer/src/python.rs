@@ -169,9 +169,11 @@ fn object(class: &str, arguments: Vec<(&str, Value)>) -> Value {
             .filter(|micros| *micros > 0)
             .map(|micros| format!(".{micros:06}"));
         let zone = match named("tzinfo").and_then(Value::as_text) {
-            Some("UTC" | "Etc/UTC") => "Z",
-            Some(offset) if offset.starts_with(['+', '-']) => offset,
-            _ => "",
+            Some("UTC" | "Etc/UTC") => "Z".to_owned(),
+            Some(offset) if offset.starts_with(['+', '-']) => offset.to_owned(),
+            // This is the form of RFC 9557.
+            Some(name) if name.contains('/') => format!("[{name}]"),
+            _ => String::new(),
         };
         let [hour, minute, second] = [0, 1, 2].map(|position| number(first + position));
         format!(

@@ -145,6 +145,9 @@ fn rows_in_pythons_notation_become_json() {
         'k': datetime.time(9, 5, tzinfo=datetime.timezone(datetime.timedelta(days=-1, seconds=81000)))}]"#;
     let expected = r#"[{"a":"1980-05-15","b":61.5,"c":"O'Bé\n","d":[null,true,-1e3],"e":"2026-03-01T09:05:00Z","f":"0a","g":null,"h":null,"i":"PT86400S","j":"NaN","k":"09:05:00-01:30"}]"#;
     assert_eq!(python::parse(rows).unwrap().to_json(), expected);
+    let row = "{'p': 7, 'at': datetime.datetime(2026, 3, 1, 9, 5, tzinfo=ZoneInfo(key='Asia/Tokyo'))}";
+    let shown = Run::new("p=person; at=date").hide(&python::parse(row).unwrap().to_json());
+    assert!(shown.contains("T09:05:00[Asia/Tokyo]"), "{shown}");
     for text in ["No results", "[{'a': 'b}]", "[1] Smith", "{'a'}"] {
         assert_eq!(python::parse(text).err(), Some(Error::InvalidPython), "{text}");
     }
