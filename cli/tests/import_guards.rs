@@ -44,6 +44,19 @@ async fn a_first_policy_is_no_obstacle_but_a_rule_set_keeps_its_own_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_imported_erasure_reaches_a_spelling_that_only_this_cluster_has_seen() {
+    let (old, new) = old_and_new().await;
+    old.add_patient();
+    new.expect_exit(0, IMPORT);
+    fs::write(new.path("padded.csv"), "id,name\n001002,Bob King\n").unwrap();
+    new.expect_exit(0, "symbolon data hide clinic padded.csv >copy.csv");
+    new.expect_output(0, "symbolon data reveal clinic copy.csv", "Bob King");
+    old.expect_exit(0, "symbolon data erase clinic 1002 --yes");
+    new.expect_exit(0, IMPORT);
+    new.expect_output(7, "symbolon data reveal clinic copy.csv", "was erased");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unreadable_secret_holds_back_no_destruction_and_an_unrecorded_copy_is_named() {
     let (old, new) = old_and_new().await;
     for path in ["prod/leaked", "prod/unrecorded", "prod/unreadable"] {
