@@ -24,8 +24,10 @@ pub(crate) fn in_path(path: &str, ids: &mut Vec<String>) {
         // Google's APIs write `/patients/7:export`.
         let id = id
             .rsplit_once(':')
-            .filter(|(_, verb)| {
-                verb.bytes().all(|byte| byte.is_ascii_alphabetic()) && verb.starts_with(char::is_lowercase)
+            .filter(|(id, verb)| {
+                id.contains(char::is_numeric)
+                    && verb.starts_with(char::is_lowercase)
+                    && verb.chars().all(char::is_alphabetic)
             })
             .map_or(id, |(id, _)| id);
         let id = [".json", ".csv"]
@@ -116,7 +118,7 @@ pub(crate) fn in_json(json: &str, subject: &str, rules: &Rules, ids: &mut Vec<St
             Value::Array(items) => items.iter().for_each(|item| walk(item, [parent, name], rules, ids)),
             Value::Object(members) => {
                 for (member, value) in members {
-                    let names = if is_syntax(member) {
+                    let names = if is_syntax(member) && !precedes_person(member) {
                         [parent, name]
                     } else if name.is_empty() {
                         [parent, member]
@@ -170,6 +172,7 @@ mod tests {
                 "7 8 9",
             ),
             ("/patients/count?", ""),
+            ("/patients/7:export/patients/ldap:ada?", "7 ldap:ada"),
             ("/wards/7?id=7&patient.name=Ada", ""),
         ] {
             let ((path, query), mut ids) = (request.split_once('?').unwrap(), Vec::new());
@@ -184,6 +187,7 @@ mod tests {
         for (tool, json, count) in [
             ("get_patient", r#"{"id": 7}"#, 1),
             ("getPatient", r#"{"where": {"id": {"in": [7, 8]}}}"#, 2),
+            ("get_visits", r#"{"Patient": 7}"#, 1),
             ("get_patient_visit", r#"{"id": 7}"#, 0),
             ("get_ward", r#"{"patient": {"id": 7}}"#, 1),
         ] {

@@ -6,7 +6,7 @@ use crate::fhir::Mask;
 use crate::json::{Scalar, Value};
 use crate::keys::{Keys, PersonToken};
 use crate::notices::NoticeKind;
-use crate::person_ids::{is_person_id, usual_spelling};
+use crate::person_ids::{is_person_id, upper_case_spelling, usual_spelling};
 use crate::rules::{Kind, Rule};
 
 /// How a record is written.
@@ -48,8 +48,14 @@ impl Document {
     /// Returns each person whose id is not in its usual spelling, with the person who has that spelling. An erasure of
     /// either applies to both.
     pub fn other_spellings<'a>(&'a self, keys: &'a Keys) -> impl Iterator<Item = [PersonToken; 2]> + 'a {
-        let with_usual = |(token, id): &(PersonToken, String)| Some([*token, keys.person_token(&usual_spelling(id)?)]);
-        self.people.iter().filter_map(with_usual)
+        self.people.iter().flat_map(|(token, id)| {
+            let usual = usual_spelling(id);
+            let upper_case = usual.as_ref().and_then(|usual| upper_case_spelling(id, usual));
+            upper_case
+                .into_iter()
+                .chain(usual)
+                .map(|other| [*token, keys.person_token(&other)])
+        })
     }
 
     /// Returns the pairs of ids that both say whose one record is. They may belong to one person, or to two.

@@ -110,7 +110,7 @@ impl StandInWriter<'_> {
         name.is_some_and(|name| {
             // In FHIR, an identifier has a `value` too, but in quotes.
             let is_fhir_fact = name == "code" || name.starts_with("value") && !before.ends_with(QUOTES);
-            rules.for_column(name).is_some_and(|rule| rule.kind == Kind::Keep) || rules.is_fhir && is_fhir_fact
+            rules.keep_everywhere(name) || rules.is_fhir && is_fhir_fact
         })
     }
 

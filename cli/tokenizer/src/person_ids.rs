@@ -113,6 +113,13 @@ pub fn usual_spelling(id: &str) -> Option<String> {
     (usual != text).then_some(usual)
 }
 
+/// Returns `id` in upper case, if that is a third spelling beside its `usual` one. Earlier builds took it for the usual
+/// one, so an erasure may be recorded only there.
+pub(crate) fn upper_case_spelling(id: &str, usual: &str) -> Option<String> {
+    let is_third = |text: &String| text != id && text != usual && usual_spelling(text).as_deref() == Some(usual);
+    Some(id.to_uppercase()).filter(|text| !id.contains('@') && is_third(text))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -145,5 +152,14 @@ mod tests {
         ] {
             assert_eq!(usual_spelling(id).as_deref(), expected, "{id}");
         }
+    }
+
+    #[test]
+    fn the_upper_case_of_a_grouped_id_is_checked_too() {
+        assert_eq!(
+            upper_case_spelling("ab-123456789", "AB123456789").as_deref(),
+            Some("AB-123456789")
+        );
+        assert_eq!(upper_case_spelling("mr-17", "MR-17"), None);
     }
 }

@@ -342,6 +342,13 @@ impl Rules {
         self.for_path(&path)
     }
 
+    /// Returns whether a member of this name is kept, whatever its parents are.
+    pub(crate) fn keep_everywhere(&self, name: &str) -> bool {
+        let name = normalize(name);
+        let mut rules = self.by_name.iter().filter(|(path, _)| path.ends_with(&name));
+        self.by_name.contains_key(&name) && rules.all(|(_, rule)| rule.kind == Kind::Keep)
+    }
+
     /// Returns the rule for each column. If `Guardian?` is kept, a column `Guardian` beside it is not.
     pub(crate) fn for_columns(&self, names: &[String]) -> Vec<Option<Arc<Rule>>> {
         let exact_names: HashSet<&str> = names.iter().map(|name| name.trim()).collect();

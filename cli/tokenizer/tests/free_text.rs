@@ -344,4 +344,7 @@ fn neither_a_surname_nor_a_number_passes_for_a_placeholder_or_a_code() {
         blank(&run.prompt("Anna Last, patient code: 10020")),
         "_, patient code: _"
     );
+    let mut run = Run::new("id=keep; patient.id=person");
+    run.json(&json!({"patient": {"id": 10020}}));
+    assert_eq!(blank(&run.prompt(r#"{"id": "10020"}"#)), r#"{"id": "_"}"#);
 }
