@@ -158,7 +158,7 @@ impl Shift {
 }
 
 fn earlier(date: Date, person: &Person) -> Option<Date> {
-    let days = 1 + i32::from(person.choose("date", 365));
+    let days = i32::from(person.shift_days());
     #[cfg(feature = "sabotage")]
     let days = days + i32::from(date.day()) * i32::from(symbolon_sabotage::Bug::IntervalsChange.on());
     Date::from_julian_day(date.to_julian_day() - days).ok()

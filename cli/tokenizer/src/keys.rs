@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use regex::Regex;
@@ -221,12 +221,17 @@ impl FromStr for PersonToken {
 pub struct Person {
     token: PersonToken,
     key: Secret<32>,
+    shift_days: OnceLock<u16>,
 }
 
 impl Person {
     /// Pairs a person's token with their key.
     pub fn new(token: PersonToken, key: Secret<32>) -> Self {
-        Self { token, key }
+        Self {
+            token,
+            key,
+            shift_days: OnceLock::new(),
+        }
     }
 
     /// Returns the person's token.
@@ -251,6 +256,11 @@ impl Person {
             tag(&self.key, "alias", value),
             ALIAS_LETTERS,
         )
+    }
+
+    /// Returns the number of days, from 1 to 365, by which the person's dates move back.
+    pub(crate) fn shift_days(&self) -> u16 {
+        *self.shift_days.get_or_init(|| 1 + self.choose("date", 365))
     }
 
     /// Returns a number below `limit` that depends only on the person's key and on `label`.
