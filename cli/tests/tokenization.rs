@@ -305,6 +305,38 @@ async fn an_erasure_reaches_every_spelling_of_an_id_and_names_the_other_ids_of_i
     world.expect_output(7, "symbolon data erase research 6 --proof proof --yes", "add --unseen");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn data_add_keeps_no_field_and_drops_no_rule_unseen() {
+    let world = World::with_rule_set("").await;
+    let write = |file: &str, text: &str| fs::write(world.path(file), text).unwrap();
+    write("codes.csv", "id,name,Code,Badge.Code\n7,Ada,E11,B-1\n");
+    world.expect_exit(0, "symbolon data add codes codes.csv --rule 'id=person keep' --yes");
+    assert!(
+        !world
+            .expect_exit(0, "symbolon data hide codes codes.csv")
+            .contains("B-1")
+    );
+
+    write("visits.csv", "patient_id,status\n7,done\n");
+    world.expect_exit(0, "symbolon data add codes visits.csv --replace --yes");
+    world.expect_output(0, "symbolon data hide codes visits.csv", "7,done");
+    write("rules.toml", "[fields]\nid = 'person keep'\n");
+    let replace = "symbolon data add codes --replace --rules rules.toml --yes";
+    world.expect_output(0, replace, "Badge.Code changes from remove");
+
+    write(
+        "codes.json",
+        r#"{"id":7,"name":"Ada","diagnosis":{"code":"E11"},"badge":{"code":"B-1"}}"#,
+    );
+    world.expect_output(0, "symbolon data add nested codes.json --yes", "badge.code");
+    write(
+        "scim.json",
+        r#"{"id":"7","name":"Ada","meta":{"resourceType":"Group"}}"#,
+    );
+    world.expect_exit(0, "symbolon data add scim scim.json --yes");
+    world.expect_output(0, "symbolon data hide scim scim.json", "TKN-");
+}
+
 #[test]
 fn each_seeded_bug_is_found_by_its_test_here() {
     symbolon_sabotage::caught_in(file!());
