@@ -265,6 +265,10 @@ impl<'a> StandInWriter<'a> {
     }
 
     fn give_out(&mut self, shown: String, value: &str, kind: StandInKind) -> String {
+        // Outside a run, only the stored values of people are ever turned back.
+        if !self.tokenizer.serves_prompts && !matches!(kind, StandInKind::Personal(_)) {
+            return shown;
+        }
         self.stand_ins.push(StandIn {
             shown: shown.clone(),
             value: value.to_owned(),
