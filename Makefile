@@ -72,6 +72,7 @@ test-all:
 
 # Clients through the proxy of `symbolon run`, against APIs on loopback: those of this machine, then libraries and an agent
 # from PyPI and npm. Then cloud libraries and verifiers with our JWTs and certificates, .env files under real tools and loaders, ten MCP servers whose keys are taken out of a client's settings, and MCP's conformance suite, with and without symbolon between client and server.
+# Last, the examples for agent frameworks, which also need the libraries.
 test-clients: setup build
 	target/debug/symbolon run --check
 	testing/third-party/run
@@ -83,6 +84,8 @@ test-clients: setup build
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/mcp/settings
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/mcp/popular
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/mcp/conformance
+	cargo build -p symbolon-python -p symbolon-nodejs
+	testing/third-party/frameworks/run target/debug
 
 # The same tests with long campaigns: more operations, seeds, kills and strangers, and every crash point.
 soak: sabotaged
