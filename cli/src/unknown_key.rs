@@ -5,6 +5,7 @@ use std::path::Path;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::session;
 use symbolon_cli_common::settings::Settings;
+use symbolon_settings::identity_source::TEXT_ORIGIN;
 use symbolon_wire::Code;
 
 /// Adds to `error` the likely reasons why the nodes do not accept the key of the caller's identity. The nodes
@@ -17,7 +18,7 @@ pub(crate) fn explain_unknown_key(error: Error, settings: &Settings) -> Error {
         // The nodes have already reported what is wrong with its OIDC token.
         Ok(identity) if identity.tokens().is_some() => return error,
         Ok(identity) => {
-            let file = settings.identity.as_deref().unwrap_or_else(|| Path::new("?"));
+            let file = settings.identity.as_deref().unwrap_or_else(|| Path::new(TEXT_ORIGIN));
             error.because(format!(
                 "the identity in use is {}, from {}",
                 identity.name(),

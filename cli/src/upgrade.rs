@@ -4,6 +4,13 @@ use symbolon_cli_common::failure::Error;
 use symbolon_client::Client;
 use symbolon_wire::{Code, FEATURE_LEVEL};
 
+/// Returns the cluster's feature level, as the nodes that answer report it.
+pub(crate) async fn active_level(client: &Client) -> u32 {
+    let answers = client.status().await.into_iter();
+    let levels = answers.filter_map(|(_, answer)| Some(answer.ok()?.feature_level));
+    levels.max().unwrap_or(FEATURE_LEVEL)
+}
+
 /// Describes the nodes that keep the feature level from rising, such as `node 2 runs an earlier build`. Returns `None`
 /// if the cluster supports everything that this version of the CLI does.
 pub(crate) async fn describe_outdated_nodes(client: &Client) -> Option<String> {

@@ -6,7 +6,6 @@ use crate::on_a_cluster::World;
 fn documented_signing_command() -> String {
     let page = include_str!("../../docs/certificates.md");
     let constraints = page.lines().find(|line| line.starts_with("nameConstraints=")).unwrap();
-    let constraints = constraints.replace("URI:acme", "URI:local");
     let (_, rest) = page.split_once("$ openssl x509 -req").unwrap();
     let options = rest.split("\n$ ").next().unwrap();
     format!("echo '{constraints}' > company.ext; openssl x509 -req{options}")
@@ -44,7 +43,15 @@ async fn a_verifier_that_trusts_only_the_companys_ca_accepts_certificates_across
             ),
             "must permit the DNS name none.invalid",
         ),
-        (variant("URI:local", "URI:.local"), "must permit the URI host local"),
+        (
+            variant("critical,", "critical,permitted;URI:.local,"),
+            "must permit the URI host local",
+        ),
+        (
+            variant("0.0.0.0'", "0.0.0.0\n1.2.3.4=critical,ASN1:NULL'"),
+            "marks the extension 1.2.3.4 as critical",
+        ),
+        (variant("-days 365", "-days 365 -sha1"), "SHA-1"),
         (
             variant("0.0.0.0'", "0.0.0.0,permitted;dirName:subject\n[subject]\nO=Acme'"),
             "must permit the directory name O=local",
@@ -63,6 +70,27 @@ async fn a_verifier_that_trusts_only_the_companys_ca_accepts_certificates_across
     ] {
         world.expect_output(2, &line, expected);
     }
+
+    for (line, expected) in [
+        (
+            variant("critical,", "critical,permitted;URI:local,"),
+            "rustls will reject this chain",
+        ),
+        (
+            variant("0.0.0.0'", "0.0.0.0\nextendedKeyUsage=serverAuth'"),
+            "lacks the extended key usage clientAuth",
+        ),
+    ] {
+        world.expect_output(0, &line, expected);
+    }
+    let documented = world.expect_exit(0, &format!("{sign}; symbolon ca chain symbolon.crt"));
+    assert!(!documented.contains("warning"), "{documented}");
+    world.expect_output(
+        0,
+        "symbolon allow billing-bot --host bank.example --expires 1d",
+        "do not permit bank.example",
+    );
+    world.expect_exit(0, "symbolon ca chain --remove");
 
     let get = |host: &str| format!("symbolon --identity bot cert --once --to {host} --host {host}");
     let verify = |roots: &str, directory: &str| {
@@ -84,6 +112,7 @@ async fn a_verifier_that_trusts_only_the_companys_ca_accepts_certificates_across
     world.expect_exit(0, &check_program);
     let outside = format!("{}; {}", get("bank.example"), verify("company.crt", "bank.example"));
     world.expect_output(2, &outside, "permitted subtree violation");
+    world.expect_output(0, "symbolon ca chain full", "do not permit bank.example");
 
     // The company's CA has a new key, and verifiers still have the root of its old one.
     world.expect_exit(

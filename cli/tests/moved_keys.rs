@@ -74,6 +74,12 @@ async fn a_file_stays_as_it_was_if_a_program_could_notice() {
         (2, "B=${C}\nC=1"),
         (2, "A_KEY=twice"),
         (2, "canary"),
+        (
+            2,
+            &(0..256)
+                .map(|number| format!("C{number}_KEY=canary\n"))
+                .collect::<String>(),
+        ),
         (2, r"B='a\\b'"),
         (2, "canary7xLm29RtZpK4wd_KEY=="),
         (8, "B_KEY=canary"),

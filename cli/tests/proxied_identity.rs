@@ -244,6 +244,21 @@ async fn an_agent_acts_for_a_person_only_while_they_consent() {
 
     world.expect_exit(0, &consent.replace("--as-me", "--withdraw"));
     wait_for_response(&caller, "no consent").await;
+
+    // A consent is for one audience and one agent, and not for their names.
+    let get = "symbolon --identity bot token get crm --for-person lead";
+    world.expect_exit(0, &format!("{consent}; {get}; symbolon token remove crm"));
+    world.expect_exit(0, "symbolon token add crm --for-people --aud https://payroll.example");
+    world.expect_output(4, get, "--as-me");
+    let name = claims["act"]["sub"].as_str().unwrap();
+    world.expect_exit(
+        0,
+        &format!(
+            "symbolon agent remove billing-bot; symbolon identity new {name} --out namesake
+            symbolon agent register namesake.pub --owner ops@acme --purpose x --expires 1d"
+        ),
+    );
+    world.expect_output(4, &consent, "--for-people GROUP");
 }
 
 #[tokio::test(flavor = "multi_thread")]

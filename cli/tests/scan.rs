@@ -43,14 +43,14 @@ fn assert_prints(script: &str, expected: &[&str]) {
 fn a_key_in_several_places_is_one_finding_and_no_output_shows_it() {
     assert_prints(
         r#"printf "\nA=$KEY\n" | iconv -t utf-16 >.env; (seq 400000; echo "curl -u $KEY:") >~/.bash_history; echo $KEY >$KEY.txt
-           mkdir node_modules; echo ${KEY}2 >node_modules/a; symbolon identity new spiffe://a/b --out me.toml 2>&1 >/dev/null
+           mkdir node_modules; echo ${KEY}2 >node_modules/a
            symbolon scan; symbolon scan -o json; echo $KEY | symbolon scan - --check || echo exit $?"#,
         &[
             "stripe sk_live_…0JpA  .env:2, 2 more places",
             "import .env --move",
             "dashboard.stripe.com",
             "~/.bash_history:400001",
-            "1 key in 6",
+            "1 key in 4",
             "exit 1",
         ],
     );
@@ -226,4 +226,23 @@ fn of_the_risky_lines_of_leaky_repo_39_are_found() {
         .sum();
     println!("{found_count} of 96");
     assert!(found_count >= 39);
+}
+
+#[test]
+fn an_identity_is_found_unless_it_is_in_use_and_outside_git() {
+    assert_prints(
+        "git init -q; symbolon identity new spiffe://a/b --out bot 2>&1 >/dev/null
+         symbolon --identity bot scan --check; ! symbolon scan --check
+         git add bot; symbolon --identity bot scan --staged --check || echo exit $?",
+        &["Symbolon identity", "outside the repository", "exit 1"],
+    );
+}
+
+#[test]
+fn every_stash_is_read() {
+    assert_prints(
+        "git init -q; echo 1 >bot.py; git add .; git commit -qm first
+         echo $KEY >bot.py; git stash -q; echo 2 >bot.py; git stash -q; symbolon scan",
+        &["stripe sk_live_…0JpA", "bot.py"],
+    );
 }

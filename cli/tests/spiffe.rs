@@ -82,10 +82,8 @@ async fn the_workload_api_serves_only_what_the_run_holds_and_only_while_it_is_pe
         first_message(&client, "FetchJWTSVID", &other_subject).await.err(),
         denied
     );
-    assert!(contains(
-        &first_message(&client, "FetchJWTBundles", &[]).await.unwrap(),
-        "jwt-svid"
-    ));
+    let bundles = first_message(&client, "FetchJWTBundles", &[]).await.unwrap();
+    assert!(contains(&bundles, r#""kid":"#) && !contains(&bundles, r#""use":"#));
     let response = first_message(&client, "FetchJWTSVID", &crm).await.unwrap();
     let response = String::from_utf8_lossy(&response);
     let token = &response[response.find("eyJ").unwrap()..];

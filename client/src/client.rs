@@ -107,8 +107,8 @@ pub(crate) struct Inner {
     pub(crate) hedge_delays: HedgeDelays,
     /// The cluster's address, which is used to fetch a newer roster.
     endpoint: Endpoint,
-    /// The client's connections and caches for a later roster. The client uses them instead of this struct once the
-    /// cluster's nodes have changed.
+    /// The client's connections and caches for a later roster or identity. The client uses them instead of this struct
+    /// once that has changed.
     successor: OnceLock<Arc<Inner>>,
     /// The lock that is held while a later roster is fetched.
     roster_update_lock: tokio::sync::Mutex<()>,
@@ -208,6 +208,22 @@ impl Client {
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.inner().net.identity
+    }
+
+    /// Makes this client and its clones use `identity` from now on, as after `symbolon agent rekey`. Watches and
+    /// subscriptions continue.
+    ///
+    /// # Errors
+    /// [`Code::UnknownKey`] if the nodes do not accept `identity`; node errors as for [`Client::get`]. The client then
+    /// keeps its identity.
+    pub async fn switch_identity(&self, identity: Arc<Identity>) -> Result<(), Error> {
+        let current = self.inner();
+        let (rosters, options) = (current.net.rosters.clone(), current.net.options.clone());
+        let next = Arc::new(Inner::new(rosters, identity, options, current.endpoint.clone())?);
+        next.agreed_node_clock_ms().await?;
+        let _guard = current.roster_update_lock.lock().await;
+        let result = current.successor.set(next);
+        result.map_err(|_| Error::new(Code::EpochChanged, "the cluster's nodes have changed meanwhile"))
     }
 }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use symbolon_crypto::Hash;
+use symbolon_wire::codes::Exit;
 use symbolon_wire::ids::PrincipalId;
 use symbolon_wire::{Code, v1};
 
@@ -137,7 +138,52 @@ enum Cause {
     Other,
 }
 
+/// What an error means for a program that holds access, and asks for it again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorClass {
+    /// The nodes have decided that the client has no such access, or that the thing does not exist.
+    Denial,
+    /// Too few nodes answer.
+    Outage,
+    /// Nodes or gateways cannot serve the request at present, for example because they are overloaded.
+    Disruption,
+    /// Anything else, such as a wrong answer, invalid input or a problem of this machine.
+    Fault,
+}
+
 impl Error {
+    /// Returns the error's class.
+    #[must_use]
+    pub fn class(&self) -> ErrorClass {
+        match (self.code, self.code.exit()) {
+            (Code::Denied | Code::ApprovalMissing | Code::UnknownKey | Code::NotFound, _) => ErrorClass::Denial,
+            (Code::NoQuorum | Code::Unreachable | Code::Timeout | Code::NotFresh | Code::Sealed, _) => {
+                ErrorClass::Outage
+            }
+            (_, Exit::Unavailable | Exit::Timeout | Exit::OutcomeUnknown) => ErrorClass::Disruption,
+            _ => ErrorClass::Fault,
+        }
+    }
+
+    /// Returns whether the nodes have decided against the request.
+    #[must_use]
+    pub fn is_denial(&self) -> bool {
+        self.class() == ErrorClass::Denial
+    }
+
+    /// Returns whether too few nodes have answered.
+    #[must_use]
+    pub fn is_outage(&self) -> bool {
+        self.class() == ErrorClass::Outage
+    }
+
+    /// Returns whether the same request may succeed later, without any change by the user.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        matches!(self.class(), ErrorClass::Outage | ErrorClass::Disruption)
+    }
+
     /// Creates an error without reasons.
     #[must_use]
     pub fn new(code: Code, message: impl Into<String>) -> Self {

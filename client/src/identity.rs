@@ -21,6 +21,7 @@ use crate::error::Error;
 use crate::limits::IDENTITY_FILE_BYTES_MAX;
 use crate::passphrase;
 use crate::tokens::Tokens;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use pem_rfc7468::LineEnding;
 use rand::CryptoRng;
 use serde::Deserialize;
@@ -326,6 +327,20 @@ impl Identity {
             return Err(IdentityError::TooLarge { path, bytes });
         }
         Self::from_text(&text, path, ask)
+    }
+
+    /// Parses the content of an identity file, or its base64 encoding. `origin` names it in errors, such as the variable
+    /// that holds it. A key with a passphrase is rejected.
+    ///
+    /// # Errors
+    /// [`IdentityError`] names the defect, and never shows the text.
+    pub fn parse(text: &str, origin: &str) -> Result<Self, IdentityError> {
+        let encoded = Zeroizing::new(text.split_whitespace().collect::<String>());
+        let decoded = BASE64_STANDARD.decode(encoded.as_bytes()).map(Zeroizing::new);
+        let decoded = decoded.as_ref().ok().and_then(|bytes| std::str::from_utf8(bytes).ok());
+        // Many platforms have only one line for a value.
+        let text = Zeroizing::new(decoded.unwrap_or(text).replace("\\n", "\n"));
+        Self::from_text(&text, Path::new(origin), || None)
     }
 
     fn from_text(

@@ -38,7 +38,7 @@ const JITTER_MAX: Duration = Duration::from_millis(200);
 /// A subscription that reports when a client's permissions may have changed. Dropping the last clone stops its
 /// requests.
 #[derive(Debug, Clone)]
-pub struct Rights(watch::Receiver<()>);
+pub struct Rights(pub(crate) watch::Receiver<()>);
 
 impl Rights {
     /// Waits until the client's permissions may have changed since the last call, or since the subscription began, but

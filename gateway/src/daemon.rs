@@ -20,7 +20,7 @@ use crate::limits::{HOURLY, REFRESH_INTERVAL, RETRY_INTERVAL, SWEEP_INTERVAL};
 use crate::records::{ClusterRecords, failed};
 use crate::registration::register_gateway;
 use crate::sweep::sweep;
-use crate::{LogFn, error_line, http, is_refusal, metrics, overdue, rotations};
+use crate::{LogFn, error_line, http, metrics, overdue, rotations};
 
 /// How long before its registration expires a gateway starts to warn, in milliseconds.
 const EXPIRY_WARNING_MS: u64 = 30 * 86_400_000;
@@ -145,7 +145,7 @@ impl Gateway {
         if let Err(error) = &result {
             self.warn("symbolon status cannot be updated", error);
         }
-        if result.err().is_none_or(|error| is_refusal(&error)) {
+        if result.err().is_none_or(|error| error.is_denial()) {
             self.published_warnings
                 .lock()
                 .insert(topic.to_owned(), (warning, Instant::now()));

@@ -12,11 +12,11 @@ use tokio::time::{Instant, timeout};
 
 use crate::daemon::Gateway;
 use crate::database::ServedDatabase;
+use crate::error_line;
 use crate::limits::{
     DATABASE_TIMEOUT, DEPENDENCY_TIMEOUT, INITIAL_TTL_S, OUTAGE_GRACE_S, TTL_S_MAX, TTL_S_MIN, VOUCHER_AGE_S_MAX,
 };
 use crate::records::from_account_error;
-use crate::{error_line, is_outage};
 
 /// The allowed length of a lease's password. The program that requests the lease chooses the password, and must not
 /// open the account to others with a weak one.
@@ -105,7 +105,7 @@ impl Gateway {
                 self.sync_clock().await;
                 check_voucher_age(self.voucher_age_s(&grant)).map(|()| role.for_s)?
             }
-            Err(error) if !is_outage(&error) => {
+            Err(error) if !error.is_outage() => {
                 // A later outage must not bring back a role that was removed or cannot be read.
                 self.role_ttls.lock().remove(&lease_id.role);
                 return Err(error);
@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn only_missing_nodes_count_as_an_outage() {
-        let counts_as_outage = |code| is_outage(&Error::new(code, ""));
+        let counts_as_outage = |code| Error::new(code, "").is_outage();
         assert!(counts_as_outage(Code::NoQuorum) && counts_as_outage(Code::Unreachable));
         let others = [
             Code::Local,

@@ -21,18 +21,7 @@ pub mod rotations;
 pub mod summary;
 mod sweep;
 
-use symbolon_client::{Code, Error};
 use symbolon_leases::error_line;
-pub use symbolon_leases::is_refusal;
 
 /// A callback that prints one line for the user. The line may contain text that a server sent.
 pub type LogFn = fn(&str);
-
-/// Returns whether the error means that too few nodes answered. Only after such an error may a lease be renewed with an
-/// old voucher.
-fn is_outage(error: &Error) -> bool {
-    matches!(
-        error.code,
-        Code::NoQuorum | Code::Unreachable | Code::Timeout | Code::NotFresh | Code::Sealed
-    )
-}

@@ -65,7 +65,8 @@ pub struct Publish {
     directory: PathBuf,
 }
 
-fn parse_lifetime_s(text: &str) -> Result<u32, String> {
+/// Parses the longest lifetime of a certificate.
+pub fn parse_lifetime_s(text: &str) -> Result<u32, String> {
     let seconds = u32::try_from(parse_duration(text)?.as_secs()).ok();
     let lifetime_s = seconds.filter(|seconds| LIFETIMES_S.contains(seconds));
     lifetime_s.ok_or_else(|| BadCertificate::Lifetime.to_string())

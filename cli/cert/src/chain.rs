@@ -1,5 +1,6 @@
 //! `ca csr` and `ca chain`: place a company's CA above the cluster's.
 
+use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -20,7 +21,7 @@ use x509_parser::pem::Pem;
 use x509_parser::prelude::FromDer as _;
 
 use crate::ca::change;
-use crate::{CaSettings, name_constraints, to_pem};
+use crate::{CaSettings, name_constraints, to_pem, verifiers};
 
 /// How many days before a chain expires `status` asks for a new one.
 const WARNING_DAYS: u64 = 60;
@@ -60,6 +61,7 @@ pub async fn set(options: &Chain, client: &Client) -> Result<Change, Error> {
         Some(path) => {
             let checked = read_certificates(path).and_then(|certificates| check(&settings, certificates, now_ms));
             let chain = checked.map_err(|error| error.because(format!("{} was not used", path.display())))?;
+            warn_about_current_hosts(client, &chain, now_ms).await?;
             (chain, "now lead to your company's CA")
         }
         None => {
@@ -80,6 +82,48 @@ pub async fn set(options: &Chain, client: &Client) -> Result<Change, Error> {
         message,
         "symbolon cert and run --cert update tls.crt automatically",
     ))
+}
+
+/// Names the hosts that have a certificate today, and that `chain` does not allow.
+async fn warn_about_current_hosts(client: &Client, chain: &v1::CaChain, now_ms: u64) -> Result<(), Error> {
+    let certificates = while_waiting("fetching certificates", client.certificates(false)).await?;
+    let valid = certificates
+        .into_iter()
+        .filter(|certificate| certificate.revoked_ms == 0);
+    let hosts: BTreeSet<String> = valid.flat_map(|certificate| certificate.hosts).collect();
+    for warning in warnings_for_hosts(&chain.certificates, &Vec::from_iter(hosts), now_ms) {
+        say(&format!("warning: {warning}"));
+    }
+    Ok(())
+}
+
+/// Returns the reasons why verifiers that trust only a company's CA would reject a certificate for `hosts` that comes
+/// with `chain`.
+pub(crate) fn warnings_for_hosts(chain: &[impl AsRef<[u8]>], hosts: &[String], now_ms: u64) -> Vec<String> {
+    let parsed = chain
+        .iter()
+        .filter_map(|der| X509Certificate::from_der(der.as_ref()).ok());
+    let certificates: Vec<X509Certificate<'_>> = parsed.map(|(_, certificate)| certificate).collect();
+    let is_forbidden = |host: &&String| {
+        let mut certificates = certificates.iter();
+        !certificates.all(|certificate| name_constraints::allows_host(certificate, host))
+    };
+    let forbidden = hosts.iter().filter(is_forbidden);
+    let mut reasons: Vec<String> = forbidden
+        .map(|host| format!("its name constraints do not permit {host}"))
+        .collect();
+    let ends_ms = certificates
+        .iter()
+        .map(|certificate| to_ms(certificate.validity().not_after));
+    if let Some(end_ms) = ends_ms.min().filter(|end_ms| *end_ms <= now_ms) {
+        reasons.push(format!(
+            "the chain to it expired at {}; {CHAIN_STEP}",
+            format_timestamp(end_ms)
+        ));
+    }
+    let warning =
+        |reason| format!("verifiers that trust only your company's CA reject the certificate, because {reason}");
+    reasons.into_iter().map(warning).collect()
 }
 
 /// Reads the certificates in a PEM or DER file.
@@ -127,20 +171,32 @@ fn check(settings: &CaSettings, mut encoded: Vec<Bytes>, now_ms: u64) -> Result<
     let next = "ask for a certificate with the subject and the extensions of symbolon ca csr";
     check_names_issuer(first, issuer).map_err(|reason| usage(format!("the first certificate {reason}")).next(next))?;
 
-    for (position, certificate) in certificates.iter().enumerate() {
-        let checked = check_link(certificate, certificates.get(position + 1), position, now_ms)
-            .and_then(|()| name_constraints::check(certificate, &issuer.root.trust_domain));
-        checked.map_err(|reason| {
-            usage(printable(&format!(
-                "the certificate of {} {reason}",
-                certificate.subject()
-            )))
-            .next("docs/certificates.md shows what the chain needs")
-        })?;
-    }
     // Verifiers have the root already. A certificate in which a CA's old key certifies its new one is not a root.
-    let is_root = |last: &X509Certificate<'_>| is_self_issued(last) && last.verify_signature(None).is_ok();
+    let is_root = |last: &X509Certificate<'_>| {
+        let names_own_key = matches!(key_identifiers(last), (Some(own), Some(issuers)) if own == issuers);
+        is_self_issued(last) && (names_own_key || last.verify_signature(None).is_ok())
+    };
     let ends_with_root = certificates.last().is_some_and(is_root);
+    let mut warnings = BTreeSet::new();
+    for (position, certificate) in certificates.iter().enumerate() {
+        let describe = |reason: &str| printable(&format!("the certificate of {} {reason}", certificate.subject()));
+        let reject = |reason: String| usage(describe(&reason)).next("docs/certificates.md shows what the chain needs");
+        let parent = certificates.get(position + 1);
+        for objection in verifiers::objections(certificate, position, ends_with_root && parent.is_none()) {
+            let consequence = format!("{} will reject this chain", objection.verifiers);
+            if objection.is_fatal {
+                return Err(reject(objection.reason).because(consequence));
+            }
+            warnings.insert(format!("warning: {consequence}: {}", describe(&objection.reason)));
+        }
+        check_link(certificate, parent, position, now_ms)
+            .and_then(|()| name_constraints::check(certificate, &issuer.root.trust_domain))
+            .map_err(reject)?;
+    }
+    warnings.iter().for_each(|warning| say(warning));
+    if !ends_with_root {
+        say("note: the file has no root, so its key and its constraints were not checked; append it to check them");
+    }
     drop(certificates);
     if ends_with_root {
         encoded.pop();
@@ -160,6 +216,21 @@ fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     certificate.subject().as_raw() == certificate.issuer().as_raw()
 }
 
+/// Returns the identifiers of a certificate's own key, and of its issuer's.
+fn key_identifiers<'a>(certificate: &'a X509Certificate<'_>) -> (Option<&'a [u8]>, Option<&'a [u8]>) {
+    let (mut own, mut issuers) = (None, None);
+    for extension in certificate.extensions() {
+        match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => own = Some(id.0),
+            ParsedExtension::AuthorityKeyIdentifier(authority) => {
+                issuers = authority.key_identifier.as_ref().map(|id| id.0)
+            }
+            _ => {}
+        }
+    }
+    (own, issuers)
+}
+
 /// Checks that verifiers would recognize `certificate` as that of `issuer`. The error completes a sentence about it.
 fn check_names_issuer(certificate: &X509Certificate<'_>, issuer: Issuer<'_>) -> Result<(), &'static str> {
     if is_self_issued(certificate) {
@@ -168,10 +239,10 @@ fn check_names_issuer(certificate: &X509Certificate<'_>, issuer: Issuer<'_>) -> 
     if certificate.subject().as_raw() != issuer.name() {
         return Err("has another subject than the request, or another encoding of it");
     }
-    let has_other_identifier = certificate.extensions().iter().any(|extension| {
-        matches!(extension.parsed_extension(), ParsedExtension::SubjectKeyIdentifier(id) if id.0 != issuer.key_identifier())
-    });
-    if has_other_identifier {
+    if key_identifiers(certificate)
+        .0
+        .is_some_and(|id| id != issuer.key_identifier())
+    {
         return Err("has another subject key identifier than the request");
     }
     match certificate.key_usage() {
@@ -208,7 +279,9 @@ fn check_link(
         ));
     }
     let is_signed_by = |parent: &X509Certificate<'_>| {
+        let identifiers = key_identifiers(parent).0.zip(key_identifiers(certificate).1);
         parent.subject().as_raw() == certificate.issuer().as_raw()
+            && identifiers.is_none_or(|(parents, named)| parents == named)
             && certificate.verify_signature(Some(parent.public_key())).is_ok()
     };
     match parent.is_none_or(is_signed_by) {

@@ -3,6 +3,7 @@
 //! ```text
 //! tls.key → current/tls.key       and likewise tls.crt, ca.crt and ca.crl
 //! current → .version-1f0c9a3e     renaming this link switches all files
+//! current/ca-KEY.crt, .crl        the root and the list of one key
 //! ```
 //!
 //! All writes are relative to open directories. Under `run`, a sandboxed command can write here too, and must not be
@@ -27,6 +28,8 @@ pub const CERTIFICATE_FILE: &str = "tls.crt";
 pub const ROOTS_FILE: &str = "ca.crt";
 /// The file with one revocation list for each root.
 pub const CRLS_FILE: &str = "ca.crl";
+/// The beginning of the names of the files with one root, or with its revocation list.
+pub(crate) const KEY_FILES_PREFIX: &str = "ca-";
 /// The file that describes the others, so that a later process can continue with them.
 pub(crate) const STATE_FILE: &str = "state.json";
 /// The empty file that says that the server has loaded this version.
@@ -81,6 +84,18 @@ impl Directory {
         &self.path
     }
 
+    /// Returns whether the path no longer leads to this directory, because that was deleted or moved away.
+    pub(crate) fn is_replaced(&self) -> bool {
+        let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
+        fs::metadata(&self.path).map(id).ok() != self.handle.metadata().map(id).ok()
+    }
+
+    /// Opens the directory that is at the path now, or creates it again.
+    pub(crate) fn reopen(&mut self) -> Result<(), Error> {
+        *self = Self::open(&self.path, self.key_owner)?;
+        Ok(())
+    }
+
     fn check_is_own_link(&self, name: &str, target_prefix: &str) -> Result<(), Error> {
         match readlinkat(&self.handle, name, Vec::new()) {
             Err(Errno::NOENT) => Ok(()),
@@ -109,17 +124,18 @@ impl Directory {
         }
     }
 
-    /// Returns whether all files are in place, and the key has the right owner.
-    pub(crate) fn is_intact(&self) -> bool {
+    /// Returns whether the linked files and `other_files` are in place, and the key has the right owner.
+    pub(crate) fn is_intact(&self, mut other_files: impl Iterator<Item = String>) -> bool {
         let has_right_owner = |key: fs::Metadata| self.key_owner.is_none_or(|owner| key.uid() == owner.user_id);
         LINKED_FILES.iter().all(|name| self.path.join(name).exists())
+            && other_files.all(|name| self.open_current(&name).is_ok())
             && fs::metadata(self.path.join(KEY_FILE)).is_ok_and(has_right_owner)
     }
 
     /// Writes a new version with these files, and switches to it. If that fails, the previous version stays.
     pub(crate) fn replace(&self, files: &[(&str, &[u8])]) -> Result<(), Error> {
         let previous_version = self.current_version().ok();
-        let version = format!("{VERSION_PREFIX}{:08x}", rand::random::<u32>());
+        let version = new_version_name();
         let result = self
             .write_version(&version, files)
             .and_then(|()| self.switch_to(&version));
@@ -127,6 +143,20 @@ impl Directory {
         let kept_versions = [previous_version, self.current_version().ok()];
         let cleanup = self.remove_versions(|name| !kept_versions.iter().flatten().any(|kept| kept == name));
         result.and(cleanup).map_err(|error| self.error(error))
+    }
+
+    /// Checks that a version with such files can be written, and deletes it again.
+    pub(crate) fn check_writable(&self, files: &[(&str, &[u8])]) -> Result<(), Error> {
+        let version = new_version_name();
+        let result = self
+            .write_version(&version, files)
+            .and_then(|()| self.prepare_link(&version));
+        let link_removal = tolerate(Errno::NOENT, unlinkat(&self.handle, NEXT_LINK, AtFlags::empty()));
+        let cleanup = self.remove_versions(|name| name == version);
+        result
+            .and(link_removal.map_err(io::Error::from))
+            .and(cleanup)
+            .map_err(|error| self.error(error))
     }
 
     /// Deletes all versions.
@@ -174,10 +204,14 @@ impl Directory {
             let result = symlinkat(format!("{CURRENT_LINK}/{name}"), &self.handle, name);
             tolerate(Errno::EXIST, result)?;
         }
-        tolerate(Errno::NOENT, unlinkat(&self.handle, NEXT_LINK, AtFlags::empty()))?;
-        symlinkat(version, &self.handle, NEXT_LINK)?;
+        self.prepare_link(version)?;
         renameat(&self.handle, NEXT_LINK, &self.handle, CURRENT_LINK)?;
         self.handle.sync_all()
+    }
+
+    fn prepare_link(&self, version: &str) -> io::Result<()> {
+        tolerate(Errno::NOENT, unlinkat(&self.handle, NEXT_LINK, AtFlags::empty()))?;
+        Ok(symlinkat(version, &self.handle, NEXT_LINK)?)
     }
 
     fn remove_versions(&self, is_obsolete: impl Fn(&str) -> bool) -> io::Result<()> {
@@ -191,8 +225,11 @@ impl Directory {
                 Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NOTDIR | Errno::LOOP)) => continue,
                 version => version?,
             };
-            for file in LINKED_FILES.into_iter().chain([STATE_FILE, RELOADED_FILE]) {
-                tolerate(Errno::NOENT, unlinkat(&version, file, AtFlags::empty()))?;
+            for entry in Dir::read_from(&version)? {
+                let file = entry?.file_name().to_string_lossy().into_owned();
+                if is_own_file(&file) {
+                    tolerate(Errno::NOENT, unlinkat(&version, &file, AtFlags::empty()))?;
+                }
             }
             // Files that someone else has put there stay.
             tolerate(Errno::NOTEMPTY, unlinkat(&self.handle, &name, AtFlags::REMOVEDIR))?;
@@ -223,14 +260,27 @@ impl Directory {
     }
 }
 
+fn new_version_name() -> String {
+    format!("{VERSION_PREFIX}{:08x}", rand::random::<u32>())
+}
+
+fn is_own_file(name: &str) -> bool {
+    LINKED_FILES.contains(&name)
+        || [STATE_FILE, RELOADED_FILE].contains(&name)
+        || name.starts_with(KEY_FILES_PREFIX) && [".crt", ".crl"].iter().any(|end| name.ends_with(end))
+}
+
 /// Creates `path` and its missing parents so that every user may enter them, whatever the umask.
 fn create_directories(path: &Path) -> io::Result<()> {
     if path.as_os_str().is_empty() || path.is_dir() {
         return Ok(());
     }
     path.parent().map_or(Ok(()), create_directories)?;
-    DirBuilder::new().mode(0o755).create(path)?;
-    fs::set_permissions(path, Permissions::from_mode(0o755))
+    match DirBuilder::new().mode(0o755).create(path) {
+        // Whoever has deleted the directory may be creating it again too.
+        Err(_) if path.is_dir() => Ok(()),
+        result => result.and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o755))),
+    }
 }
 
 fn tolerate(harmless: Errno, result: Result<(), Errno>) -> Result<(), Errno> {

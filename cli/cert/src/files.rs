@@ -10,7 +10,7 @@ use symbolon_crypto::sign::SigningKey;
 use symbolon_wire::certificates::Serial;
 use symbolon_wire::jwt::format_key_id;
 
-use crate::directory::{CERTIFICATE_FILE, CRLS_FILE, Directory, KEY_FILE, ROOTS_FILE, STATE_FILE};
+use crate::directory::{CERTIFICATE_FILE, CRLS_FILE, Directory, KEY_FILE, KEY_FILES_PREFIX, ROOTS_FILE, STATE_FILE};
 use crate::{pem_blocks, to_pem};
 
 /// What is known about a certificate, apart from its bytes.
@@ -81,9 +81,29 @@ pub(crate) struct TrustBundle {
     pub(crate) crls_pem: String,
 }
 
+impl TrustBundle {
+    /// Returns the name and the content of a file for each root and each list, because some verifiers read only the
+    /// first one in a file.
+    fn files_by_key(&self) -> impl Iterator<Item = (String, &str)> {
+        let kinds = [
+            ("crt", &self.roots_pem, "-----END CERTIFICATE-----\n"),
+            ("crl", &self.crls_pem, "-----END X509 CRL-----\n"),
+        ];
+        kinds.into_iter().flat_map(|(extension, pem, end)| {
+            let names = self
+                .version
+                .key_ids
+                .iter()
+                .map(move |id| format!("{KEY_FILES_PREFIX}{id}.{extension}"));
+            names.zip(pem.split_inclusive(end))
+        })
+    }
+}
+
 /// The state of the CA that a [`TrustBundle`] reflects.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct TrustVersion {
+    /// The ids of the keys, in the order of their roots and lists.
     pub(crate) key_ids: Vec<String>,
     /// For each key id, the PEM certificates that follow the holder's own in its file.
     pub(crate) chains: BTreeMap<String, String>,
@@ -169,13 +189,40 @@ impl Files {
             replaced: self.replaced.clone(),
         });
         let state = state.map_err(|error| local(format!("cannot encode {STATE_FILE}: {error}")))?;
-        directory.replace(&[
-            (KEY_FILE, credential.key_pem()?.expose()),
-            (CERTIFICATE_FILE, self.chain_pem(credential).as_bytes()),
+        let (key, chain) = (credential.key_pem()?, self.chain_pem(credential));
+        self.with_trust_files([key.expose(), chain.as_bytes(), &state], |files| {
+            directory.replace(files)
+        })
+    }
+
+    /// Checks that the files could be stored with a new certificate.
+    pub(crate) fn check_storable(&self, directory: &Directory) -> Result<(), Error> {
+        let chain_bytes: usize = self.trust.version.chains.values().map(String::len).sum();
+        let [small, large] = [1024, 2048 + chain_bytes].map(|size| vec![b'\n'; size]);
+        self.with_trust_files([&small, &large, &large], |files| directory.check_writable(files))
+    }
+
+    /// Returns whether `directory` has all files. Without a certificate, it needs none.
+    pub(crate) fn are_in(&self, directory: &Directory) -> bool {
+        self.credential.is_none() || directory.is_intact(self.trust.files_by_key().map(|(name, _)| name))
+    }
+
+    /// Passes the names and the contents of all files to `write`.
+    fn with_trust_files(
+        &self,
+        [key, certificate, state]: [&[u8]; 3],
+        write: impl FnOnce(&[(&str, &[u8])]) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let by_key: Vec<(String, &str)> = self.trust.files_by_key().collect();
+        let mut files = vec![
+            (KEY_FILE, key),
+            (CERTIFICATE_FILE, certificate),
             (ROOTS_FILE, self.trust.roots_pem.as_bytes()),
             (CRLS_FILE, self.trust.crls_pem.as_bytes()),
-            (STATE_FILE, &state),
-        ])
+            (STATE_FILE, state),
+        ];
+        files.extend(by_key.iter().map(|(name, pem)| (name.as_str(), pem.as_bytes())));
+        write(&files)
     }
 
     /// Returns the contents of the files, or `None` if there is no certificate.

@@ -11,6 +11,7 @@ mod inventory;
 mod name_constraints;
 mod renewer;
 mod service;
+mod verifiers;
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ use symbolon_wire::{Code, v1};
 pub use command::{Cert, cert};
 pub use files::Snapshot;
 pub use inventory::overdue_renewals;
-pub use renewer::{Holder, Renewer, Update, is_denial};
+pub use renewer::{Holder, Renewer, Update};
 
 /// The keys and settings of the cluster's CA.
 pub struct CaSettings {
@@ -85,9 +86,28 @@ impl CaSettings {
         keys.filter(move |key| self.stage(key, now_ms).is_needed())
     }
 
+    /// Returns the same keys in the order of `ca.crt` and `ca.crl`. The one that signs comes first, because some
+    /// verifiers read no further.
+    fn trusted_keys(&self, now_ms: u64) -> Vec<&v1::AuthorityKey> {
+        let mut keys: Vec<_> = self.needed_keys(now_ms).collect();
+        keys.sort_by_key(|key| key.id != self.authority.signing);
+        keys
+    }
+
+    /// Returns the longest lifetime of a certificate, in seconds.
+    pub fn lifetime_s(&self) -> u64 {
+        self.authority.lifetime_s.into()
+    }
+
+    /// Returns the reasons why verifiers that trust only a company's CA would reject a certificate for `hosts`.
+    pub fn chain_warnings(&self, hosts: &[String], now_ms: u64) -> Vec<String> {
+        let key = self.authority.signing_key();
+        key.map_or_else(Vec::new, |key| chain::warnings_for_hosts(&key.chain, hosts, now_ms))
+    }
+
     /// Returns the root certificates that verifiers need at `now_ms`, as PEM.
     fn roots_pem(&self, now_ms: u64) -> Result<String, Error> {
-        let issuers = self.needed_keys(now_ms).filter_map(Issuer::of);
+        let issuers = self.trusted_keys(now_ms).into_iter().filter_map(Issuer::of);
         issuers
             .map(|issuer| to_pem("CERTIFICATE", &issuer.root_certificate()))
             .collect()

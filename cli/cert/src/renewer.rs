@@ -6,7 +6,7 @@ use std::time::Duration;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{Record, printable};
 use symbolon_cli_common::times::{format_timestamp, timestamp_json};
-use symbolon_cli_common::wall_clock::wait_on_wall_clock;
+use symbolon_client::renewal::{Outcome, RETRY_PAUSE, Renewal, Schedule, backoff};
 use symbolon_client::{CertificateRequest, Client, Rights};
 use symbolon_crypto::sign::SigningKey;
 use symbolon_token::faulty_node_warnings;
@@ -16,34 +16,37 @@ use symbolon_wire::jwt::format_key_id;
 
 use crate::directory::Directory;
 use crate::files::{Credential, Description, Files, Snapshot, TrustBundle, TrustVersion};
-use crate::{CaSettings, to_pem};
+use crate::{CaSettings, chain, pem_blocks, to_pem};
 
 /// The longest pause between two updates. Each asks the nodes whether the certificate is still permitted.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(600);
-/// The pause before an update that failed is repeated.
-const RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// How often that pause is doubled while requests for a new certificate fail.
-const RETRY_DOUBLINGS_MAX: u32 = 4;
-/// The pause before the nodes are asked again after they have denied the certificate, unless permissions change earlier.
-const DENIED_INTERVAL: Duration = Duration::from_secs(30);
 /// How often a server asks whether the roots or the revocation lists have changed.
 const SERVER_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The same for holders without hosts, of which there are many more. They verify their peers too.
+const CLIENT_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// The age in seconds at which revocation lists are replaced, even if their entries are the same.
 const CRL_AGE_S_MAX: u64 = 86_400;
+/// By how many seconds the clocks of nodes may differ.
+const CLOCK_TOLERANCE_S: u64 = 60;
 /// How many seconds a replaced certificate stays valid after the server has loaded its successor.
 const REPLACED_GRACE_S: u64 = 3_600;
 
 /// The kind of program for which the files are maintained.
 #[derive(Debug, Clone)]
 pub enum Holder {
-    /// A program that `symbolon cert` serves, with the hosts for its certificate, in ascending order.
-    Service(Vec<String>),
+    /// A program that `symbolon cert` serves.
+    Service {
+        /// The hosts for its certificate, in ascending order.
+        hosts: Vec<String>,
+        /// The longest lifetime that it wants.
+        lifetime: Option<Duration>,
+    },
     /// The command of `run --cert`. Its certificate lasts an hour, and its files are deleted when it is denied.
     Command,
 }
 
 /// What an update has changed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Update {
     /// The files are as they were.
     Nothing,
@@ -63,25 +66,18 @@ pub struct Renewer {
     unwritten: Update,
     /// The time on the nodes' clocks at the start of the last update, in seconds since 1970.
     now_s: u64,
-    /// The pause until the next update.
-    pause: Duration,
     /// The number of requests for a new certificate that have failed in a row.
     failed_renewals: u32,
-    /// The failure that the user was last told about.
-    reported_failure: Option<Code>,
+    /// Whether the nodes denied the last update.
+    is_denied: bool,
     print: fn(&str),
-}
-
-/// Returns whether the nodes have denied a certificate, as opposed to being unreachable.
-pub fn is_denial(error: &Error) -> bool {
-    matches!(error.code, Code::Denied | Code::ApprovalMissing | Code::UnknownKey)
 }
 
 impl Renewer {
     /// Prepares to maintain `directory`. A service continues with the files that are there. `print` shows a message.
     pub fn new(client: Client, directory: Directory, holder: Holder, print: fn(&str)) -> Result<Self, Error> {
         let files = match holder {
-            Holder::Service(_) => Files::load(&directory)?,
+            Holder::Service { .. } => Files::load(&directory)?,
             Holder::Command => None,
         };
         Ok(Self {
@@ -91,9 +87,8 @@ impl Renewer {
             files: files.unwrap_or_default(),
             unwritten: Update::Nothing,
             now_s: 0,
-            pause: RETRY_INTERVAL,
             failed_renewals: 0,
-            reported_failure: None,
+            is_denied: false,
             print,
         })
     }
@@ -111,74 +106,94 @@ impl Renewer {
     /// Brings the files up to date. If the nodes deny the certificate, this revokes it and returns their denial.
     pub async fn update(&mut self, purpose: &str) -> Result<Update, Error> {
         let result = self.fetch_changes(purpose).await;
-        let denial = result.as_ref().err().filter(|error| is_denial(error));
-        self.pause = match (&result, denial) {
-            (Ok(()), _) => self.time_until_renewal(),
-            (Err(_), Some(_)) => DENIED_INTERVAL,
-            (Err(_), None) => RETRY_INTERVAL * 2_u32.pow(self.failed_renewals.min(RETRY_DOUBLINGS_MAX)),
-        };
+        let denial = result.as_ref().err().filter(|error| error.is_denial());
+        self.is_denied = denial.is_some();
         let withdrawal = match denial {
             Some(denial) => self.withdraw(denial.code).await,
             None => Ok(()),
         };
         // New revocation lists are written even if the certificate could not be renewed.
         let written = self.write_changes();
-        if withdrawal.is_err() || written.is_err() {
-            self.pause = RETRY_INTERVAL;
-        }
         withdrawal.and(result).and(written)
     }
 
-    /// Like [`Self::update`], but tells the user when updates begin to fail, and when they succeed again.
-    pub async fn update_and_report(&mut self, purpose: &str) -> Option<Update> {
+    /// Starts the loop that schedules further updates, after the first one had this `result`.
+    pub fn start_renewal(&self, permissions: Rights, result: Result<Update, Error>) -> Renewal {
+        let mut renewal = Renewal::new(permissions, Schedule::every(UPDATE_INTERVAL));
+        self.record(&mut renewal, result);
+        renewal
+    }
+
+    /// Like [`Self::update`], but also schedules the next update, and tells the user when updates begin to fail or
+    /// succeed again.
+    pub async fn update_and_report(&mut self, renewal: &mut Renewal, purpose: &str) -> Option<Update> {
         let result = self.update(purpose).await;
-        self.report(&result);
-        result.ok()
+        self.record(renewal, result)
     }
 
-    /// Tells the user about the `result` of an update, unless the previous one was the same.
-    pub(crate) fn report(&mut self, result: &Result<Update, Error>) {
-        let failure = result.as_ref().err().map(|error| error.code);
-        if std::mem::replace(&mut self.reported_failure, failure) != failure {
-            (self.print)(&printable(&match result {
-                Ok(_) => "symbolon has updated the certificate again".to_owned(),
-                Err(error) if is_denial(error) => {
-                    format!("symbolon was denied the certificate: {}", error.in_one_line())
-                }
-                Err(error) => format!(
-                    "symbolon cannot update the certificate, and keeps trying: {}",
-                    error.in_one_line()
-                ),
-            }));
+    fn record(&self, renewal: &mut Renewal, result: Result<Update, Error>) -> Option<Update> {
+        let (update, message) = match renewal.record(result) {
+            Outcome::Renewed(update) => {
+                renewal.set_pause(self.time_until_renewal());
+                (Some(update), "has updated the certificate again".to_owned())
+            }
+            Outcome::Denied(error) => (None, format!("was denied the certificate: {}", error.in_one_line())),
+            Outcome::Failed(error) | Outcome::Lapsed(error) => {
+                // Each failed request may have used up a certificate.
+                renewal.set_pause(renewal.pause().max(backoff(self.failed_renewals)));
+                let reason = error.in_one_line();
+                (
+                    None,
+                    format!("cannot update the certificate, and keeps trying: {reason}"),
+                )
+            }
+        };
+        if renewal.has_changed() {
+            (self.print)(&printable(&format!("symbolon {message}")));
         }
+        update
     }
 
-    /// Waits until the next update is due, until the client's `permissions` or a server's revocation lists have
-    /// changed, or for `longest_pause`.
-    pub async fn wait(&self, permissions: &mut Rights, longest_pause: Option<Duration>) {
-        let pause = self.pause.min(longest_pause.unwrap_or(UPDATE_INTERVAL));
+    /// Waits until the next update is due, or until the files are incomplete or outdated.
+    pub async fn wait(&self, renewal: &mut Renewal) {
         tokio::select! {
-            () = permissions.changed(pause) => {}
-            () = wait_on_wall_clock(pause) => {}
-            () = self.wait_for_ca_change() => {}
+            () = renewal.wait() => {}
+            () = self.wait_until_outdated() => {}
         }
     }
 
-    /// Waits until a server's trust bundle is outdated. Others learn of revocations at their next update.
-    async fn wait_for_ca_change(&self) {
-        if self.hosts().is_empty() {
-            return std::future::pending().await;
-        }
+    async fn wait_until_outdated(&self) {
+        let interval = match self.hosts() {
+            [] => CLIENT_POLL_INTERVAL,
+            _ => SERVER_POLL_INTERVAL,
+        };
         loop {
-            tokio::time::sleep(SERVER_POLL_INTERVAL).await;
+            tokio::time::sleep(interval).await;
+            if !self.files.are_in(&self.directory) || self.directory.is_replaced() {
+                return;
+            }
             match CaSettings::fetch(&self.client).await {
                 Ok(ca) if self.has_current_trust_bundle(&ca) => {}
-                // A suspended server has already been told, and learns of its resumption through its permissions.
-                Err(error) if is_denial(&error) && self.reported_failure.is_some() => {}
+                // A suspended holder has already been told, and learns of its resumption through its permissions.
+                Err(error) if error.is_denial() && self.is_denied => {}
                 // The update reports an error.
                 _ => return,
             }
         }
+    }
+
+    /// Continues in the directory that is at the path now, if the previous one was deleted or moved away. Only a service
+    /// may do that, because a sandboxed command could redirect the path.
+    pub(crate) fn follow_directory(&mut self) -> Result<(), Error> {
+        if self.directory.is_replaced() {
+            self.directory.reopen()?;
+            self.unwritten = self.unwritten.max(Update::TrustBundle);
+            let path = self.directory.path().display();
+            (self.print)(&printable(&format!(
+                "{path} was replaced or deleted; writing its files again"
+            )));
+        }
+        Ok(())
     }
 
     /// Revokes the certificates that were replaced more than an hour before. Call it only once the server has loaded
@@ -219,7 +234,7 @@ impl Renewer {
 
     fn hosts(&self) -> &[String] {
         match &self.holder {
-            Holder::Service(hosts) => hosts,
+            Holder::Service { hosts, .. } => hosts,
             Holder::Command => &[],
         }
     }
@@ -243,7 +258,10 @@ impl Renewer {
         let hosts = self.hosts().to_vec();
         let request = CertificateRequest {
             hosts: &hosts,
-            lifetime: matches!(self.holder, Holder::Command).then_some(Duration::from_secs(SHORT_LIFETIME_S)),
+            lifetime: match self.holder {
+                Holder::Service { lifetime, .. } => lifetime,
+                Holder::Command => Some(Duration::from_secs(SHORT_LIFETIME_S)),
+            },
             purpose,
         };
         let terms = self.client.certificate_terms(request, self.now_s).await?;
@@ -254,7 +272,9 @@ impl Renewer {
         let is_current = |credential: &Credential| {
             let certificate = &credential.description;
             // Renewing is useless if an approval or the registration ends as early as this certificate.
-            self.now_s < certificate.renewal_s() || terms.end_s <= certificate.end_s
+            let is_recent = self.now_s < certificate.renewal_s() || terms.end_s <= certificate.end_s;
+            // A shorter lifetime applies now, and not only after weeks.
+            is_recent && certificate.end_s <= terms.end_s + CLOCK_TOLERANCE_S
         };
         if usable.is_some_and(is_current) {
             return Ok(());
@@ -266,6 +286,8 @@ impl Renewer {
             _ => None,
         };
         self.check_key_signs(&terms.key_id).await?;
+        // A certificate counts toward the holder's limit, even if nobody can use it.
+        self.files.check_storable(&self.directory)?;
         let result = self.renew(key, request).await;
         self.failed_renewals = if result.is_ok() { 0 } else { self.failed_renewals + 1 };
         result
@@ -310,6 +332,11 @@ impl Renewer {
         {
             self.fetch_trust_bundle().await?;
         }
+        let chain = self.files.trust.version.chains.get(&credential.description.key_id);
+        let chain = chain.map(|pem| pem_blocks(pem)).unwrap_or_default();
+        for warning in chain::warnings_for_hosts(&chain, request.hosts, self.now_s * 1000) {
+            (self.print)(&printable(&format!("warning: {warning}")));
+        }
         let previous = self.files.credential.replace(credential);
         self.files
             .replaced
@@ -321,7 +348,10 @@ impl Renewer {
 
     fn has_current_trust_bundle(&self, ca: &CaSettings) -> bool {
         let version = &self.files.trust.version;
-        let needed_ids = ca.needed_keys(self.now_s * 1000).map(|key| format_key_id(&key.id));
+        let needed_ids = ca
+            .trusted_keys(self.now_s * 1000)
+            .into_iter()
+            .map(|key| format_key_id(&key.id));
         needed_ids.eq(version.key_ids.iter().cloned())
             && ca
                 .chains_pem(self.now_s * 1000)
@@ -349,7 +379,7 @@ impl Renewer {
         }
         let mut key_ids = Vec::new();
         let mut crls_pem = String::new();
-        for key in ca.needed_keys(self.now_s * 1000) {
+        for key in ca.trusted_keys(self.now_s * 1000) {
             let crl = self.client.issue_crl(&key.id, ca.crl_revision, self.now_s).await?;
             faulty_node_warnings(&crl.faulty_nodes).for_each(|warning| (self.print)(&warning));
             crls_pem += &to_pem("X509 CRL", &crl.der)?;
@@ -366,14 +396,12 @@ impl Renewer {
             roots_pem,
             crls_pem,
         };
-        if self.unwritten == Update::Nothing {
-            self.unwritten = Update::TrustBundle;
-        }
+        self.unwritten = self.unwritten.max(Update::TrustBundle);
         Ok(())
     }
 
     fn write_changes(&mut self) -> Result<Update, Error> {
-        if self.unwritten != Update::Nothing || !self.directory.is_intact() {
+        if self.unwritten != Update::Nothing || !self.files.are_in(&self.directory) {
             self.files.store(&self.directory)?;
         }
         Ok(std::mem::replace(&mut self.unwritten, Update::Nothing))
@@ -392,8 +420,9 @@ impl Renewer {
             self.files.replaced.clone_from(&denied);
             deletion = self.directory.clear();
         }
-        // The nodes have revoked the certificates of a suspended or removed principal themselves.
-        if denial != Code::UnknownKey {
+        // The nodes have revoked the certificates of a suspended or removed principal themselves, and without a CA there
+        // is nothing to revoke.
+        if ![Code::UnknownKey, Code::NotFound].contains(&denial) {
             self.revoke(&denied).await?;
         }
         deletion
@@ -429,6 +458,6 @@ impl Renewer {
             .into_iter()
             .flat_map(|certificate| [certificate.renewal_s(), certificate.end_s]);
         let next_s = deadlines_s.filter(|deadline_s| *deadline_s > self.now_s).min();
-        next_s.map_or(RETRY_INTERVAL, |next_s| Duration::from_secs(next_s - self.now_s))
+        next_s.map_or(RETRY_PAUSE, |next_s| Duration::from_secs(next_s - self.now_s))
     }
 }

@@ -1,5 +1,6 @@
 //! `symbolon cert --to DIR`: keeps a server's certificate files renewed, and makes the server load them.
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -7,13 +8,13 @@ use std::time::Duration;
 use clap::Args;
 use nix::unistd::{Uid, User};
 use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::long_running::{self, Hangups};
 use symbolon_cli_common::output::{printable, say};
-use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::waiting::Waiting;
 use symbolon_client::Client;
+use symbolon_client::renewal::{RETRY_PAUSE, Renewal};
 use symbolon_wire::certificates::HOSTS_MAX;
-use symbolon_wire::codes::Exit;
 
 use crate::directory::{Directory, KeyOwner};
 use crate::renewer::{Holder, Renewer, Update};
@@ -22,8 +23,6 @@ use crate::renewer::{Holder, Renewer, Update};
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before a failed reload is repeated.
 const RELOAD_RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause between attempts to reach the cluster at the start.
-const CONNECT_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The options of `symbolon cert` without a subcommand.
 #[derive(Debug, Args)]
@@ -35,6 +34,9 @@ pub(crate) struct Service {
     /// DNS name or IPv4 address under which clients reach this server (repeatable)
     #[arg(long = "host", value_parser = crate::parse_host, value_name = "NAME")]
     hosts: Vec<String>,
+    /// Longest lifetime of each certificate, from 1m to 30d [default: as long as permitted]
+    #[arg(long = "for", value_parser = crate::ca::parse_lifetime_s, value_name = "TIME")]
+    lifetime_s: Option<u32>,
     /// User who owns the private key
     #[arg(long, value_parser = parse_owner, value_name = "USER")]
     owner: Option<KeyOwner>,
@@ -77,10 +79,12 @@ pub(crate) async fn maintain(service: &Service, settings: &Settings) -> Result<(
     }
     let path = service.to.as_deref().ok_or_else(|| usage("--to DIR is missing"))?;
     let directory = Directory::open(path, service.owner)?;
+    let hangups = (!service.once).then(Hangups::survive).transpose()?;
     let client = connect(service, settings).await?;
     // Start watching permissions before the first request, so that no change is missed.
-    let mut permissions = client.rights().await;
-    let renewer = Renewer::new(client.clone(), directory, Holder::Service(hosts), say)?;
+    let permissions = client.rights().await;
+    let lifetime = service.lifetime_s.map(|seconds| Duration::from_secs(seconds.into()));
+    let renewer = Renewer::new(client.clone(), directory, Holder::Service { hosts, lifetime }, say)?;
     let mut server = Server {
         renewer,
         reload_command: service.reload.as_deref(),
@@ -93,56 +97,37 @@ pub(crate) async fn maintain(service: &Service, settings: &Settings) -> Result<(
     let renewer = tokio::sync::Mutex::new(&mut server.renewer);
     let first_update = async || renewer.lock().await.update(&service.purpose).await;
     let first_result = Waiting { wait }.until_approved(&client, first_update).await;
-    if service.once {
+    let Some(hangups) = hangups else {
         let reload_result = server.reload_if_needed().await;
         first_result?;
         server.print_certificate(settings)?;
         return reload_result;
+    };
+    match &first_result {
+        Ok(_) => server.report_certificate(settings),
+        Err(error) if error.is_temporary() || server.renewer.summary().is_some() => {}
+        Err(error) => return Err(error.clone()),
     }
-    match first_result {
-        Ok(_) => server.print_certificate(settings)?,
-        Err(error) if is_temporary(&error) || server.renewer.summary().is_some() => server.renewer.report(&Err(error)),
-        Err(error) => return Err(error),
-    }
-
-    let mut reported_problem = None;
-    loop {
-        let problem = server.reload_if_needed().await.err().map(|error| error.message.clone());
-        if problem != reported_problem {
-            say(&match &problem {
-                Some(problem) => printable(&format!("warning: {problem}; trying again")),
-                None => "the server has loaded its files".to_owned(),
-            });
-        }
-        reported_problem = problem;
-        let longest_pause = reported_problem.is_some().then_some(RELOAD_RETRY_INTERVAL);
-        server.renewer.wait(&mut permissions, longest_pause).await;
-        match server.renewer.update_and_report(&service.purpose).await {
-            Some(Update::Certificate) => server.print_certificate(settings)?,
-            Some(Update::TrustBundle) => say("updated ca.crt and ca.crl"),
-            Some(Update::Nothing) | None => {}
-        }
-    }
+    let renewal = server.renewer.start_renewal(permissions, first_result);
+    match server
+        .keep_current(renewal, hangups, &service.purpose, settings)
+        .await? {}
 }
 
 /// Connects to the cluster. Without `--once`, this waits for it, because a machine may start during an outage.
 async fn connect(service: &Service, settings: &Settings) -> Result<Client, Error> {
     let mut is_reported = false;
     loop {
-        match connect_without_deadline(settings).await {
-            Err(error) if !service.once && is_temporary(&error) => {
+        match long_running::connect(settings).await {
+            Err(error) if !service.once && error.is_temporary() => {
                 if !std::mem::replace(&mut is_reported, true) {
                     say(&printable(&format!("waiting for the cluster: {}", error.in_one_line())));
                 }
-                tokio::time::sleep(CONNECT_RETRY_INTERVAL).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
             result => return result,
         }
     }
-}
-
-fn is_temporary(error: &Error) -> bool {
-    matches!(error.code.exit(), Exit::Unavailable | Exit::Timeout)
 }
 
 /// The server that uses the files.
@@ -154,6 +139,50 @@ struct Server<'a> {
 }
 
 impl Server<'_> {
+    /// Updates the files when that is due and after each SIGHUP. Fails only if their directory can no longer be used.
+    async fn keep_current(
+        &mut self,
+        mut renewal: Renewal,
+        mut hangups: Hangups,
+        purpose: &str,
+        settings: &Settings,
+    ) -> Result<Infallible, Error> {
+        let mut reported_problem = None;
+        loop {
+            let problem = self.reload_if_needed().await.err().map(|error| error.message.clone());
+            if problem != reported_problem {
+                say(&match &problem {
+                    Some(problem) => printable(&format!("warning: {problem}; trying again")),
+                    None => "the server has loaded its files".to_owned(),
+                });
+            }
+            if problem.is_some() {
+                renewal.set_pause(renewal.pause().min(RELOAD_RETRY_INTERVAL));
+            }
+            reported_problem = problem;
+            tokio::select! {
+                () = self.renewer.wait(&mut renewal) => {}
+                () = hangups.next() => {}
+            }
+            self.renewer.follow_directory()?;
+            match self.renewer.update_and_report(&mut renewal, purpose).await {
+                Some(Update::Certificate) => self.report_certificate(settings),
+                Some(Update::TrustBundle) => say("updated ca.crt and ca.crl"),
+                Some(Update::Nothing) | None => {}
+            }
+        }
+    }
+
+    /// Prints the certificate. A log on a full disk must not end the renewals.
+    fn report_certificate(&self, settings: &Settings) {
+        if let Err(error) = self.print_certificate(settings) {
+            say(&format!(
+                "warning: the new certificate was not reported: {}",
+                error.message
+            ));
+        }
+    }
+
     fn print_certificate(&self, settings: &Settings) -> Result<(), Error> {
         let summary = self.renewer.summary();
         summary.map_or(Ok(()), |(line, record)| settings.output.stream(&record, &line))

@@ -9,6 +9,7 @@ pub mod failure;
 pub mod interrupt;
 pub mod json;
 pub mod limits;
+pub mod long_running;
 pub mod marks;
 pub mod output;
 pub mod passphrase;
@@ -20,6 +21,5 @@ pub mod systemd;
 pub mod times;
 pub mod values;
 pub mod waiting;
-pub mod wall_clock;
 
 pub use symbolon_values::{dotenv, names};

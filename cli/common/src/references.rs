@@ -6,10 +6,10 @@ use std::io::{self, IsTerminal};
 use std::path::{Component, Path, PathBuf};
 
 use symbolon_crypto::enc::sha256;
+pub use symbolon_values::references::{PREFIX, PROXY, target};
 
 use crate::confirmation::read_answer;
 use crate::consent::Consents;
-use crate::dotenv::Variable;
 use crate::failure::{Error, file, usage};
 use crate::output::{printable, say};
 use crate::settings::{AGREED_REFERENCES, Settings};
@@ -17,12 +17,6 @@ use crate::settings::{AGREED_REFERENCES, Settings};
 /// The comment line that marks a `.env` file in which only `symbolon:PATH` values refer to secrets. In a file with
 /// neither this line nor such a value, every value is read as the path of a secret.
 pub const MARK: &str = "# symbolon: keys are references";
-/// The prefix of a `.env` value that refers to a secret.
-pub const PREFIX: &str = "symbolon:";
-
-/// The text after `symbolon:` in a `.env` value that sends an API key only to the credential proxy, and not to the
-/// program. Example: `OPENAI_API_KEY=symbolon:proxy:openai=prod/shop/key`.
-pub const PROXY: &str = "proxy:";
 
 /// Returns whether a `.env` file uses `symbolon:PATH` references to secrets: it contains one, or the comment line
 /// [`MARK`]. A reference alone is enough, because tools and people remove comments.
@@ -36,16 +30,6 @@ pub fn has_references(text: &str) -> bool {
 /// refer to secrets.
 pub fn is_marked(text: &str) -> bool {
     text.lines().any(|line| line.trim() == MARK)
-}
-
-/// Returns the secret path in a variable's `symbolon:PATH` value, or `None` for any other value. `text` is the `.env`
-/// file that defines the variable. A value that starts with `symbolon://` is a cluster address, not a reference.
-pub fn target<'a>(variable: &'a Variable, text: &str) -> Option<&'a str> {
-    let is_literal = variable.raw_value(text).1.starts_with(PREFIX);
-    variable
-        .value
-        .strip_prefix(PREFIX)
-        .filter(|path| is_literal && !path.starts_with("//"))
 }
 
 /// The secrets that the user has allowed one `.env` file to read, as `NAME=PATH` lines. They are stored next to the

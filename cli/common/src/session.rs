@@ -11,6 +11,7 @@ use symbolon_wire::path::Path;
 use symbolon_wire::roster::Roster;
 
 use crate::failure::Error;
+use crate::limits::DEFAULT_TIMEOUT;
 use crate::output::say;
 use crate::progress::while_waiting;
 use crate::settings::{Settings, Variables};
@@ -44,7 +45,12 @@ pub async fn connect_without_deadline(settings: &Settings) -> Result<Client, Err
 }
 
 async fn connect_with_deadline(settings: &Settings, deadline: Option<Duration>) -> Result<Client, Error> {
-    let connecting = session::connect(settings, endpoint(settings)?, identity(settings)?, deadline);
+    let (endpoint, identity) = (endpoint(settings)?, identity(settings)?);
+    // One attempt takes at most two seconds. A user who has raised the timeout wants to wait longer.
+    let patience = settings.timeout.saturating_sub(DEFAULT_TIMEOUT) / 2;
+    let connecting = session::retry_while_unreachable(patience, || {
+        session::connect(settings, endpoint.clone(), Arc::clone(&identity), deadline)
+    });
     let connection = while_waiting("connecting", connecting).await?;
     if let Some(warning) = connection.warning {
         say(&format!("warning: {warning}"));

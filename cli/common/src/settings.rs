@@ -97,6 +97,7 @@ impl Settings {
     pub fn with_identity(&self, path: &std::path::Path) -> Self {
         let mut settings = self.clone();
         settings.connection.identity = Some(path.to_owned());
+        settings.connection.identity_text = None;
         settings
     }
 }

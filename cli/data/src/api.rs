@@ -15,7 +15,6 @@ use symbolon_wire::Code;
 
 use crate::Origin;
 use crate::api_response::ResponseTokenizer;
-use crate::session::is_outage;
 use crate::{Session, SharedStandIns, named_people};
 
 /// The request headers with which some servers change the method.
@@ -38,7 +37,7 @@ pub(crate) fn refusal(status: StatusCode, reason: impl Into<String>) -> DataRefu
 pub(crate) fn refusal_for(error: &Error, for_bad_input: StatusCode) -> DataRefusal {
     let status = match error.code {
         Code::Usage => for_bad_input,
-        _ if is_outage(error) => StatusCode::SERVICE_UNAVAILABLE,
+        _ if error.is_temporary() => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::FORBIDDEN,
     };
     refusal(status, error.message.clone())

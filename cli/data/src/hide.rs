@@ -11,6 +11,7 @@ use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
+use symbolon_client::renewal::Schedule;
 use symbolon_tokenizer::{FormCounts, Format, RecordReader};
 use symbolon_wire::Code;
 
@@ -19,9 +20,11 @@ use crate::input::Input;
 use crate::session::refused;
 use crate::{Finder, RuleSet, Session, SessionOptions};
 
-/// How often a long run reads the rules and the keys again, and how long it continues while no node responds.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(30);
-const OFFLINE_LIMIT: Duration = Duration::from_secs(300);
+/// How often the rules are read again, and how long they are used while no node answers.
+const RELOAD_SCHEDULE: Schedule = Schedule {
+    interval: Duration::from_secs(30),
+    offline_limit: Some(Duration::from_secs(300)),
+};
 
 /// The options of `symbolon data hide`.
 #[derive(Debug, Args)]
@@ -72,7 +75,7 @@ pub async fn hide(hide: &Hide, client: &Client) -> Result<(), Error> {
     }
     tokio::select! {
         result = hide_files(hide, &session) => result,
-        never = session.keep_current(permissions, RELOAD_INTERVAL, OFFLINE_LIMIT) => match never {},
+        never = session.keep_current(permissions, RELOAD_SCHEDULE) => match never {},
     }
 }
 

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::printable;
+use symbolon_client::renewal::{self, Renewal, Schedule};
 use symbolon_client::{Client, Rights};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
@@ -16,7 +16,6 @@ use symbolon_tokenizer::{
     StandIn, TEXT_BYTES_MAX, Tokenizer, prompt, unescape,
 };
 use symbolon_wire::Code;
-use symbolon_wire::codes::Exit;
 
 use crate::named_people::PEOPLE_MAX;
 use crate::people::{DECISION_LIFETIME, People};
@@ -193,14 +192,9 @@ impl Session {
         self.blocked.lock().clone().map_or(Ok(()), Err)
     }
 
-    /// Reads the rules and the keys again at each `interval`, and whenever permissions change. Blocks the session if
-    /// that is denied, if they are invalid, or if no node has answered for `offline_limit`.
-    pub async fn keep_current(
-        &self,
-        mut permissions: Rights,
-        interval: Duration,
-        offline_limit: Duration,
-    ) -> Infallible {
+    /// Reads the rules and the keys again according to `schedule`, and whenever permissions change. Blocks the session
+    /// if that is denied, if they are invalid, or if no node has answered within the offline limit.
+    pub async fn keep_current(&self, permissions: Rights, schedule: Schedule) -> Infallible {
         let mut permissions_for_people = permissions.clone();
         let forget_people = async {
             loop {
@@ -209,23 +203,25 @@ impl Session {
             }
         };
         let reload = async {
-            let mut confirmed_at = Instant::now();
+            let mut renewal = Renewal::new(permissions, schedule);
             loop {
-                permissions.changed(interval).await;
-                let time_left = offline_limit.saturating_sub(confirmed_at.elapsed()).max(interval);
-                let result = tokio::time::timeout(time_left, load(&self.rule_set, &self.client, &self.options)).await;
-                match result.unwrap_or_else(|_| Err(Error::new(Code::Timeout, "no node answers"))) {
+                match renewal.next(load(&self.rule_set, &self.client, &self.options)).await {
                     // A file with the stand-ins of two keys would not join with itself.
-                    Ok((_, keys)) if !self.options.serves_prompts && keys.version != self.first_keys_version => {
+                    renewal::Outcome::Renewed((_, keys))
+                        if !self.options.serves_prompts && keys.version != self.first_keys_version =>
+                    {
                         self.set_blocked(Some(Error::new(Code::Conflict, "its keys have changed; start again")));
                     }
-                    Ok((rules, keys)) => {
+                    renewal::Outcome::Renewed((rules, keys)) => {
                         self.tokenizer.lock().update(rules, keys.into_keys());
                         self.set_blocked(None);
-                        confirmed_at = Instant::now();
                     }
-                    Err(error) if is_outage(&error) && confirmed_at.elapsed() < offline_limit => {}
-                    Err(error) => self.set_blocked(Some(error)),
+                    renewal::Outcome::Failed(error) if error.is_temporary() => {}
+                    renewal::Outcome::Denied(error)
+                    | renewal::Outcome::Failed(error)
+                    | renewal::Outcome::Lapsed(error) => {
+                        self.set_blocked(Some(error));
+                    }
                 }
             }
         };
@@ -513,12 +509,4 @@ fn explain_omission(reason: NoticeKind) -> Error {
         )
         .next("use a rule set without --store for data that is not about people"),
     }
-}
-
-/// Returns whether `error` means that the nodes could not decide.
-pub(crate) fn is_outage(error: &Error) -> bool {
-    matches!(
-        error.code.exit(),
-        Exit::Unavailable | Exit::Timeout | Exit::OutcomeUnknown
-    )
 }

@@ -8,6 +8,7 @@ use std::path::Path as FilePath;
 use symbolon_cli_common::bulk_write::{Change, ImportItem, check, compare, write};
 use symbolon_cli_common::dotenv::{self, Variable};
 use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::limits::RUN_VALUES_MAX;
 use symbolon_cli_common::marks::LEAKED_KEY;
 use symbolon_cli_common::output::{Record, format_count, printable, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
@@ -68,6 +69,18 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
         say(&format!("{file_name} has no key to move and was not changed"));
         warn_of_remaining_keys(&file.text, &forms);
         return Ok(());
+    }
+    let earlier_count = file
+        .variables
+        .iter()
+        .filter(|variable| target(variable, &file.text).is_some())
+        .count();
+    if earlier_count + keys.len() > RUN_VALUES_MAX {
+        let message = format!(
+            "{file_name} would have {} references, but symbolon run takes at most {RUN_VALUES_MAX}; nothing was changed",
+            earlier_count + keys.len()
+        );
+        return Err(usage(message).next("split the file by program, or leave keys in it with --keep NAME"));
     }
     let item = |(variable, _): &(&Variable, KeyMatch)| {
         Ok(ImportItem::new(

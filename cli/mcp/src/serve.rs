@@ -11,7 +11,7 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_data::Session;
 use symbolon_run::child::SELF_EXE;
 use symbolon_run::child::lines::LineFilter;
-use symbolon_run::{Run, RunArguments, run_with};
+use symbolon_run::{Mode, Run, RunArguments, run_with};
 
 use super::data::ToolDataFilter;
 use super::mediator::Mediator;
@@ -46,7 +46,7 @@ pub(crate) async fn serve(serve: &Serve, settings: &Settings) -> Result<u8, Erro
         parse_run_arguments(&server).map_err(|error| error.because(format!("see symbolon mcp list {}", serve.name)))?;
     let rules = server.tools.filter(|_| !serve.open);
     let pins = PinnedTools::load(config_file.clone(), &serve.name, server.review && !serve.open)?;
-    let line_filter = Some(|log, session: Option<Arc<Session>>| {
+    let mode = Mode::McpServer(Box::new(move |log, session: Option<Arc<Session>>| {
         if let Some(session) = &session {
             let rule_set = session.rule_set();
             say(&format!(
@@ -55,12 +55,12 @@ pub(crate) async fn serve(serve: &Serve, settings: &Settings) -> Result<u8, Erro
         }
         let data = session.map(ToolDataFilter::new);
         Arc::new(Mediator { rules, pins, log, data }) as Arc<dyn LineFilter>
-    });
+    }));
     let outcome = match &server.context {
         Some(context) if settings.context.as_ref() != Some(context) => {
-            run_with(&run, line_filter, &settings.for_context(context)?).await
+            run_with(&run, mode, &settings.for_context(context)?).await
         }
-        _ => run_with(&run, line_filter, settings).await,
+        _ => run_with(&run, mode, settings).await,
     };
     outcome.map(|outcome| outcome.code)
 }

@@ -99,6 +99,15 @@ impl Monitor {
                 self.fetch_token_warnings(),
                 self.read_logs(&mut logs, CHECK_ENTRIES_MAX),
             );
+            // Only the items about certificates need the policies, which take long to compile.
+            if self
+                .current()
+                .certificates
+                .value()
+                .is_some_and(|certificates| certificates.lifetime_s > 0)
+            {
+                self.fetch_policies().await;
+            }
         }
         self.current()
     }
@@ -266,6 +275,11 @@ impl Monitor {
                 state.mark_outdated(Topic::Certificates);
             });
         }
+        self.fetch_policies().await;
+    }
+
+    async fn fetch_policies(&self) {
+        let snapshot = self.current();
         let known_hash = snapshot.policies.value().map(|known| &known.reply.hash);
         let policies = match self.cluster.policies().await {
             Ok(reply) if known_hash == Some(&reply.hash) && snapshot.policies.error().is_none() => return,

@@ -103,6 +103,7 @@ impl ReadOnly {
         Ok(Certificates {
             states: records.iter().map(|record| ca.state_of(record)).collect(),
             records,
+            lifetime_s: ca.lifetime_s(),
             ca_warnings: symbolon_cert::ca::warnings(&ca, now_ms),
         })
     }

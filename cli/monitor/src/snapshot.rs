@@ -113,6 +113,8 @@ pub struct Certificates {
     pub(crate) records: Vec<v1::CertificateRecord>,
     /// The state of each certificate in `records`.
     pub(crate) states: Vec<&'static str>,
+    /// The longest lifetime of a certificate in seconds, or 0 if there is no CA.
+    pub(crate) lifetime_s: u64,
     pub(crate) ca_warnings: Vec<String>,
 }
 

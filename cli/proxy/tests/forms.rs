@@ -34,6 +34,18 @@ fn keys_are_found_by_form_and_name_and_what_looks_like_them_is_not() {
         (".git-credentials", "https://a:glpat-§@gitlab.com", "gitlab glpat-…0JpA"),
         ("id", pem, "private key "),
         ("tests/id", pem, ""),
+        ("a.py", &format!("KEY = {pem:?}"), "private key "),
+        (
+            "a.js",
+            &pem.replace("§§", &"' + wrap(key) + '".repeat(5))
+                .replace("-----B", "pem = '-----B"),
+            "",
+        ),
+        (
+            "tests/bot",
+            &format!("name = 'spiffe://a/b'\nclient_secret = '0'\nkey = {pem}"),
+            "Symbolon identity ",
+        ),
         ("id", &pem.replace("PRIV", "ENCRYPTED PRIV"), ""),
         (
             ".env.test",

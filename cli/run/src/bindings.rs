@@ -43,7 +43,7 @@ impl Binding {
 
     /// Reads the value for this variable from the cluster.
     pub async fn read(&self, client: &Client, purpose: &str) -> Result<SecretBytes, Error> {
-        let whole = super::read_secret(client, &self.path, purpose).await?;
+        let whole = crate::values::read_secret(client, &self.path, purpose).await?;
         match &self.part {
             Some(part) => symbolon_values::parts::extract_part(&self.path, whole.expose(), part),
             None => Ok(whole),

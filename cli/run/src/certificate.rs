@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
@@ -102,8 +102,13 @@ impl Certificate {
         result.map_err(|error| local(format!("the proxy cannot use the certificate: {error}")))
     }
 
+    /// Returns the directory with the certificate's files.
+    pub(super) fn directory(&self) -> &Path {
+        self.renewer.directory().path()
+    }
+
     fn path(&self, name: &str) -> PathBuf {
-        self.renewer.directory().path().join(name)
+        self.directory().join(name)
     }
 
     /// Returns the file with the only CAs that PostgreSQL's certificate may come from, if the mode demands that.
@@ -113,7 +118,7 @@ impl Certificate {
 
     fn variables(&self) -> Vec<(&'static str, OsString)> {
         let mut variables = vec![
-            ("SYMBOLON_CERT_DIR", self.renewer.directory().path().into()),
+            ("SYMBOLON_CERT_DIR", self.directory().into()),
             ("PGSSLCERT", self.path(CERTIFICATE_FILE).into()),
             ("PGSSLKEY", self.path(KEY_FILE).into()),
         ];
@@ -166,13 +171,14 @@ pub(super) async fn keep_renewed(
     purpose: &str,
     restarts: Option<UnboundedSender<String>>,
 ) -> Infallible {
-    let Some((mut certificate, mut permissions)) = certificate.zip(permissions.cloned()) else {
+    let Some((mut certificate, permissions)) = certificate.zip(permissions.cloned()) else {
         return pending().await;
     };
     let purpose = marked(purpose, RENEWAL_MARK);
+    let mut renewal = certificate.renewer.start_renewal(permissions, Ok(Update::Certificate));
     loop {
-        certificate.renewer.wait(&mut permissions, None).await;
-        let update = certificate.renewer.update_and_report(&purpose).await;
+        certificate.renewer.wait(&mut renewal).await;
+        let update = certificate.renewer.update_and_report(&mut renewal, &purpose).await;
         if let Err(error) = certificate.publish() {
             print_or_defer(&format!("symbolon: {}", error.message));
         }

@@ -10,6 +10,7 @@ use futures::future::{join_all, pending, try_join_all};
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::marks::PROXY_MARK;
 use symbolon_cli_common::progress::while_waiting;
+use symbolon_client::renewal::Schedule;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, Rights};
 use symbolon_data::{ApiFilter, Finder, PromptFilter, RuleSet, Session, SessionOptions, rule_set_of_secret};
@@ -212,13 +213,12 @@ impl Sessions {
     }
 
     /// Follows changes of the rules and of the permissions for as long as the command runs.
-    pub(super) async fn keep_current(&self, permissions: Option<&Rights>, run: &Run) -> Infallible {
+    pub(super) async fn keep_current(&self, permissions: Option<&Rights>, schedule: Schedule) -> Infallible {
         if let Some(permissions) = permissions {
-            let (interval, offline_limit) = (run.proxied.ask_every, run.proxied.offline);
             join_all(
                 self.all
                     .iter()
-                    .map(|session| session.keep_current(permissions.clone(), interval, offline_limit)),
+                    .map(|session| session.keep_current(permissions.clone(), schedule)),
             )
             .await;
         }

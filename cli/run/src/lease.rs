@@ -12,10 +12,11 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, Rights};
-use symbolon_credentials::address::Kind;
+use symbolon_credentials::address::{Address, Kind};
 use symbolon_leases::lease::Lease;
 use symbolon_leases::roles::RoleName;
 use symbolon_leases::tls::{certificates_for, unverified_warning};
+use symbolon_proxy::host::ReachRule;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::bindings::Binding;
@@ -177,6 +178,21 @@ impl Leases {
             ca_file: ca_file.clone().unwrap_or_default(),
         });
         ca_file.map(drop)
+    }
+
+    /// Names the databases that a command under `--lock` cannot reach, because no rule in `reach` covers their host.
+    pub(super) fn warn_of_blocked_hosts(&self, reach: &[ReachRule]) {
+        for NamedLease { name, lease, .. } in &self.0 {
+            let Address { host, port, .. } = &lease.record().address;
+            if !host
+                .parse()
+                .is_ok_and(|host| reach.iter().any(|rule| rule.covers_host(&host)))
+            {
+                say(&printable(&format!(
+                    "warning: --lock blocks the database of {name}; add --reach {host}:{port}"
+                )));
+            }
+        }
     }
 
     pub(super) fn passwords(&self) -> impl Iterator<Item = &[u8]> {

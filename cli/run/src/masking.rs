@@ -1,6 +1,5 @@
 //! Decides which of a command's values are masked in its output.
 
-use symbolon_crypto::secret::SecretBytes;
 use symbolon_proxy::forms::is_ordinary_text;
 use symbolon_proxy::mask::{MASKED_BYTES_MIN, MaskedValues};
 use symbolon_wire::path::Path;
@@ -9,17 +8,17 @@ use symbolon_cli_common::output::say;
 use symbolon_proxy::forms::key_names::may_need_masking;
 
 use super::guard::KeyGuard;
+use super::values::Value;
 
 /// Returns the values to hide in a command's output: the `passwords` of its leases, and the secrets among `values`.
-/// Each item of `values` is a variable's name, its secret's path, and its value.
 pub(super) fn values_to_mask<'a>(
-    values: &'a [(&str, &Path, SecretBytes)],
+    values: &'a [Value],
     passwords: impl Iterator<Item = &'a [u8]>,
     guard: &KeyGuard,
 ) -> MaskedValues {
     let mut secrets: Vec<&[u8]> = passwords.collect();
-    for (name, path, value) in values {
-        secrets.extend(secrets_in(name, path, value.expose()));
+    for value in values {
+        secrets.extend(secrets_in(&value.name, &value.path, value.bytes.expose()));
     }
     // Anybody may see a placeholder.
     let secrets = secrets.into_iter().filter(|value| !guard.is_placeholder(value));
@@ -83,6 +82,7 @@ fn url_password(value: &[u8]) -> Option<&[u8]> {
 mod tests {
     use super::*;
     use std::sync::Arc;
+    use symbolon_crypto::secret::SecretBytes;
     use symbolon_proxy::mask::Mask;
 
     #[test]
@@ -90,7 +90,12 @@ mod tests {
         let mask_text = |name: &str, value: &str, text: &str| {
             let path = Path::parse("prod/value").unwrap();
             let masked = Arc::new(values_to_mask(
-                &[(name, &path, SecretBytes::copy_from(value.as_bytes()))],
+                &[Value {
+                    name: name.to_owned(),
+                    path,
+                    bytes: SecretBytes::copy_from(value.as_bytes()),
+                    file: None,
+                }],
                 std::iter::empty(),
                 &KeyGuard::new(&[]),
             ));

@@ -11,11 +11,10 @@ use futures::future::{Fuse, FusedFuture as _};
 use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::output::printable;
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::wall_clock::wait_on_wall_clock;
+use symbolon_client::renewal::{Outcome, RETRY_PAUSE, Renewal, backoff};
 use symbolon_client::voucher::marked;
-use symbolon_client::{Client, IssuedToken, Rights};
+use symbolon_client::{Client, IssuedToken};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_leases::is_refusal;
 use symbolon_proxy::apis::KeyPlacement;
 use symbolon_proxy::bound_service::{BlockReason, BoundService};
 use symbolon_proxy::host::{HTTPS_PORT, Host, Target};
@@ -25,18 +24,12 @@ use symbolon_token::exchange::{Credentials, describe_rejection};
 use symbolon_token::platforms::Platform;
 use symbolon_wire::rights::RENEWAL_MARK;
 use symbolon_wire::{Code, v1};
-use tokio::time::timeout;
 
 use crate::Run;
 use crate::child::print_or_defer;
 use crate::proxy::{Api, ProxiedKey, host_rules, system_roots};
-use crate::renew::{Timestamp, block};
+use crate::renew::{block, denial_reason, outage_reason};
 
-/// The pause before a renewal that has failed is repeated, and the shortest time between two renewals.
-const RETRY_INTERVAL: Duration = Duration::from_secs(3);
-
-/// How often that pause is doubled while a platform keeps failing.
-const RETRY_DOUBLINGS_MAX: u32 = 3;
 /// The pauses before the first exchange is repeated. AWS rejects a valid token if it fails to fetch the issuer's keys.
 const FIRST_EXCHANGE_PAUSES: [Duration; 2] = [Duration::from_millis(300), Duration::from_secs(1)];
 
@@ -67,6 +60,11 @@ impl Period {
 
     fn time_until_renewal(self) -> Duration {
         self.renewal.duration_since(SystemTime::now()).unwrap_or_default()
+    }
+
+    /// Returns the longest pause before the next token is needed.
+    fn pause(self) -> Duration {
+        self.time_until_renewal().max(RETRY_PAUSE)
     }
 
     fn is_over(self) -> bool {
@@ -223,15 +221,14 @@ impl TokenSource {
             .is_some_and(|(target, _)| target.host == *host)
     }
 
-    /// Asks the nodes for a token every `interval` and whenever permissions change, and blocks the API if they deny it
-    /// or stay unreachable. Replaces the key after half its lifetime. A slow platform does not delay those checks.
+    /// Asks the nodes for a token whenever `checks` says so, and blocks the API if they deny it or stay unreachable.
+    /// Replaces the key after half its lifetime. A slow platform does not delay those checks.
     pub(super) async fn keep_renewed(
         &self,
-        (client, mut permissions): (&Client, Rights),
+        client: &Client,
+        mut checks: Renewal,
         bound: &BoundService,
         purpose: &str,
-        interval: Duration,
-        offline_limit: Duration,
     ) -> Infallible {
         let purpose = marked(purpose, RENEWAL_MARK);
         let mut key = KeyInUse {
@@ -239,52 +236,39 @@ impl TokenSource {
             origin: (header_of(&self.first_token), self.first_token.audience.clone()),
             failures: 0,
         };
-        let mut last_confirmed = Timestamp::now();
         let exchange = async |token: IssuedToken| {
             let credentials = credentials_for(&token, self.token_service.as_ref(), client).await;
             (token, credentials)
         };
-        let mut renewal = pin!(Fuse::terminated());
-        let mut is_denied = false;
+        let mut pending_exchange = pin!(Fuse::terminated());
+        checks.set_pause(key.period.pause());
         loop {
-            let pause = match is_denied {
-                true => interval,
-                false => key.period.time_until_renewal().max(RETRY_INTERVAL).min(interval),
-            };
-            let confirmed_at = last_confirmed.instant;
-            let mut next_check = pin!(async {
-                tokio::select! {
-                    () = permissions.changed(pause) => {}
-                    () = wait_on_wall_clock(pause) => {}
-                }
-                // A node that hangs must not keep the API open for longer.
-                let remaining = offline_limit.saturating_sub(confirmed_at.elapsed());
-                timeout(remaining.max(interval), self.next_token(client, &purpose)).await
-            });
-            let response = loop {
-                tokio::select! {
-                    response = &mut next_check => break response,
-                    (token, credentials) = &mut renewal, if !renewal.is_terminated() => key.replace(bound, &token, credentials),
-                }
-            };
-            is_denied = matches!(&response, Ok(Err(error)) if is_refusal(error));
-            let block_reason = match response {
-                Ok(Ok(token)) => {
-                    last_confirmed = Timestamp::now();
-                    if renewal.is_terminated() && (key.is_outdated_by(&token) || !bound.is_open()) {
-                        renewal.set(exchange(token).fuse());
+            let outcome = {
+                let mut check = pin!(checks.next(self.next_token(client, &purpose)));
+                loop {
+                    tokio::select! {
+                        outcome = &mut check => break outcome,
+                        (token, credentials) = &mut pending_exchange, if !pending_exchange.is_terminated() => {
+                            key.replace(bound, &token, credentials);
+                        }
                     }
+                }
+            };
+            let block_reason = match outcome {
+                Outcome::Renewed(token) => {
+                    if pending_exchange.is_terminated() && (key.is_outdated_by(&token) || !bound.is_open()) {
+                        pending_exchange.set(exchange(token).fuse());
+                    }
+                    checks.set_pause(key.period.pause());
                     continue;
                 }
-                Ok(Err(error)) if is_denied => {
-                    BlockReason::Denied(printable(&format!("{} since {}", error.message, Timestamp::now())))
-                }
-                _ if last_confirmed.instant.elapsed() < offline_limit && !key.period.is_over() => continue,
-                _ => BlockReason::Offline(format!("the nodes have signed no token since {last_confirmed}")),
+                Outcome::Denied(error) => denial_reason(&error),
+                Outcome::Failed(_) if !key.period.is_over() => continue,
+                Outcome::Failed(_) | Outcome::Lapsed(_) => outage_reason("the nodes have signed no token", &checks),
             };
             // Credentials that are still on their way must not unblock the API.
-            renewal.set(Fuse::terminated());
-            block(bound, block_reason, interval);
+            pending_exchange.set(Fuse::terminated());
+            block(bound, block_reason, checks.pause());
         }
     }
 
@@ -326,7 +310,7 @@ impl KeyInUse {
             }
             Err(error) => {
                 let reason = printable(&error.in_one_line());
-                let pause = RETRY_INTERVAL * 2_u32.pow(self.failures.min(RETRY_DOUBLINGS_MAX));
+                let pause = backoff(self.failures);
                 self.period.renewal = SystemTime::now() + pause;
                 self.failures += 1;
                 if self.period.is_over() || !was_open {

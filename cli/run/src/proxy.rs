@@ -13,6 +13,7 @@ use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::parse_duration;
+use symbolon_client::renewal::Schedule;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_proxy::apis::{ApiSpec, Apis, BadService, Service, Site};
 use symbolon_proxy::bound_service::BoundService;
@@ -33,6 +34,7 @@ use tokio::task::JoinHandle;
 
 use crate::files::TempFiles;
 use crate::guard::KeyGuard;
+use crate::options::SANDBOX_HEADING;
 use crate::proxied_tokens::TokenSource;
 use crate::run_log as runs;
 use crate::run_log::RunLog;
@@ -206,31 +208,31 @@ pub(super) struct Options {
     #[arg(long, value_name = "API=BYTES")]
     bytes: Vec<PerApi<ByteLimit>>,
     /// Allow a local or private host; with --lock, allow any other host, such as '*.example.com' (repeatable)
-    #[arg(long, value_name = "HOST[:PORT]")]
+    #[arg(long, value_name = "HOST[:PORT]", help_heading = SANDBOX_HEADING)]
     pub(super) reach: Vec<ReachRule>,
     /// Connect to this address for a host, instead of resolving its name
     #[arg(long, value_name = "HOST=ADDRESS:PORT")]
     resolve: Vec<HostOverride>,
     /// Run the command in its own network namespace, so that all its connections go through the proxy and no other
     /// program can use its keys
-    #[arg(long, requires = "apis", conflicts_with = "no_hide")]
+    #[arg(long, requires = "apis", conflicts_with = "no_hide", help_heading = SANDBOX_HEADING)]
     pub(super) own_network: bool,
-    /// Sandbox the command: allow only the proxied hosts, no sockets of other programs, and writes only in this
-    /// directory
-    #[arg(long, requires = "apis", conflicts_with_all = ["no_hide", "no_mask"])]
+    /// Sandbox the command: allow only the hosts of --proxy and --reach, no sockets of other programs, and writes
+    /// only in this directory
+    #[arg(long, conflicts_with_all = ["no_hide", "no_mask"], help_heading = SANDBOX_HEADING)]
     pub(super) lock: bool,
     /// With --lock, also allow writes in this directory (repeatable)
-    #[arg(long, value_name = "DIR", requires = "lock")]
+    #[arg(long, value_name = "DIR", requires = "lock", help_heading = SANDBOX_HEADING)]
     pub(super) write: Vec<PathBuf>,
     /// With --lock or --own-network, expose this port of the command (repeatable)
-    #[arg(long, value_name = "PORT", value_parser = parse_port, requires = "network")]
+    #[arg(long, value_name = "PORT", value_parser = parse_port, requires = "network", help_heading = SANDBOX_HEADING)]
     pub(super) serve: Vec<u16>,
     /// How often to check with the nodes that keys and leases may still be used
     #[arg(long, value_parser = parse_duration, default_value = "30s", value_name = "TIME")]
     pub(super) ask_every: Duration,
     /// How long to keep using the keys while no node is reachable
     #[arg(long, value_parser = parse_duration, default_value = "5m", value_name = "TIME")]
-    pub(super) offline: Duration,
+    offline: Duration,
 }
 
 /// An API key that the proxy holds for the command.
@@ -323,6 +325,14 @@ impl Options {
     /// Returns whether the command gets its own network, in which every connection leads to the proxy.
     pub(super) fn has_own_network(&self) -> bool {
         self.lock || self.own_network
+    }
+
+    /// Returns how often keys and rule sets are confirmed, and how long they are used without that.
+    pub(super) fn schedule(&self) -> Schedule {
+        Schedule {
+            interval: self.ask_every,
+            offline_limit: Some(self.offline),
+        }
     }
 
     /// Starts the credential proxy with these API keys, for the command that `symbolon run` is about to start.

@@ -1,15 +1,16 @@
 //! Blocks the command's access to an API while its user may not read the key, or while no node can confirm access.
 
 use std::convert::Infallible;
-use std::time::{Duration, Instant};
+use std::time::{Duration, SystemTime};
 
-use futures::future::select_all;
-use symbolon_cli_common::times::{format_timestamp, now_ms};
+use futures::future::{join_all, pending};
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::printable;
+use symbolon_cli_common::times::{format_timestamp, ms};
+use symbolon_client::renewal::{Outcome, Renewal, Schedule};
 use symbolon_client::{Client, Rights};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_leases::is_refusal;
 use symbolon_proxy::bound_service::{BlockReason, BoundService};
-use tokio::time::timeout;
 
 use crate::child::print_or_defer;
 use crate::proxy::ProxiedKey;
@@ -17,55 +18,53 @@ use crate::proxy::ProxiedKey;
 /// Rereads each key at intervals, and whenever permissions change. A new value replaces the old one. A denial, or an
 /// outage of all nodes, blocks the API and closes its connections. The next successful read unblocks it.
 pub(super) async fn keep_keys_renewed(
-    (client, permissions): (&Client, &Rights),
+    client: &Client,
+    permissions: Option<&Rights>,
     keys: &[ProxiedKey],
-    interval: Duration,
-    offline_limit: Duration,
+    schedule: Schedule,
 ) -> Infallible {
-    let renew = async |key: &ProxiedKey| {
-        let cluster = (client, permissions.clone());
-        match &key.token_source {
-            Some(source) => {
-                source
-                    .keep_renewed(cluster, &key.bound, &key.purpose, interval, offline_limit)
-                    .await
+    if let Some(permissions) = permissions {
+        let renew = async |key: &ProxiedKey| {
+            let renewal = Renewal::new(permissions.clone(), schedule);
+            match &key.token_source {
+                Some(source) => source.keep_renewed(client, renewal, &key.bound, &key.purpose).await,
+                None => renew_key(client, renewal, key).await,
             }
-            None => renew_key(cluster, key, interval, offline_limit).await,
-        }
-    };
-    select_all(keys.iter().map(|key| Box::pin(renew(key)))).await.0
+        };
+        join_all(keys.iter().map(renew)).await;
+    }
+    pending().await
 }
 
-async fn renew_key(
-    (client, mut permissions): (&Client, Rights),
-    key: &ProxiedKey,
-    interval: Duration,
-    offline_limit: Duration,
-) -> Infallible {
-    let mut last_confirmed = Timestamp::now();
+async fn renew_key(client: &Client, mut renewal: Renewal, key: &ProxiedKey) -> Infallible {
     loop {
-        permissions.changed(interval).await;
-        // A node that hangs must not keep the API open for longer.
-        let remaining = offline_limit
-            .saturating_sub(last_confirmed.instant.elapsed())
-            .max(interval);
-        let response = timeout(remaining, client.get(key.path.as_str(), None, &key.purpose)).await;
-        let block_reason = match response {
-            Ok(Ok(secret)) => match apply_new_value(key, &secret.value) {
-                None => {
-                    last_confirmed = Timestamp::now();
-                    continue;
-                }
-                Some(failure) => failure,
-            },
-            Ok(Err(error)) if is_refusal(&error) => {
-                BlockReason::Denied(format!("{} since {}", error.message, Timestamp::now()))
-            }
-            _ if last_confirmed.instant.elapsed() < offline_limit => continue,
-            _ => BlockReason::Offline(format!("no node has answered since {last_confirmed}")),
+        let block_reason = match renewal.next(client.get(key.path.as_str(), None, &key.purpose)).await {
+            Outcome::Renewed(secret) => apply_new_value(key, &secret.value),
+            Outcome::Denied(error) => Some(denial_reason(&error)),
+            Outcome::Failed(_) => None,
+            Outcome::Lapsed(_) => Some(outage_reason("no node has answered", &renewal)),
         };
-        block(&key.bound, block_reason, interval);
+        if let Some(block_reason) = block_reason {
+            block(&key.bound, block_reason, renewal.pause());
+        }
     }
+}
+
+/// Returns the reason for blocking an API after this denial.
+pub(super) fn denial_reason(denial: &Error) -> BlockReason {
+    BlockReason::Denied(printable(&format!(
+        "{} since {}",
+        denial.message,
+        time_of_day(SystemTime::now())
+    )))
+}
+
+/// Returns the reason for blocking an API whose access the nodes have not confirmed.
+pub(super) fn outage_reason(problem: &str, renewal: &Renewal) -> BlockReason {
+    BlockReason::Offline(format!(
+        "{problem} since {}",
+        time_of_day(renewal.confirmed().wall_time())
+    ))
 }
 
 /// Blocks an API and tells the user, unless it is already blocked for the same kind of reason.
@@ -98,25 +97,7 @@ fn apply_new_value(key: &ProxiedKey, value: &SecretBytes) -> Option<BlockReason>
     None
 }
 
-/// A point in time, on both the monotonic clock and the wall clock.
-pub(super) struct Timestamp {
-    pub(super) instant: Instant,
-    unix_ms: u64,
-}
-
-impl Timestamp {
-    pub(super) fn now() -> Self {
-        Self {
-            instant: Instant::now(),
-            unix_ms: now_ms().unwrap_or(0),
-        }
-    }
-}
-
-impl std::fmt::Display for Timestamp {
-    /// Formats the time of day.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let text = format_timestamp(self.unix_ms);
-        write!(f, "{} UTC", text.get(11..16).unwrap_or(&text))
-    }
+fn time_of_day(time: SystemTime) -> String {
+    let text = format_timestamp(ms(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()));
+    format!("{} UTC", text.get(11..16).unwrap_or(&text))
 }

@@ -14,6 +14,7 @@ use symbolon_cli_common::failure::{Error, local};
 use symbolon_cli_common::marks::LEAKED_BEFORE_KEY;
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
+use symbolon_client::renewal::{DENIED_PAUSE, RETRY_PAUSE};
 use symbolon_client::{Change, ChangeKind, Client, Watch};
 use symbolon_leases::roles::LEASES;
 use symbolon_wire::Code;
@@ -155,23 +156,25 @@ async fn repeats_value(client: &Client, change: &Change, purpose: &str) -> bool 
 }
 
 async fn wait_for_new_value(client: &Client, purpose: &str, path: String, mut watch: Watch) -> String {
+    let mut is_reported = false;
     loop {
         match watch.next().await {
             Ok(change) if change.kind == ChangeKind::Put && !repeats_value(client, &change, purpose).await => {
                 return change.path;
             }
-            Ok(_) => {}
+            Ok(_) => is_reported = false,
             // The nodes no longer have the history that shows whether it has changed.
             Err(error) if error.code == Code::TooFarBehind => return path.trim_end_matches('/').to_owned(),
-            Err(error) if matches!(error.code, Code::NoQuorum | Code::NotFresh | Code::Overloaded) => {
-                tokio::time::sleep(Duration::from_secs(5)).await;
-            }
+            Err(error) if error.is_temporary() => tokio::time::sleep(RETRY_PAUSE).await,
+            // The watch continues after a suspension, or with a new key.
             Err(error) => {
-                say(&format!(
-                    "warning: the command will no longer restart when {path} changes: {}",
-                    error.message
-                ));
-                return pending().await;
+                if !std::mem::replace(&mut is_reported, true) {
+                    say(&format!(
+                        "warning: the command does not restart while {path} cannot be watched: {}",
+                        error.message
+                    ));
+                }
+                tokio::time::sleep(DENIED_PAUSE).await;
             }
         }
     }
@@ -254,9 +257,9 @@ pub(super) async fn run_until_change(
 }
 
 /// Replaces this process with a new instance of this program, with the same arguments.
-pub(super) fn exec_self() -> Result<Infallible, Error> {
+pub fn exec_self() -> Result<Infallible, Error> {
     let error = std::process::Command::new(SELF_EXE)
         .args(std::env::args_os().skip(1))
         .exec();
-    Err(local(format!("cannot restart the command: {error}")))
+    Err(local(format!("cannot restart: {error}")))
 }

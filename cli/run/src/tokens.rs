@@ -15,10 +15,9 @@ use futures::future::{pending, select_all};
 use parking_lot::Mutex;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, say};
-use symbolon_cli_common::wall_clock::wait_on_wall_clock;
+use symbolon_client::renewal::{Outcome, RETRY_PAUSE, Renewal, Schedule};
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, IssuedToken, Rights};
-use symbolon_leases::is_refusal;
 use symbolon_proxy::mask::MaskedValues;
 use symbolon_settings::files::replace_private_file;
 use symbolon_token::TokenSettings;
@@ -35,10 +34,8 @@ use crate::files::{TempFiles, is_hidden};
 /// How often a token is replaced. Azure's libraries reread the file only every ten minutes, so even a token with the
 /// shortest lifetime must have that long left.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(180);
-/// The pause before the nodes are asked again after they have denied a token, unless permissions change earlier.
-const DENIED_INTERVAL: Duration = Duration::from_secs(30);
-/// The pause before a renewal that failed for another reason is repeated.
-const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+/// How often `run` looks whether a token file still exists.
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of earlier tokens of each audience that stay masked. They cover more than the longest lifetime.
 const MASKED_TOKENS_MAX: usize = 32;
 
@@ -232,6 +229,11 @@ impl Tokens {
         command.envs(&self.variables);
     }
 
+    /// Returns the directory with the token files, or `None` if the run has none.
+    pub(super) fn directory(&self) -> Option<&Path> {
+        self.files.first()?.path.parent()
+    }
+
     /// Returns the tokens to mask in the command's output, or `None` if the run has none.
     pub(super) fn masked(&self) -> Option<ReplaceableValues> {
         (!self.files.is_empty()).then(|| Arc::clone(&self.masked))
@@ -274,61 +276,62 @@ impl Tokens {
         &self,
         token_file: &TokenFile,
         client: &Client,
-        mut permissions: Rights,
+        permissions: Rights,
         purpose: &str,
     ) -> Infallible {
         let TokenFile { path, first_token } = token_file;
         let audience = &first_token.audience.name;
-        let mut pause = renewal_pause(first_token.expires_s, client.now_ms());
-        let mut last_outcome = Renewal::Renewed;
+        let mut renewal = Renewal::new(permissions, Schedule::every(RENEWAL_INTERVAL));
+        renewal.set_pause(renewal_pause(first_token.expires_s, client.now_ms()));
+        let mut is_current = true;
         loop {
             tokio::select! {
-                () = permissions.changed(pause) => {}
-                () = wait_on_wall_clock(pause) => {}
+                () = renewal.wait() => {}
+                () = wait_until_missing(path), if is_current => {}
             }
-            let result = symbolon_token::reissue(client, first_token, purpose)
-                .await
-                .and_then(|token| {
-                    let next_pause = renewal_pause(token.expires_s, client.now_ms());
-                    self.store(token_file, Arc::new(token))?;
-                    Ok(next_pause)
-                });
-            let (outcome, next_pause, message) = match result {
-                Ok(next_pause) => (
-                    Renewal::Renewed,
-                    next_pause,
-                    format!("symbolon renewed the token for {audience}"),
-                ),
-                Err(error) if is_refusal(&error) => {
-                    self.current.lock().remove(audience);
-                    (Renewal::Denied, DENIED_INTERVAL, withdraw(audience, path, &error))
+            let renew = async {
+                let token = symbolon_token::reissue(client, first_token, purpose).await?;
+                let expires_s = token.expires_s;
+                self.store(token_file, Arc::new(token)).map(|()| expires_s)
+            };
+            let outcome = renewal.attempt(renew).await;
+            is_current = matches!(outcome, Outcome::Renewed(_));
+            let message = match outcome {
+                Outcome::Renewed(expires_s) => {
+                    renewal.set_pause(renewal_pause(expires_s, client.now_ms()));
+                    format!("symbolon renewed the token for {audience}")
                 }
-                Err(error) => {
-                    let reason = &error.message;
-                    let message = format!("symbolon cannot renew the token for {audience}, and keeps trying: {reason}");
-                    (Renewal::Failed, RETRY_INTERVAL, message)
+                Outcome::Denied(error) => {
+                    self.current.lock().remove(audience);
+                    withdraw(audience, path, &error)
+                }
+                Outcome::Failed(error) | Outcome::Lapsed(error) => {
+                    format!(
+                        "symbolon cannot renew the token for {audience}, and keeps trying: {}",
+                        error.message
+                    )
                 }
             };
-            pause = next_pause;
-            if std::mem::replace(&mut last_outcome, outcome) != outcome {
+            if renewal.has_changed() {
                 print_or_defer(&printable(&message));
             }
         }
     }
 }
 
-/// The outcome of an attempt to renew a token. The user is told when it changes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Renewal {
-    Renewed,
-    Denied,
-    Failed,
+async fn wait_until_missing(path: &Path) {
+    loop {
+        tokio::time::sleep(FILE_CHECK_INTERVAL).await;
+        if !path.exists() {
+            return;
+        }
+    }
 }
 
 /// Returns the time until a token is renewed. That is earlier than usual if the token expires soon.
 fn renewal_pause(expires_s: u64, now_ms: u64) -> Duration {
     let remaining = Duration::from_secs(expires_s).saturating_sub(Duration::from_millis(now_ms));
-    (remaining / 2).clamp(RETRY_INTERVAL, RENEWAL_INTERVAL)
+    (remaining / 2).clamp(RETRY_PAUSE, RENEWAL_INTERVAL)
 }
 
 /// Deletes the file of a token that the nodes now deny, and returns the message for the user.

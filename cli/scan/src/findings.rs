@@ -14,7 +14,7 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
-use symbolon_proxy::forms::{FileKind, KeyDetector, KeyMatch};
+use symbolon_proxy::forms::{FileKind, IDENTITY_KIND, KeyDetector, KeyMatch};
 use symbolon_settings::text::shell_quote;
 
 use super::history::{Commit, ReadOutcome};
@@ -146,8 +146,9 @@ impl Findings {
             }
             let finding = state.keys.entry(digest).or_default();
             finding.is_accepted_in_git |= is_accepted && commit.is_some();
-            finding.is_in_code_or_shell_history |=
-                place <= FileKind::Code && key.kind != "private key" || path.to_string_lossy().ends_with("history");
+            finding.is_in_code_or_shell_history |= place <= FileKind::Code
+                && !["private key", IDENTITY_KIND].contains(&&*key.kind)
+                || path.to_string_lossy().ends_with("history");
             // Pick the same name regardless of the order in which the threads arrive.
             if finding.key.kind.is_empty()
                 || commit.is_none() && finding.locations.first().is_none_or(|first| location < *first)
@@ -305,7 +306,10 @@ impl Findings {
         let state = exposure.into_iter().chain(account).collect::<Vec<_>>().join(", ");
         let steps = locations
             .iter()
-            .find_map(|location| self.next_step(location))
+            .find_map(|location| match key.kind == IDENTITY_KIND {
+                true => Some("keep it outside the repository, for example in ~/.config/symbolon".to_owned()),
+                false => self.next_step(location),
+            })
             .into_iter()
             .chain((is_leaked || *is_spilled).then(|| rotation_advice(key, "PATH")));
         let next = steps
@@ -422,6 +426,7 @@ pub fn rotation_advice(key: &KeyMatch, path: &str) -> String {
             .any(|scheme| key.kind.starts_with(scheme));
     match &key.renewal_url {
         Some(page) => format!("new key: {page}"),
+        None if key.kind == IDENTITY_KIND => "new key: symbolon identity new, then symbolon agent rekey".to_owned(),
         None if is_database => {
             format!("new password: symbolon rotation add, then symbolon rotation run {path} --leaked")
         }

@@ -98,18 +98,24 @@ pub fn was_ever_committed(file: &Path) -> bool {
     git_prints_anything(file, &format!("{LOG_COMMAND} -n1"))
 }
 
-/// Reads the newest `max_commits` commits of all branches, and calls `on_added` with each block of lines that they
-/// added under `folder`.
+/// Reads the newest `max_commits` commits of all branches and stashes, and calls `on_added` with each block of lines that
+/// they added under `folder`.
 pub fn read(folder: &Path, max_commits: u32, on_added: impl FnMut(&AddedLines)) -> ReadOutcome {
     let count = max_commits.min(i32::MAX.cast_unsigned());
-    read_patches(
+    let mut command = git_command(
         folder,
-        git_command(
-            folder,
-            &format!("{LOG_COMMAND} {MERGE_OPTIONS} {PATCH_OPTIONS} -n{count} -- ."),
-        ),
-        on_added,
-    )
+        &format!("{LOG_COMMAND} {MERGE_OPTIONS} {PATCH_OPTIONS} -n{count}"),
+    );
+    command.args(stashes(folder)).args(["--", "."]);
+    read_patches(folder, command, on_added)
+}
+
+/// Returns the commits of all stashes. Only the newest has a reference, so `--all` misses the others.
+fn stashes(folder: &Path) -> Vec<String> {
+    // This fails if there is no stash. If git cannot run at all, the command that follows says so.
+    let output = git_command(folder, "rev-list --walk-reflogs refs/stash --").output();
+    let hashes = output.map(|output| output.stdout).unwrap_or_default();
+    String::from_utf8_lossy(&hashes).lines().map(str::to_owned).collect()
 }
 
 /// Calls `on_added` with each block of lines that is staged for commit. In a hook, `index` is the index file that git

@@ -92,7 +92,12 @@ pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
         };
         files::scan_text(std::io::stdin().lock(), source, &findings).map_err(|error| file(path, &error))?;
     }
-    for repository in files::scan_files(&known_paths, &roots, &settings.private_paths, &findings)
+    let private_paths: Vec<PathBuf> = settings
+        .private_paths
+        .iter()
+        .filter_map(|path| path.canonicalize().ok())
+        .collect();
+    for repository in files::scan_files(&known_paths, &roots, &private_paths, &findings)
         .iter()
         .filter(|_| scan.commits > 0)
     {

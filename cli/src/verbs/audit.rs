@@ -12,6 +12,7 @@ use symbolon_audit::position::Start;
 use symbolon_audit::scan::{find_exports, replaced_nodes, scan};
 use symbolon_cli_common::failure::{DONE, Error, file, usage};
 use symbolon_cli_common::limits::FOLLOW_INTERVAL;
+use symbolon_cli_common::long_running;
 use symbolon_cli_common::output::{Record, format_count, json_line, printable, say, write_all};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, connect_without_deadline, endpoint};
@@ -473,7 +474,7 @@ pub(super) async fn selected_nodes(client: &Client, node: Option<u16>) -> Result
 /// Runs `audit tail`.
 async fn tail(tail: &Tail, settings: &Settings) -> Result<u8, Error> {
     let client = match tail.follow {
-        true => connect_without_deadline(settings).await?,
+        true => long_running::connect(settings).await?,
         false => connect(settings).await?,
     };
     let mut nodes = selected_nodes(&client, tail.node).await?;

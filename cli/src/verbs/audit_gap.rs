@@ -63,7 +63,7 @@ async fn list(client: &Client, settings: &Settings) -> Result<u8, Error> {
     }
     for (node, status) in while_waiting("querying every node", client.status()).await {
         match status {
-            Ok(status) if status.restored_ms != 0 && status.build_level < symbolon_wire::FEATURE_LEVEL => say(
+            Ok(status) if status.restored_ms != 0 && status.build_level < symbolon_wire::AUDIT_GAPS_LEVEL => say(
                 &format!("warning: node {node} was restored, but its build cannot describe its gap; upgrade it"),
             ),
             Ok(status) => records.extend(
@@ -134,7 +134,7 @@ async fn unrecorded_gap(client: &Client, node: u16) -> Result<v1::AuditGap, Erro
             "reports a gap in another node's log",
             "symbolon status",
         ),
-        None if status.build_level < symbolon_wire::FEATURE_LEVEL && status.restored_ms != 0 => (
+        None if status.build_level < symbolon_wire::AUDIT_GAPS_LEVEL && status.restored_ms != 0 => (
             Code::UnknownVersion,
             "runs an earlier build",
             "upgrade all nodes: docs/operations/upgrade.md",

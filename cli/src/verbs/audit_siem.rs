@@ -3,7 +3,7 @@
 //! The cursor is saved only after the events are on disk, so events may repeat after a crash, but none is lost.
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -16,9 +16,9 @@ use symbolon_audit::scan::{latest_time_ms, replaced_nodes};
 use symbolon_baseline::Watcher;
 use symbolon_baseline::limits::ANOMALIES_KEPT_MS;
 use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
+use symbolon_cli_common::long_running;
 use symbolon_cli_common::output::{format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::now_ms;
 use symbolon_client::{Client, Code};
@@ -81,7 +81,7 @@ pub(super) async fn export(
         return Err(usage("--network needs --anomalies"));
     }
     let cursor_file = options.cursor.as_deref().map(CursorFile::lock).transpose()?;
-    let client = connect_without_deadline(settings).await?;
+    let client = long_running::connect(settings).await?;
     let nodes = match only_node {
         Some(_) => selected_nodes(&client, only_node).await?,
         None => current_and_replaced_nodes(&client, None).await?.0,
@@ -185,10 +185,8 @@ impl Export<'_> {
     async fn follow(&mut self) -> Result<u8, Error> {
         let listen = |kind| signal(kind).map_err(|error| local(format!("cannot handle signals: {error}")));
         let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-        // Many logrotate configurations send SIGHUP, and systemd would not restart a service that it has ended. The file
-        // is reopened anyway.
-        let is_service = self.destination.is_some() && !std::io::stderr().is_terminal();
-        let _ignored_hangups = is_service.then(|| listen(SignalKind::hangup())).transpose()?;
+        // The file is reopened for each write anyway.
+        self.destination.map(|_| long_running::Hangups::survive()).transpose()?;
         let mut stop = async || {
             tokio::select! {
                 _ = interrupt.recv() => {}

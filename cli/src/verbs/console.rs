@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use clap::Args;
 use symbolon_cli_common::failure::{DONE, Error, local};
+use symbolon_cli_common::long_running;
 use symbolon_cli_common::output::{Record, say};
-use symbolon_cli_common::session::{connect_without_deadline, endpoint, ensure_outside_run};
+use symbolon_cli_common::session::{endpoint, ensure_outside_run};
 use symbolon_cli_common::settings::{ConfigPaths, Readers, Settings, new_file};
 use symbolon_console::{Connection, Server};
 use symbolon_monitor::{Monitor, ReadOnly};
@@ -45,7 +46,7 @@ pub(crate) async fn console(args: &Console, settings: &Settings) -> Result<u8, E
     let server = Server::bind(port).await.map_err(|error| {
         local(format!("cannot listen on 127.0.0.1:{port}: {error}")).next("choose another --port, or leave it out")
     })?;
-    let client = connect_without_deadline(settings).await?;
+    let client = long_running::connect(settings).await?;
     let connection = describe_connection(settings)?;
     let baselines = shared_file(&client, settings);
     let monitor = Monitor::new(ReadOnly::new(client)).with_baselines(baselines, args.networks.names());

@@ -10,6 +10,7 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{now_ms, timestamp_json};
 use symbolon_crypto::limits::TAG_BYTES;
 use symbolon_crypto::padme::LENGTH_BYTES;
+use symbolon_values::versions::{author, version_state};
 use symbolon_wire::{Code, v1};
 
 #[derive(Debug, Args)]
@@ -57,16 +58,12 @@ pub(crate) async fn history(history: &History, settings: &Settings) -> Result<u8
 }
 
 fn version_record(version: &v1::VersionInfo, n: u16, now_ms: u64) -> Record {
-    let author = match version.author_name.as_str() {
-        "" => hex::encode(&version.author),
-        name => name.to_owned(),
-    };
     Record::new()
         .with("version", version.version)
         .with("state", version_state(version, now_ms))
         .with("created", timestamp_json(version.created_ms))
         .with("expires", timestamp_json(version.expires_ms))
-        .with("author", author)
+        .with("author", author(version))
         .with("bytes_at_most", max_value_bytes(version.ciphertext_bytes))
         .with(
             "fragments_checked",
@@ -80,38 +77,9 @@ fn max_value_bytes(ciphertext_bytes: u32) -> u64 {
     u64::from(ciphertext_bytes).saturating_sub((TAG_BYTES + LENGTH_BYTES) as u64)
 }
 
-/// Returns the state of a secret's version: `destroyed`, `hidden`, `expired` or `live`. Expiry is judged by this
-/// machine's clock, because users compare expiry times with that clock.
-fn version_state(version: &v1::VersionInfo, now_ms: u64) -> &'static str {
-    match version {
-        version if version.destroyed => "destroyed",
-        version if version.deleted => "hidden",
-        version if version.expires_ms != 0 && version.expires_ms <= now_ms => "expired",
-        _ => "live",
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_version_past_its_time_to_live_is_shown_as_expired() {
-        let version = |expires_ms, deleted| v1::VersionInfo {
-            expires_ms,
-            deleted,
-            ..v1::VersionInfo::default()
-        };
-        assert_eq!(version_state(&version(0, false), 10), "live");
-        assert_eq!(version_state(&version(11, false), 10), "live");
-        assert_eq!(version_state(&version(10, false), 10), "expired");
-        assert_eq!(version_state(&version(10, true), 10), "hidden");
-        let destroyed = v1::VersionInfo {
-            destroyed: true,
-            ..version(10, true)
-        };
-        assert_eq!(version_state(&destroyed, 10), "destroyed");
-    }
 
     #[test]
     fn the_size_shown_is_that_of_the_longest_value_with_this_padding() {

@@ -16,8 +16,8 @@ use symbolon_audit::follow::{Cursor, Follower};
 use symbolon_audit::position::Start;
 use symbolon_audit::webhook::{DeliveryError, Format, Webhook};
 use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
+use symbolon_cli_common::long_running;
 use symbolon_cli_common::output::{printable, say};
-use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_cli_common::times::{format_timestamp, now_ms};
 use symbolon_cli_common::{confirmation, passphrase};
@@ -159,7 +159,7 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
         *program = absolute(program)?.into();
     }
 
-    let client = connect_without_deadline(settings).await?;
+    let client = long_running::connect(settings).await?;
     receiver.webhook(&client).await?;
     let mut initial_follower = Follower::new(client.clone(), Cursor::new(), Start::Last(1));
     initial_follower
@@ -211,6 +211,7 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
         path.display()
     ));
 
+    long_running::Hangups::survive()?;
     let (anomaly_sender, anomalies) = watch::channel(Vec::new());
     let detection = async {
         match &mut reporter {
@@ -220,6 +221,7 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
     };
     tokio::select! {
         never = detection => match never {},
+        error = long_running::wait_until_copy_is_rejected(&client, settings) => Err(error),
         never = deliver(&client, &receiver, (log_changes, anomalies), (&mut state, &path)) => match never {},
     }
 }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use symbolon_audit::events::sanitize;
 use symbolon_baseline::{SUSPENSION_REASON, Suspect};
 use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::long_running;
 use symbolon_cli_common::output::{printable, say};
-use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, Code};
 use symbolon_policy::Action;
@@ -42,7 +42,7 @@ pub(super) struct Responder {
 impl Responder {
     /// Connects with the identity in the file at `identity`. `auditor` checks that it may suspend, and nothing else.
     pub(super) async fn connect(auditor: &Client, identity: &Path, settings: &Settings) -> Result<Self, Error> {
-        let client = connect_without_deadline(&settings.with_identity(identity)).await?;
+        let client = long_running::connect(&settings.with_identity(identity)).await?;
         if check_permissions(auditor, &client, &[Action::Suspend], "a responder must only suspend")
             .await?
             .is_empty()

@@ -67,6 +67,9 @@ pub(crate) struct Try {
     /// With --action approve, the principal whose read is approved for 30 minutes; with suspend, the agent
     #[arg(long, value_name = "SPIFFE-ID")]
     holder: Option<String>,
+    /// With --action approve, the id of that principal, as in symbolon agent list
+    #[arg(long, requires = "holder", value_name = "ID")]
+    holder_id: Option<String>,
 }
 
 /// Parses the time of `--at` into milliseconds since the Unix epoch.
@@ -142,6 +145,7 @@ pub(super) fn try_policy(args: &Try, settings: &Settings) -> Result<u8, Error> {
                     approving: (args.action == Action::Approve).then_some(Approving {
                         action: "read",
                         holder,
+                        holder_id: args.holder_id.as_deref().unwrap_or_default(),
                         minutes: 30,
                     }),
                     suspending: (args.action == Action::Suspend).then_some(Suspending {

@@ -6,9 +6,10 @@ use std::process::Stdio;
 use clap::Args;
 use serde_json::Value;
 use symbolon_cli_common::failure::{DONE, Error, local, usage};
+use symbolon_cli_common::long_running;
 use symbolon_cli_common::output::{Format, Record, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect_without_deadline, secret_path};
+use symbolon_cli_common::session::secret_path;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Change, ChangeKind, Client, Watch as Watching};
@@ -51,7 +52,7 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
     }
     let mut path = parse_watch_path(&watch.path)?;
     let mut signals = install_signal_handlers()?;
-    let client = connect_without_deadline(settings).await?;
+    let client = long_running::connect(settings).await?;
     if !path.ends_with('/') && is_folder(&client, &path).await {
         path.push('/');
     }
@@ -62,6 +63,12 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
     if watch.after.is_none() {
         say(&format!("watching {path} from position {} on", watching.position()));
     }
+    // With a command to run, a watch is a service.
+    watch
+        .run
+        .as_ref()
+        .map(|_| long_running::Hangups::survive())
+        .transpose()?;
     let outcome = tokio::select! {
         outcome = print_changes(&mut watching, watch.run.as_deref(), settings) => outcome.map(Some),
         () = signals.wait() => Ok(None),

@@ -37,7 +37,7 @@ pub struct Add {
     #[arg(long, group = "platform", value_name = "TENANT/CLIENT")]
     azure: Option<String>,
     /// Exchange them for this Anthropic service account
-    #[arg(long, group = "platform", value_name = "ORG/RULE/ACCOUNT")]
+    #[arg(long, group = "platform", value_name = "ORG/RULE/ACCOUNT[/WORKSPACE]")]
     anthropic: Option<String>,
     /// Exchange them for this OpenAI service account
     #[arg(long, group = "platform", value_name = "PROVIDER/ACCOUNT")]

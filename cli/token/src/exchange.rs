@@ -64,9 +64,9 @@ impl Platform<'_> {
         let jwt = String::from_utf8_lossy(token.jwt.expose());
         // A buffer that grows would leave copies of the token in freed memory.
         let capacity = jwt.len() + OTHER_FIELDS_BYTES_MAX;
-        let to_json = |fields: [(&str, &str); 5]| {
+        let to_json = |fields: BTreeMap<&str, &str>| {
             let mut body = Vec::with_capacity(capacity);
-            serde_json::to_writer(&mut body, &BTreeMap::from(fields)).ok()?;
+            serde_json::to_writer(&mut body, &fields).ok()?;
             Some(body)
         };
         let (host, path, headers, body): (_, _, &[_], _) = match self {
@@ -93,25 +93,28 @@ impl Platform<'_> {
                 organization,
                 rule,
                 account,
+                workspace,
             } => {
-                let body = to_json([
+                let mut fields = BTreeMap::from([
                     ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"),
                     ("assertion", &jwt),
                     ("organization_id", organization),
                     ("federation_rule_id", rule),
                     ("service_account_id", account),
-                ])?;
+                ]);
+                fields.extend(workspace.map(|id| ("workspace_id", id)));
+                let body = to_json(fields)?;
                 let headers = &[JSON, ("anthropic-beta", "oauth-2025-04-20,oidc-federation-2026-04-01")];
                 ("api.anthropic.com".to_owned(), "/v1/oauth/token", headers, body)
             }
             Self::OpenAi { provider, account } => {
-                let body = to_json([
+                let body = to_json(BTreeMap::from([
                     ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),
                     ("subject_token", &jwt),
                     ("subject_token_type", "urn:ietf:params:oauth:token-type:jwt"),
                     ("identity_provider_id", provider),
                     ("service_account_id", account),
-                ])?;
+                ]))?;
                 ("auth.openai.com".to_owned(), "/oauth/token", &[JSON], body)
             }
             Self::Google { .. } | Self::Azure { .. } => return None,

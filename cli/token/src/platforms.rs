@@ -48,6 +48,8 @@ pub enum Platform<'a> {
         rule: &'a str,
         /// The id of the service account.
         account: &'a str,
+        /// The id of the workspace, which a rule for several workspaces requires.
+        workspace: Option<&'a str>,
     },
     /// A service account of OpenAI.
     OpenAi {
@@ -123,14 +125,15 @@ impl<'a> Platform<'a> {
             ),
             "anthropic" => (
                 match fields[..] {
-                    [organization, rule, account] => Some(Self::Anthropic {
+                    [organization, rule, account] | [organization, rule, account, _] => Some(Self::Anthropic {
                         organization,
                         rule,
                         account,
+                        workspace: fields.get(3).copied(),
                     }),
                     _ => None,
                 },
-                "ORGANIZATION_ID/RULE_ID/SERVICE_ACCOUNT_ID",
+                "ORGANIZATION_ID/RULE_ID/SERVICE_ACCOUNT_ID[/WORKSPACE_ID]",
             ),
             "openai" => (
                 match fields[..] {
@@ -214,7 +217,15 @@ impl<'a> Platform<'a> {
                         ("CLOUDSDK_AUTH_CREDENTIAL_FILE_OVERRIDE", path.clone().into()),
                     ],
                     settings_file: Some((path, credentials.to_string())),
-                    overriding_variables: &["CLOUDSDK_AUTH_ACCESS_TOKEN", "GOOGLE_CREDENTIALS"],
+                    overriding_variables: &[
+                        "CLOUDSDK_AUTH_ACCESS_TOKEN",
+                        "CLOUDSDK_AUTH_ACCESS_TOKEN_FILE",
+                        "GCLOUD_KEYFILE_JSON",
+                        "GOOGLE_BACKEND_CREDENTIALS",
+                        "GOOGLE_CLOUD_KEYFILE_JSON",
+                        "GOOGLE_CREDENTIALS",
+                        "GOOGLE_OAUTH_ACCESS_TOKEN",
+                    ],
                 }
             }
             Self::Azure { tenant, client } => {
@@ -228,20 +239,29 @@ impl<'a> Platform<'a> {
                         ("AZURE_AUTHORITY_HOST", authority_host),
                     ],
                     settings_file: None,
-                    overriding_variables: &["AZURE_CLIENT_SECRET", "AZURE_CLIENT_CERTIFICATE_PATH", "AZURE_PASSWORD"],
+                    overriding_variables: &[
+                        "AZURE_CLIENT_SECRET",
+                        "AZURE_CLIENT_CERTIFICATE_PATH",
+                        "AZURE_PASSWORD",
+                        "AZURE_TOKEN_CREDENTIALS",
+                    ],
                 }
             }
             Self::Anthropic {
                 organization,
                 rule,
                 account,
+                workspace,
             } => ClientSettings {
-                variables: vec![
+                variables: [
                     ("ANTHROPIC_IDENTITY_TOKEN_FILE", token_path),
                     ("ANTHROPIC_ORGANIZATION_ID", organization.into()),
                     ("ANTHROPIC_FEDERATION_RULE_ID", rule.into()),
                     ("ANTHROPIC_SERVICE_ACCOUNT_ID", account.into()),
-                ],
+                ]
+                .into_iter()
+                .chain(workspace.map(|id| ("ANTHROPIC_WORKSPACE_ID", id.into())))
+                .collect(),
                 settings_file: None,
                 overriding_variables: &["ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN", "ANTHROPIC_PROFILE"],
             },
@@ -274,12 +294,14 @@ impl<'a> Platform<'a> {
                         },
                     }],
                 });
-                let role_name = role.rsplit('/').next().unwrap_or(role);
+                let (prefix, role_name) = role.rsplit_once('/').unwrap_or_default();
+                let path = prefix.split_once('/').map(|(_, path)| format!(" --path /{path}/"));
+                let path = path.unwrap_or_default();
                 format!(
                     "  aws iam create-open-id-connect-provider --url {issuer}   # once for each AWS account\n  \
                      aws iam add-client-id-to-open-id-connect-provider --open-id-connect-provider-arn {provider_arn} \
                      --client-id {aud}\n  \
-                     aws iam create-role --role-name {role_name} --max-session-duration 3600 \
+                     aws iam create-role --role-name {role_name}{path} --max-session-duration 3600 \
                      --assume-role-policy-document '{trust_policy}'\n  \
                      (if the role exists, add that statement to its trust policy)"
                 )
@@ -298,12 +320,15 @@ impl<'a> Platform<'a> {
             ),
             Self::Azure { client, .. } => {
                 let credential = json!({
-                    "name": format!("symbolon-{name}"),
+                    "name": format!("symbolon-{name}-AGENT"),
                     "issuer": issuer,
                     "subject": "SUBJECT",
                     "audiences": [aud],
                 });
-                format!("  az ad app federated-credential create --id {client} --parameters '{credential}'")
+                format!(
+                    "  az ad app federated-credential create --id {client} --parameters '{credential}'\n  \
+                     (once for each agent, with its name for AGENT, because each credential needs its own name)"
+                )
             }
             Self::Anthropic { rule, account, .. } => format!(
                 "  in Anthropic's console, register the issuer {issuer} with the keys in jwks.json\n  \
@@ -375,6 +400,7 @@ mod tests {
             .unwrap()
             .unwrap()
             .setup_steps("https://id.example/x", &role);
+        assert!(steps.contains("--role-name reports --path /team/ "), "{steps}");
         let policy: serde_json::Value = serde_json::from_str(steps.split('\'').nth(1).unwrap()).unwrap();
         let statement = &policy["Statement"][0];
         let conditions = json!({ "id.example/x:aud": role.aud, "id.example/x:sub": "SUBJECT" });
@@ -382,6 +408,28 @@ mod tests {
         assert_eq!(
             statement["Principal"]["Federated"],
             "arn:aws-cn:iam::123456789012:oidc-provider/id.example/x"
+        );
+    }
+
+    #[test]
+    fn clients_get_their_workspace_and_no_other_credentials() {
+        let settings = |platform, target| {
+            let audience = audience(platform, target);
+            let platform = Platform::of(&audience).unwrap().unwrap();
+            platform.client_settings("bot", Path::new("token"), |_| false).unwrap()
+        };
+        let workspace = ("ANTHROPIC_WORKSPACE_ID", "w".into());
+        assert!(settings("anthropic", "o/r/a/w").variables.contains(&workspace));
+        assert!(!settings("anthropic", "o/r/a").variables.contains(&workspace));
+        let google = settings(
+            "google",
+            "projects/1/locations/global/workloadIdentityPools/a/providers/b",
+        );
+        assert!(google.overriding_variables.contains(&"GOOGLE_OAUTH_ACCESS_TOKEN"));
+        assert!(
+            settings("azure", "t/c")
+                .overriding_variables
+                .contains(&"AZURE_TOKEN_CREDENTIALS")
         );
     }
 

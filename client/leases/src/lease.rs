@@ -4,25 +4,24 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
+use symbolon_client::renewal::{Outcome, RETRY_PAUSE, Renewal, Schedule};
 use symbolon_client::voucher::{Voucher, marked};
-use symbolon_client::{Client, Code, Error, Rights};
+use symbolon_client::{Client, Code, Error, Moment, Rights};
 use symbolon_credentials::lease::Id;
 use symbolon_credentials::password::Password;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_wire::limits::TEXT_BYTES_MAX;
 use symbolon_wire::rights::RENEWAL_MARK;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
+use crate::error_line;
 use crate::limits::{DEPENDENCY_TIMEOUT, TTL_S_MAX};
 use crate::messages::{AccountName, LeaseId, LeaseRequest, LeaseResponse, RENEW_PATH, REVOKE_PATH};
 use crate::request::Request;
 use crate::roles::{Role, RoleName, parse_record};
-use crate::{error_line, is_refusal};
 
 /// The delay before the first renewal. A program that exits sooner needs no renewal at all.
 const FIRST_RENEWAL_DELAY: Duration = Duration::from_secs(1);
-/// The delay between two attempts at a renewal.
-const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(3);
 /// The delays before each retry of a request for a new lease, in milliseconds. Gateways restart, and reject requests
 /// when they are overloaded.
 const RETRY_DELAYS_MS: [u64; 3] = [300, 1_000, 2_000];
@@ -130,17 +129,17 @@ impl Lease {
     /// Keeps the lease alive by renewing it after half of each TTL, and checks with the nodes at least every
     /// `check_interval` that access is still allowed. Returns only when the lease cannot continue, with the reason. The
     /// caller must then revoke it.
-    pub async fn keep_renewed(&mut self, mut rights: Rights, check_interval: Duration, log: impl Fn(&str)) -> Error {
-        let mut renew_at = Instant::now() + FIRST_RENEWAL_DELAY;
+    pub async fn keep_renewed(&mut self, rights: Rights, check_interval: Duration, log: impl Fn(&str)) -> Error {
+        let mut checks = Renewal::new(rights, Schedule::every(check_interval));
+        let (mut last_attempt, mut delay) = (Moment::now(), FIRST_RENEWAL_DELAY);
         let mut has_failed = false;
         loop {
-            rights
-                .changed(with_jitter(check_interval).min(renew_at.saturating_duration_since(Instant::now())))
-                .await;
-            if let Err(denial) = self.refresh_voucher().await {
+            checks.set_pause(with_jitter(check_interval).min(delay.saturating_sub(last_attempt.age())));
+            // After any other failure, the gateway decides how long the previous voucher counts.
+            if let Outcome::Denied(denial) = checks.next(self.refresh_voucher()).await {
                 return denial;
             }
-            if Instant::now() < renew_at {
+            if last_attempt.age() < delay {
                 continue;
             }
             let result = self.renew().await;
@@ -155,7 +154,8 @@ impl Lease {
                 _ => {}
             }
             has_failed = result.is_err();
-            renew_at = Instant::now() + with_jitter(RENEWAL_RETRY_DELAY.max(result.unwrap_or_default() / 2));
+            last_attempt = Moment::now();
+            delay = with_jitter(RETRY_PAUSE.max(result.unwrap_or_default() / 2));
         }
     }
 
@@ -169,21 +169,14 @@ impl Lease {
         Ok(Duration::from_secs(response.lease_duration.min(TTL_S_MAX)))
     }
 
-    /// Gets a new voucher, the nodes' proof that this client may use the role. While the nodes do not answer, the
-    /// previous voucher is kept.
+    /// Gets a new voucher, the nodes' proof that this client may use the role. After a failure, the previous voucher is
+    /// kept.
     async fn refresh_voucher(&mut self) -> Result<(), Error> {
         let purpose_len = self.purpose.floor_char_boundary(TEXT_BYTES_MAX - PURPOSE_TAGS_BYTES);
         let purpose = marked(self.purpose.get(..purpose_len).unwrap_or_default(), RENEWAL_MARK);
-        match timeout(
-            DEPENDENCY_TIMEOUT,
-            read_role_with_voucher(&self.client, &self.lease_id, &purpose),
-        )
-        .await
-        {
-            Ok(Ok(role_and_voucher)) => (self.role, self.voucher) = role_and_voucher,
-            Ok(Err(error)) if is_refusal(&error) => return Err(error),
-            Ok(Err(_)) | Err(_) => {}
-        }
+        let request = read_role_with_voucher(&self.client, &self.lease_id, &purpose);
+        let response = timeout(DEPENDENCY_TIMEOUT, request).await;
+        (self.role, self.voucher) = response.map_err(|_| Error::new(Code::Timeout, "no node answers"))??;
         Ok(())
     }
 
@@ -196,7 +189,7 @@ impl Lease {
             // Gateways or nodes may have changed since the last read.
             Err(error)
                 if matches!(error.code, Code::NoGateway | Code::BadSignature)
-                    && self.refresh_voucher().await.is_ok() =>
+                    && !self.refresh_voucher().await.is_err_and(|error| error.is_denial()) =>
             {
                 self.send_request(REVOKE_PATH, None).await
             }

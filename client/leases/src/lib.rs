@@ -12,16 +12,7 @@ pub mod request;
 pub mod roles;
 pub mod tls;
 
-use symbolon_client::{Code, Error};
-
-/// Returns whether the nodes denied the request, as opposed to being unreachable.
-#[must_use]
-pub fn is_refusal(error: &Error) -> bool {
-    matches!(
-        error.code,
-        Code::Denied | Code::ApprovalMissing | Code::UnknownKey | Code::NotFound
-    )
-}
+use symbolon_client::Error;
 
 /// Formats an error with its causes and the next step as one line.
 pub fn error_line(error: &Error) -> String {

@@ -1,6 +1,7 @@
 /** Checks the arguments of calls, for callers that have no type checker. No error quotes an argument. */
 
 import { UsageError } from "./errors.cjs";
+import { Secret } from "./secret.cjs";
 
 export function wrongType(name: string, value: unknown, expected: string): UsageError {
   const type = value === null ? "null" : typeof value;
@@ -17,6 +18,14 @@ export function texts(name: string, values: unknown): string[] {
   return values.map((value) => text(`each item of ${name}`, value));
 }
 
+export function toBytes(value: unknown): Uint8Array {
+  if (value instanceof Secret) return value.exposeBytes();
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
+  if (typeof value !== "string") throw wrongType("value", value, "a string, a Uint8Array or a Secret");
+  if (/\p{Surrogate}/u.test(value)) throw new UsageError("the value is not valid Unicode", "pass it as bytes");
+  return Buffer.from(value);
+}
+
 const SECONDS = ["a number of seconds", Number.isFinite] as const;
 const INTEGER = ["an integer", Number.isSafeInteger] as const;
 const STRING = ["a string", (value: unknown) => typeof value === "string"] as const;
@@ -30,13 +39,16 @@ const OPTIONS = {
   endpoint: STRING,
   fresh: BOOLEAN,
   identity: STRING,
+  offline: SECONDS,
   override: BOOLEAN,
   purpose: STRING,
   recursive: BOOLEAN,
   signal: ["an AbortSignal", (value: unknown) => value instanceof AbortSignal],
+  skipMissing: BOOLEAN,
   timeout: SECONDS,
   ttl: SECONDS,
   version: INTEGER,
+  versions: ["an array of integers", (value: unknown) => Array.isArray(value) && value.every(INTEGER[1])],
   wait: SECONDS,
 } as const;
 

@@ -1,6 +1,6 @@
 /** The calls that programs make. */
 
-import { checkOptions, text, texts, wrongType } from "./arguments.cjs";
+import { checkOptions, text, texts, toBytes, wrongType } from "./arguments.cjs";
 import { dispatcher, type Outcome } from "./calls.cjs";
 import { UsageError } from "./errors.cjs";
 import { checked, type Session, type Value } from "./native.cjs";
@@ -11,12 +11,14 @@ import { Secret, Token } from "./secret.cjs";
 export interface ClientOptions {
   context?: string;
   endpoint?: string;
-  /** The path of the identity file. */
+  /** The path of the identity file, or its text. */
   identity?: string;
   /** The time limit for each request to the nodes, in seconds. */
   timeout?: number;
   /** The folders whose values stay in memory. A read from there leaves no audit entry. */
   cache?: string[];
+  /** How many seconds those values outlast an outage of the cluster. */
+  offline?: number;
 }
 
 export interface CallOptions {
@@ -40,6 +42,11 @@ export interface GetOptions extends GetManyOptions {
   version?: number;
 }
 
+export interface GetExistingOptions extends GetManyOptions {
+  /** Leaves out the secrets that are deleted, expired or unknown, each with a warning. */
+  skipMissing: boolean;
+}
+
 export interface PutOptions extends AccessOptions {
   /** The version that must still be the latest, or 0 if the secret must not exist. */
   cas?: number;
@@ -57,6 +64,36 @@ export interface LoadEnvOptions extends AccessOptions {
   override?: boolean;
 }
 
+export interface LoadEnvFileOptions extends AccessOptions {
+  /** Whether to replace variables that are already set. The default is false. */
+  override?: boolean;
+}
+
+export interface UndeleteOptions extends AccessOptions {
+  /** The versions to restore. The default is all. */
+  versions?: number[];
+}
+
+/** What the nodes know about a secret, apart from its values. */
+export interface Metadata {
+  /** The number of the latest version. */
+  latest: number;
+  /** The entries that `setMetadata` has set. */
+  entries: Record<string, string>;
+}
+
+/** One version of a secret. It has no value. */
+export interface Version {
+  version: number;
+  state: "live" | "hidden" | "expired" | "destroyed";
+  created: Date;
+  expires: Date | undefined;
+  /** The name of the identity that wrote it. */
+  author: string;
+}
+
+type VersionFields = Omit<Version, "created" | "expires"> & { created_ms: number; expires_ms: number | null };
+
 const ACCESS = ["signal", "purpose", "wait"] as const;
 
 /** A client with its own settings. */
@@ -66,7 +103,7 @@ export class Client {
 
   /** Reads the settings, but does not connect yet. */
   constructor(options: ClientOptions = {}) {
-    checkOptions(options, ["context", "endpoint", "identity", "timeout", "cache"]);
+    checkOptions(options, ["context", "endpoint", "identity", "timeout", "cache", "offline"]);
     const config = JSON.stringify({ ...options, environment: process.env });
     this.#session = checked(() => dispatcher().scope.openSession(config));
     this.#hasCache = Boolean(options.cache?.length);
@@ -82,9 +119,11 @@ export class Client {
   }
 
   /** Reads several secrets concurrently, and returns them by path. It fails if one of them does. */
-  async getMany<Path extends string>(paths: readonly Path[], options: GetManyOptions = {}): Promise<Record<Path, Secret>> {
-    const secrets = await this.#read(texts("paths", paths), checkOptions(options, [...ACCESS, "fresh"]));
-    return Object.fromEntries(secrets.map((secret) => [secret.path, secret])) as Record<Path, Secret>;
+  getMany<Path extends string>(paths: readonly Path[], options: GetExistingOptions): Promise<Partial<Record<Path, Secret>>>;
+  getMany<Path extends string>(paths: readonly Path[], options?: GetManyOptions): Promise<Record<Path, Secret>>;
+  async getMany(paths: readonly string[], options: Partial<GetExistingOptions> = {}): Promise<Record<string, Secret>> {
+    const secrets = await this.#read(texts("paths", paths), checkOptions(options, [...ACCESS, "fresh", "skipMissing"]));
+    return Object.fromEntries(secrets.map((secret) => [secret.path, secret]));
   }
 
   /** Writes a new version, and returns its number. */
@@ -93,9 +132,39 @@ export class Client {
     return (await this.#call<number>("put", path, options, toBytes(value)))[0];
   }
 
-  /** Deletes all versions of a secret. `symbolon undelete` restores them. */
+  /** Deletes all versions of a secret. `undelete` restores them. */
   async delete(path: string, options: AccessOptions = {}): Promise<void> {
     await this.#call("delete", path, checkOptions(options, [...ACCESS]));
+  }
+
+  /** Restores deleted versions of a secret. */
+  async undelete(path: string, options: UndeleteOptions = {}): Promise<void> {
+    await this.#call("undelete", path, checkOptions(options, [...ACCESS, "versions"]));
+  }
+
+  /** Returns a secret's metadata. It reads no value. */
+  async metadata(path: string, options: CallOptions = {}): Promise<Metadata> {
+    const [{ latest, entries }] = await this.#call<Metadata>("metadata", path, checkOptions(options, ["signal"]));
+    return { latest, entries };
+  }
+
+  /** Sets these metadata entries, and removes those that are `null`. Metadata is not encrypted. */
+  async setMetadata(path: string, entries: Record<string, string | null>, options: AccessOptions = {}): Promise<void> {
+    if (Object.prototype.toString.call(entries) !== "[object Object]") throw wrongType("entries", entries, "an object");
+    for (const entry of Object.values(entries)) if (entry !== null) text("each entry", entry);
+    const fields = { ...checkOptions(options, [...ACCESS]), entries };
+    await this.#call("set_metadata", path, fields);
+  }
+
+  /** Returns a secret's versions, oldest first. It reads no value. */
+  async history(path: string, options: CallOptions = {}): Promise<Version[]> {
+    checkOptions(options, ["signal"]);
+    const [{ versions }] = await this.#call<{ versions: VersionFields[] }>("metadata", path, options);
+    return versions.map(({ created_ms, expires_ms, ...fields }) => ({
+      ...fields,
+      created: new Date(created_ms),
+      expires: expires_ms === null ? undefined : new Date(expires_ms),
+    }));
   }
 
   /** Returns the paths in a folder. Those of subfolders end with a slash. */
@@ -107,15 +176,21 @@ export class Client {
   async loadEnv(folder: string, options: LoadEnvOptions = {}): Promise<string[]> {
     const { override = true, ...access } = checkOptions(options, [...ACCESS, "override"]);
     const [paths] = await this.#call<Record<string, string>>("settable_variables", folder, { signal: access.signal });
-    const names = Object.keys(paths).filter((name) => override || process.env[name] === undefined);
-    const secrets = await this.#read(
-      names.map((name) => paths[name]!),
-      access,
-    );
-    // No variable is set unless all can be.
-    const values = secrets.map(toVariable);
-    names.forEach((name, position) => (process.env[name] = values[position]));
-    return names;
+    const isWanted = (name: string) => override || process.env[name] === undefined || isReference(process.env[name]);
+    const wanted = Object.entries(paths).filter(([name]) => isWanted(name));
+    const names = new Map(wanted.map(([name, path]) => [path, name]));
+    const secrets = await this.#read([...names.keys()], { ...access, skipMissing: true });
+    return setVariables(secrets.map((secret) => [names.get(secret.path)!, secret]));
+  }
+
+  /** Sets the variables of a .env file, in which `symbolon:PATH` stands for a secret, and returns their names. */
+  async loadEnvFile(file = ".env", options: LoadEnvFileOptions = {}): Promise<string[]> {
+    return this.#setResolved("load_env_file", file, checkOptions(options, [...ACCESS, "override"]));
+  }
+
+  /** Replaces each `symbolon:PATH` in `process.env` with that secret, and returns the names of those variables. */
+  async resolveEnv(options: AccessOptions = {}): Promise<string[]> {
+    return this.#setResolved("resolve_env", "", checkOptions(options, [...ACCESS]));
   }
 
   /** Gets a JWT that identifies this program to an audience. */
@@ -146,10 +221,17 @@ export class Client {
     this.close();
   }
 
-  async #read(paths: string[], options: GetOptions): Promise<Secret[]> {
-    const fields = { ...options, paths };
-    const [versions, values] = await this.#call<number[]>("get", "", fields);
-    return paths.map((path, position) => new Secret(path, versions[position], values[position]!));
+  async #read(paths: string[], options: GetOptions & Partial<GetExistingOptions>): Promise<Secret[]> {
+    const { skipMissing, ...rest } = options;
+    const fields = { ...rest, paths, skip_missing: skipMissing };
+    const [found, values] = await this.#call<[path: string, version: number][]>("get", "", fields);
+    return found.map(([path, version], position) => new Secret(path, version, values[position]!));
+  }
+
+  async #setResolved(operation: string, file: string, options: LoadEnvFileOptions): Promise<string[]> {
+    const fields = { ...options, environment: process.env };
+    const [names, values] = await this.#call<string[]>(operation, file, fields);
+    return setVariables(names.map((name, position) => [name, new Secret(name, undefined, values[position]!)]));
   }
 
   #call<T>(operation: string, target: string, options: CallOptions, value?: Uint8Array): Promise<Outcome<T>> {
@@ -159,18 +241,22 @@ export class Client {
   }
 }
 
-function toBytes(value: unknown): Uint8Array {
-  if (value instanceof Secret) return value.exposeBytes();
-  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
-  if (typeof value !== "string") throw wrongType("value", value, "a string, a Uint8Array or a Secret");
-  if (/\p{Surrogate}/u.test(value)) throw new UsageError("the value is not valid Unicode", "pass it as bytes");
-  return Buffer.from(value);
+/** Returns whether `value` is like `symbolon:prod/key`. `symbolon://` begins the address of a cluster. */
+function isReference(value: string | undefined): boolean {
+  return value !== undefined && value.startsWith("symbolon:") && !value.startsWith("symbolon://");
+}
+
+/** Sets all variables, or none if one of the values cannot be in the environment. Returns their names. */
+function setVariables(secrets: [name: string, secret: Secret][]): string[] {
+  const variables = Object.fromEntries(secrets.map(([name, secret]) => [name, toVariable(secret)]));
+  Object.assign(process.env, variables);
+  return Object.keys(variables);
 }
 
 function toVariable(secret: Secret): string {
   const value = secret.expose();
   if (value.includes("\0")) {
-    throw new UsageError(`${secret.path} has a zero byte, so it cannot be a variable`, "move it to another folder");
+    throw new UsageError(`${secret.path} has a zero byte, so it cannot be a variable`, "read it with get");
   }
   return value;
 }

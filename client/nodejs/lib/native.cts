@@ -14,9 +14,16 @@ export interface Session {
   close(): void;
 }
 
+export interface Fake {
+  install(): void;
+  uninstall(): void;
+  control(command: string, value?: Uint8Array): string;
+}
+
 export interface Scope {
   readonly socket: number;
   openSession(config: string): Session;
+  createFake(): Fake;
   start(session: Session, request: string, value?: Uint8Array): number;
   take(): [id: number, outcome: string, values: Value[]][];
   takeNotices(): string[];

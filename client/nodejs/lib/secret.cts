@@ -1,22 +1,27 @@
 /** Values that cannot be printed by accident. */
 
 import { UsageError } from "./errors.cjs";
-import type { Value } from "./native.cjs";
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+/** A value, or the holder of one. */
+export type SecretSource = string | Uint8Array | { expose(): Uint8Array };
 
 /** A value that stays outside JavaScript's memory until you expose it. Logs and JSON show only its path. */
 export class Secret {
   readonly path: string;
   /** The version that was read. Tokens and the credentials of leases have none. */
   readonly version: number | undefined;
-  readonly #value: Value;
+  readonly #value: { expose(): Uint8Array };
 
-  /** @internal */
-  constructor(path: string, version: number | undefined, value: Value) {
+  /** Creates a secret for a test. */
+  constructor(value: string | Uint8Array);
+  constructor(path: string, version: number | undefined, value: SecretSource);
+  constructor(...parts: [string | Uint8Array] | [string, number | undefined, SecretSource]) {
+    const [path, version, value] = parts.length === 1 ? ["test/secret", 1, parts[0]] : parts;
     this.path = path;
     this.version = version;
-    this.#value = value;
+    this.#value = typeof value === "string" || ArrayBuffer.isView(value) ? { expose: () => Buffer.from(value) } : value;
   }
 
   /** Returns the value as text. */
@@ -64,8 +69,8 @@ export class Token extends Secret {
   readonly subject: string;
   readonly expires: Date;
 
-  /** @internal */
-  constructor(audience: string, claims: { subject: string; expires: number }, value: Value) {
+  /** Creates a token for a test. `claims.expires` is in seconds since 1970. */
+  constructor(audience: string, claims: { subject: string; expires: number }, value: SecretSource) {
     super(`tokens/${audience}`, undefined, value);
     this.subject = claims.subject;
     this.expires = new Date(claims.expires * 1000);

@@ -52,6 +52,31 @@ impl Session {
     }
 }
 
+/// A cluster in memory, for tests.
+#[napi]
+pub struct Fake(host::Fake);
+
+#[napi]
+impl Fake {
+    /// Makes it answer all calls of its thread.
+    #[napi]
+    pub fn install(&self) {
+        self.0.install();
+    }
+
+    /// Undoes that.
+    #[napi]
+    pub fn uninstall(&self) {
+        self.0.uninstall();
+    }
+
+    /// Runs a command of the test, and returns its result as JSON.
+    #[napi]
+    pub fn control(&self, command: String, value: Option<&[u8]>) -> Result<String> {
+        self.0.control(&command, value.unwrap_or_default()).map_err(failure)
+    }
+}
+
 /// The calls, watches and leases of the main thread or of one worker. They end with it.
 #[napi]
 pub struct Scope {
@@ -69,6 +94,7 @@ impl Scope {
     pub fn new(env: &Env) -> Result<Self> {
         let (queue, socket) = host::Queue::new().map_err(failure)?;
         let scope = host::Scope::default();
+        scope.listen(&queue);
         env.add_env_cleanup_hook(scope.clone(), |scope| scope.close())?;
         Ok(Self {
             scope,
@@ -81,6 +107,12 @@ impl Scope {
     #[napi]
     pub fn open_session(&self, config: String) -> Result<Session> {
         self.scope.open_session(&config).map(Session).map_err(failure)
+    }
+
+    /// Creates a fake cluster.
+    #[napi]
+    pub fn create_fake(&self) -> Fake {
+        Fake(host::Fake::new(&self.scope))
     }
 
     /// Starts a call, and returns its id.

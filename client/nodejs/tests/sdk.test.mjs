@@ -12,6 +12,7 @@ import { Worker } from "node:worker_threads";
 
 import pg from "pg";
 import * as symbolon from "symbolon";
+import { FakeCluster } from "symbolon/testing";
 
 const { WORK, ROOT, ENDPOINT, DATABASE_ADMIN } = process.env;
 const ROUNDS = Number(process.env.ROUNDS);
@@ -241,4 +242,59 @@ test("Jest loads the package for each file, and exits", { skip: !process.env.LON
   const { stdout, stderr } = await execute(`${WORK}/node_modules/.bin/jest`, options);
   assert.match(stderr, /2 passed/);
   assert.doesNotMatch(stdout + stderr, /open handle/);
+});
+
+for (const kind of ["real", "fake"]) {
+  test(`a ${kind} cluster restores versions and keeps metadata, and loadEnv skips deleted secrets`, async (context) => {
+    const fake = new FakeCluster();
+    context.after(() => fake.uninstall());
+    if (kind === "fake") fake.install();
+    const path = "js/history/removed";
+    await symbolon.put("js/history/live", "value");
+    assert.deepEqual([await symbolon.put(path, "first"), await symbolon.put(path, "second", { ttl: 3600 })], [1, 2]);
+    await symbolon.delete(path);
+    await symbolon.undelete(path, { versions: [1] });
+    const [first, second] = await symbolon.history(path);
+    assert.deepEqual([first.state, first.expires, second.state], ["live", undefined, "hidden"]);
+    assert.ok(second.expires > second.created);
+    assert.deepEqual(await symbolon.loadEnv("js/history"), ["LIVE"]);
+    assert.deepEqual(await symbolon.getMany([path], { skipMissing: true }), {});
+    await symbolon.setMetadata(path, { owner: "ops", tier: "1" });
+    await symbolon.setMetadata(path, { tier: null });
+    assert.deepEqual(await symbolon.metadata(path), { latest: 2, entries: { owner: "ops" } });
+  });
+}
+
+test("a test constructs values and errors, and controls a fake cluster", async (context) => {
+  assert.deepEqual([new symbolon.Secret("é").expose(), new symbolon.NotFound().code], ["é", "SY0404"]);
+  const fake = new FakeCluster({ "prod/db": "fake" }).install();
+  context.after(() => fake.uninstall());
+  fake.addRole("main/orders", "postgresql://user:pass@localhost/shop");
+  assert.equal((await symbolon.lease("main/orders")).user, "user");
+  assert.equal((await symbolon.get("prod/db", { purpose: "why" })).expose(), "fake");
+  assert.deepEqual(fake.calls.at(-1), { operation: "get", path: "prod/db", purpose: "why" });
+  fake.fail("prod/", symbolon.Unavailable);
+  await assert.rejects(symbolon.get("prod/db"), symbolon.Unavailable);
+  fake.uninstall();
+  assert.equal((await symbolon.get("prod/db#username")).expose(), "shop");
+});
+
+test("references in a file and in the environment are resolved, with an identity in a variable", async () => {
+  writeFileSync("references.env", "PASSWORD=symbolon:prod/db#password\nURL=shop:${PASSWORD}@db\nKEPT=file");
+  const identity = readFileSync(`${WORK}/example`, "base64");
+  const env = { ...process.env, SYMBOLON_IDENTITY: identity, KEPT: "mine", OTHER: "symbolon:prod/stripe/key" };
+  const source = `await symbolon.loadEnvFile("references.env"); await symbolon.resolveEnv();
+    console.log(process.env.URL, process.env.KEPT, process.env.OTHER);`;
+  assert.equal((await runProgram(source, { env })).stdout, `shop:hunter2@db mine ${KEY}\n`);
+});
+
+test("the end of a lease is reported without another call", async (context) => {
+  const [name, identity] = await newAgent("--read leases/main/orders");
+  await new symbolon.Client({ identity }).lease("main/orders");
+  const warnings = [];
+  const record = (warning) => warnings.push(warning.message);
+  process.on("warning", record);
+  context.after(() => process.off("warning", record));
+  await shell(`symbolon agent suspend ${name}`);
+  await eventually(() => warnings.some((message) => message.includes("has ended")));
 });

@@ -64,6 +64,24 @@ impl Session {
 }
 
 #[pyclass(frozen)]
+struct Fake(host::Fake);
+
+#[pymethods]
+impl Fake {
+    fn install(&self) {
+        self.0.install();
+    }
+
+    fn uninstall(&self) {
+        self.0.uninstall();
+    }
+
+    fn control(&self, command: &str, value: &[u8]) -> PyResult<String> {
+        self.0.control(command, value).map_err(failure)
+    }
+}
+
+#[pyclass(frozen)]
 #[derive(Default)]
 struct Scope {
     scope: host::Scope,
@@ -79,6 +97,10 @@ impl Scope {
 
     fn open_session(&self, config: &str) -> PyResult<Session> {
         self.scope.open_session(config).map(Session).map_err(failure)
+    }
+
+    fn create_fake(&self) -> Fake {
+        Fake(host::Fake::new(&self.scope))
     }
 
     fn start(&self, session: &Session, queue: &Queue, request: &str, value: &[u8]) -> PyResult<u32> {
@@ -117,5 +139,5 @@ impl Scope {
 #[pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]
-    use super::{Failure, Queue, Scope, Session, Value};
+    use super::{Failure, Fake, Queue, Scope, Session, Value};
 }

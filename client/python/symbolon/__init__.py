@@ -10,7 +10,7 @@ Importing this package connects to nothing; the first call does. `symbolon.aio` 
 from . import aio
 from ._client import Client, on_default_client
 from ._resources import Lease, Watch
-from ._values import Change, Secret, Token
+from ._values import Change, Metadata, Secret, Token, Version
 from .errors import (
     ApprovalPending,
     ConfigurationError,
@@ -36,6 +36,7 @@ __all__ = [
     "Denied",
     "Lease",
     "LoginNeeded",
+    "Metadata",
     "NotFound",
     "OutcomeUnknown",
     "Secret",
@@ -45,15 +46,22 @@ __all__ = [
     "Unavailable",
     "UsageError",
     "VerificationFailed",
+    "Version",
     "Watch",
     "aio",
     "delete",
     "get",
     "get_many",
+    "history",
     "lease",
     "load_env",
+    "load_env_file",
+    "metadata",
     "put",
+    "resolve_env",
+    "set_metadata",
     "token",
+    "undelete",
     "variables",
     "watch",
 ]
@@ -62,9 +70,15 @@ get = on_default_client(Client, Client.get)
 get_many = on_default_client(Client, Client.get_many)
 put = on_default_client(Client, Client.put)
 delete = on_default_client(Client, Client.delete)
+undelete = on_default_client(Client, Client.undelete)
+metadata = on_default_client(Client, Client.metadata)
+set_metadata = on_default_client(Client, Client.set_metadata)
+history = on_default_client(Client, Client.history)
 list = on_default_client(Client, Client.list)
 variables = on_default_client(Client, Client.variables)
 load_env = on_default_client(Client, Client.load_env)
+load_env_file = on_default_client(Client, Client.load_env_file)
+resolve_env = on_default_client(Client, Client.resolve_env)
 token = on_default_client(Client, Client.token)
 watch = on_default_client(Client, Client.watch)
 lease = on_default_client(Client, Client.lease)

@@ -14,6 +14,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cache
 from typing import Any, Generic, TypeVar
 
 from . import _native
@@ -23,6 +24,9 @@ T = TypeVar("T")
 
 # How often a waiting call checks that it is still in its own process. With gevent, a fork copies waiting calls.
 _FORK_CHECK_SECONDS = 1
+
+# How often notices are logged while no call is waiting.
+_NOTICE_SECONDS = 1
 
 scope = _native.Scope()
 _logger = logging.getLogger("symbolon")
@@ -66,6 +70,21 @@ def inherited(subject: str) -> SymbolonError:
 def _log_notices() -> None:
     for notice in scope.take_notices():
         _logger.warning("symbolon: %s", notice)
+
+
+def log_notices_between_calls() -> None:
+    """Starts a thread that logs what happens to leases and caches, unless this process has one."""
+    _start_notice_thread(os.getpid())
+
+
+@cache
+def _start_notice_thread(process: int) -> None:
+    def keep_logging() -> None:
+        # Tests often replace `time.sleep`. With gevent, a fork copies this loop.
+        while not threading.Event().wait(_NOTICE_SECONDS) and os.getpid() == process:
+            _log_notices()
+
+    threading.Thread(target=keep_logging, name="symbolon-notices", daemon=True).start()
 
 
 def _take(queue: _native.Queue, socket: int) -> list[tuple[int, str, list[_native.Value]]]:

@@ -1,16 +1,17 @@
 """The blocking client, and the default one behind the package's functions."""
 
 import builtins
+import inspect
 import os
-from collections.abc import Callable, Iterable
-from functools import cache
-from typing import Concatenate, ParamSpec, TypeVar
+from collections.abc import Callable, Iterable, Mapping
+from functools import cache, cached_property
+from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 
 from . import _native, _requests
 from ._calls import Call, run
 from ._requests import Duration
 from ._resources import Lease, Watch
-from ._values import Secret, Token
+from ._values import Metadata, Secret, Token, Version
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -28,10 +29,20 @@ class ClientBase:
         identity: str | os.PathLike[str] | None = None,
         timeout: Duration | None = None,
         cache: Iterable[str] = (),
+        offline: Duration | None = None,
     ) -> None:
-        """Reads the settings, but does not connect yet. `cache` names the folders whose values stay in memory."""
-        self._session = _requests.open_session(context, endpoint, identity, timeout, cache)
+        """Reads the settings, but does not connect yet.
+
+        `identity` is the path of an identity file, or its text. `cache` names the folders whose values stay in memory,
+        and `offline` is how long those outlast an outage.
+        """
+        self._session = _requests.open_session(context, endpoint, identity, timeout, cache, offline)
         self._has_cache = bool(cache)
+
+    @cached_property
+    def _session(self) -> _native.Session:
+        """The session of a default client. It is opened late, so that a call that a test has patched needs none."""
+        return _default_session()
 
     def close(self) -> None:
         """Disconnects once the open calls, watches and leases have finished. A later call connects again."""
@@ -46,18 +57,21 @@ def _default_session() -> _native.Session:
 def on_default_client(kind: type[C], method: Callable[Concatenate[C, P], T]) -> Callable[P, T]:
     """Turns a method into a function that uses the default settings. Those are read at the first call."""
 
-    @cache
-    def default_client() -> C:
-        client = kind.__new__(kind)
-        client._session, client._has_cache = _default_session(), False
-        return client
+    client = kind.__new__(kind)
+    client._has_cache = False
 
-    def function(*arguments: P.args, **options: P.kwargs) -> T:
-        return method(default_client(), *arguments, **options)
+    # The method is looked up for each call, because a test may have patched it.
+    def call(*arguments: P.args, **options: P.kwargs) -> Any:
+        return getattr(client, method.__name__)(*arguments, **options)
 
+    async def call_async(*arguments: P.args, **options: P.kwargs) -> Any:
+        return await call(*arguments, **options)
+
+    function: Any = call_async if inspect.iscoroutinefunction(method) else call
     function.__name__ = function.__qualname__ = method.__name__
     function.__doc__ = method.__doc__
-    return function
+    function.__signature__ = inspect.signature(getattr(client, method.__name__))
+    return cast(Callable[P, T], function)
 
 
 class Client(ClientBase):
@@ -86,10 +100,19 @@ class Client(ClientBase):
         return run(self._session, _requests.get(path, version, purpose, wait, fresh))
 
     def get_many(
-        self, paths: Iterable[str], *, purpose: str = "", wait: Duration | None = None, fresh: bool = False
+        self,
+        paths: Iterable[str],
+        *,
+        purpose: str = "",
+        wait: Duration | None = None,
+        fresh: bool = False,
+        skip_missing: bool = False,
     ) -> dict[str, Secret]:
-        """Reads several secrets concurrently, and returns them by path. It fails if one of them does."""
-        return run(self._session, _requests.get_many(paths, purpose, wait, fresh))
+        """Reads several secrets concurrently, and returns them by path. It fails if one of them does.
+
+        `skip_missing` leaves out those that are deleted, expired or unknown, each with a warning.
+        """
+        return run(self._session, _requests.get_many(paths, purpose, wait, fresh, skip_missing))
 
     def put(
         self,
@@ -105,8 +128,28 @@ class Client(ClientBase):
         return run(self._session, _requests.put(path, value, cas, ttl, purpose, wait))
 
     def delete(self, path: str, *, purpose: str = "", wait: Duration | None = None) -> None:
-        """Deletes all versions of a secret. `symbolon undelete` restores them."""
+        """Deletes all versions of a secret. `undelete` restores them."""
         run(self._session, _requests.delete(path, purpose, wait))
+
+    def undelete(
+        self, path: str, versions: Iterable[int] = (), *, purpose: str = "", wait: Duration | None = None
+    ) -> None:
+        """Restores these deleted versions of a secret, or by default all."""
+        run(self._session, _requests.undelete(path, versions, purpose, wait))
+
+    def metadata(self, path: str) -> Metadata:
+        """Returns a secret's metadata. It reads no value."""
+        return run(self._session, _requests.metadata(path))
+
+    def set_metadata(
+        self, path: str, entries: Mapping[str, str | None], *, purpose: str = "", wait: Duration | None = None
+    ) -> None:
+        """Sets these metadata entries, and removes those that are `None`. Metadata is not encrypted."""
+        run(self._session, _requests.set_metadata(path, entries, purpose, wait))
+
+    def history(self, path: str) -> builtins.list[Version]:
+        """Returns a secret's versions, oldest first. It reads no value."""
+        return run(self._session, _requests.history(path))
 
     def list(self, folder: str = "", *, recursive: bool = False) -> builtins.list[str]:
         """Returns the paths in a folder; those of subfolders end with a slash. `recursive` lists their secrets."""
@@ -122,7 +165,24 @@ class Client(ClientBase):
         """Sets a variable in `os.environ` for each secret in a folder, and returns their names."""
         paths = run(self._session, _requests.settable_variables(folder))
         paths = _requests.missing_variables(paths, override)
-        return _requests.set_variables(paths, self.get_many(paths.values(), purpose=purpose, wait=wait))
+        secrets = self.get_many(paths.values(), purpose=purpose, wait=wait, skip_missing=True)
+        return _requests.set_folder_variables(paths, secrets)
+
+    def load_env_file(
+        self,
+        file: str | os.PathLike[str] = ".env",
+        *,
+        override: bool = False,
+        purpose: str = "",
+        wait: Duration | None = None,
+    ) -> builtins.list[str]:
+        """Sets the variables of a .env file, in which `symbolon:PATH` stands for a secret, and returns their names."""
+        call = _requests.read_env_file(file, override, purpose, wait)
+        return _requests.set_variables(run(self._session, call))
+
+    def resolve_env(self, *, purpose: str = "", wait: Duration | None = None) -> builtins.list[str]:
+        """Replaces each `symbolon:PATH` in `os.environ` with that secret, and returns the names of those variables."""
+        return _requests.set_variables(run(self._session, _requests.resolve(os.environ, purpose, wait)))
 
     def token(self, audience: str, *, purpose: str = "", wait: Duration | None = None) -> Token:
         """Gets a JWT that identifies this program to an audience."""

@@ -8,8 +8,8 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 from . import _native
-from ._calls import Call, checked, scope
-from ._values import Secret, Token
+from ._calls import Call, checked, log_notices_between_calls, scope
+from ._values import Metadata, Secret, Token, Version
 from .errors import UsageError
 
 #: A time, as a number of seconds or as a `timedelta`.
@@ -52,20 +52,39 @@ def _is_unicode(value: str) -> bool:
     return value.isascii() or not any("\ud800" <= character <= "\udfff" for character in value)
 
 
+def _environment() -> dict[str, str]:
+    return {name: value for name, value in os.environ.items() if _is_unicode(name + value)}
+
+
+def _time(milliseconds: int) -> datetime:
+    latest = datetime.max.replace(microsecond=0, tzinfo=timezone.utc)
+    return datetime.fromtimestamp(min(milliseconds / 1000, latest.timestamp()), timezone.utc)
+
+
+def is_reference(value: object) -> bool:
+    """Returns whether `value` is like `symbolon:prod/key`. `symbolon://` begins the address of a cluster."""
+    return isinstance(value, str) and value.startswith("symbolon:") and not value.startswith("symbolon://")
+
+
 def open_session(
     context: str | None,
     endpoint: str | None,
     identity: str | os.PathLike[str] | None,
     timeout: Duration | None,
     cache: Iterable[str],
+    offline: Duration | None,
 ) -> _native.Session:
     identity = os.fspath(identity) if isinstance(identity, os.PathLike) else identity
     settings = {"context": context, "endpoint": endpoint, "identity": identity}
     config: dict[str, Any] = {name: text(name, value) for name, value in settings.items() if value is not None}
     config["timeout"] = _seconds("timeout", timeout)
     config["cache"] = _texts("cache", cache)
-    config["environment"] = {name: value for name, value in os.environ.items() if _is_unicode(name + value)}
-    return checked(scope.open_session, json.dumps(config))
+    config["offline"] = _seconds("offline", offline)
+    config["environment"] = _environment()
+    session = checked(scope.open_session, json.dumps(config))
+    if config["offline"]:
+        log_notices_between_calls()
+    return session
 
 
 def request(operation: str, target: object, purpose: object = "", wait: object = None) -> dict[str, Any]:
@@ -92,21 +111,20 @@ def cached(session: _native.Session, path: str, purpose: str) -> Secret | None:
 
 def get(path: str, version: int | None, purpose: str, wait: Duration | None, fresh: bool) -> Call[Secret]:
     fields = {"paths": [text("path", path)], "version": _integer("version", version), "fresh": bool(fresh)}
-    return Call(request("get", "", purpose, wait) | fields, lambda versions, values: Secret(path, *versions, *values))
+    return Call(request("get", "", purpose, wait) | fields, lambda found, values: Secret(path, found[0][1], values[0]))
 
 
-def get_many(paths: Iterable[str], purpose: str, wait: Duration | None, fresh: bool) -> Call[dict[str, Secret]]:
-    names = _texts("paths", paths)
+def get_many(
+    paths: Iterable[str], purpose: str, wait: Duration | None, fresh: bool, skip_missing: bool
+) -> Call[dict[str, Secret]]:
+    def convert(found: list[tuple[str, int]], values: list[_native.Value]) -> dict[str, Secret]:
+        return {path: Secret(path, version, value) for (path, version), value in zip(found, values, strict=True)}
 
-    def convert(versions: list[int], values: list[_native.Value]) -> dict[str, Secret]:
-        return {secret.path: secret for secret in map(Secret, names, versions, values)}
-
-    return Call(request("get", "", purpose, wait) | {"paths": names, "fresh": bool(fresh)}, convert)
+    fields = {"paths": _texts("paths", paths), "fresh": bool(fresh), "skip_missing": bool(skip_missing)}
+    return Call(request("get", "", purpose, wait) | fields, convert)
 
 
-def put(
-    path: str, value: object, cas: int | None, ttl: Duration | None, purpose: str, wait: Duration | None
-) -> Call[int]:
+def value_bytes(value: object) -> bytes:
     if isinstance(value, Secret):
         value = value.expose_bytes()
     elif isinstance(value, str):
@@ -115,12 +133,46 @@ def put(
         value = value.encode()
     if not isinstance(value, bytes | bytearray | memoryview):
         raise _wrong_type("value", value, "a str, bytes or a Secret")
+    return bytes(value)
+
+
+def put(
+    path: str, value: object, cas: int | None, ttl: Duration | None, purpose: str, wait: Duration | None
+) -> Call[int]:
     fields = {"cas": _integer("cas", cas), "ttl": _seconds("ttl", ttl)}
-    return Call(request("put", path, purpose, wait) | fields, _plain, bytes(value))
+    return Call(request("put", path, purpose, wait) | fields, _plain, value_bytes(value))
 
 
 def delete(path: str, purpose: str, wait: Duration | None) -> Call[None]:
     return Call(request("delete", path, purpose, wait), _plain)
+
+
+def undelete(path: str, versions: Iterable[int], purpose: str, wait: Duration | None) -> Call[None]:
+    if not isinstance(versions, Iterable):
+        raise _wrong_type("versions", versions, "a list of int")
+    numbers = [_integer("each item of versions", version) for version in versions]
+    return Call(request("undelete", path, purpose, wait) | {"versions": numbers}, _plain)
+
+
+def metadata(path: str) -> Call[Metadata]:
+    return Call(request("metadata", path), lambda fields, _: Metadata(fields["latest"], fields["entries"]))
+
+
+def history(path: str) -> Call[list[Version]]:
+    def to_version(fields: dict[str, Any]) -> Version:
+        expires = None if fields["expires_ms"] is None else _time(fields["expires_ms"])
+        return Version(fields["version"], fields["state"], _time(fields["created_ms"]), expires, fields["author"])
+
+    return Call(request("metadata", path), lambda fields, _: list(map(to_version, fields["versions"])))
+
+
+def set_metadata(path: str, entries: Mapping[str, str | None], purpose: str, wait: Duration | None) -> Call[None]:
+    if not isinstance(entries, Mapping):
+        raise _wrong_type("entries", entries, "a dict")
+    texts = {
+        text("each key", key): None if value is None else text("each entry", value) for key, value in entries.items()
+    }
+    return Call(request("set_metadata", path, purpose, wait) | {"entries": texts}, _plain)
 
 
 def list_paths(folder: str, recursive: bool) -> Call[list[str]]:
@@ -142,16 +194,39 @@ def token(audience: str, purpose: str, wait: Duration | None) -> Call[Token]:
     return Call(request("token", audience, purpose, wait), convert)
 
 
+def resolve(variables: Mapping[str, str], purpose: str, wait: Duration | None) -> Call[dict[str, Secret]]:
+    """Reads the secret for each of the `variables` that is a reference."""
+    references = {name: value for name, value in variables.items() if is_reference(value)}
+    return Call(request("resolve_env", "", purpose, wait) | {"environment": references}, _by_variable)
+
+
+def read_env_file(
+    file: str | os.PathLike[str], override: bool, purpose: str, wait: Duration | None
+) -> Call[dict[str, Secret]]:
+    path = os.fspath(file) if isinstance(file, os.PathLike) else file
+    fields = {"environment": _environment(), "override": bool(override)}
+    return Call(request("load_env_file", path, purpose, wait) | fields, _by_variable)
+
+
+def _by_variable(names: list[str], values: list[_native.Value]) -> dict[str, Secret]:
+    return {name: Secret(name, None, value) for name, value in zip(names, values, strict=True)}
+
+
 def missing_variables(paths: dict[str, str], override: bool) -> dict[str, str]:
     """Returns the entries of `paths` whose variables `load_env` should set."""
-    return {name: path for name, path in paths.items() if override or name not in os.environ}
+    kept = set() if override else {name for name, value in os.environ.items() if not is_reference(value)}
+    return {name: path for name, path in paths.items() if name not in kept}
 
 
-def set_variables(paths: Mapping[str, str], secrets: Mapping[str, Secret]) -> list[str]:
+def set_folder_variables(paths: Mapping[str, str], secrets: Mapping[str, Secret]) -> list[str]:
+    return set_variables({name: secrets[path] for name, path in paths.items() if path in secrets})
+
+
+def set_variables(secrets: Mapping[str, Secret]) -> list[str]:
     """Sets all variables, or none if one of the values cannot be in the environment."""
-    values = {name: secrets[path].expose_bytes() for name, path in paths.items()}
+    values = {name: secret.expose_bytes() for name, secret in secrets.items()}
     for name in values:
         if b"\0" in values[name]:
-            raise UsageError(f"{paths[name]} has a zero byte, so it cannot be a variable", "move it to another folder")
+            raise UsageError(f"{secrets[name].path} has a zero byte, so it cannot be a variable", "read it with get")
     os.environb.update({name.encode(): value for name, value in values.items()})
-    return list(paths)
+    return list(secrets)

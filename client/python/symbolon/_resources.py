@@ -7,7 +7,7 @@ import weakref
 from typing import Any
 
 from . import _native
-from ._calls import Call, checked, inherited, run, run_async, scope
+from ._calls import Call, checked, inherited, log_notices_between_calls, run, run_async, scope
 from ._requests import text
 from ._values import Change, Secret
 from .errors import SymbolonError, _from_description
@@ -91,6 +91,7 @@ class _LeaseBase:
         self.database: str = fields["database"]
         #: The file with the CA certificates that verify the database, if that uses TLS.
         self.ca_file: str | None = fields["caFile"]
+        log_notices_between_calls()
 
     def url(self, scheme: str | None = None) -> Secret:
         """Returns the credentials and the address as a URL. SQLAlchemy needs a scheme such as `postgresql+psycopg`."""

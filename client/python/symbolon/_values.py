@@ -1,24 +1,69 @@
 """The results of calls."""
 
 import json
+import secrets
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, NoReturn
+from typing import Any, NoReturn, Protocol, overload
 
-from . import _native
 from .errors import UsageError
 
 
+class _Value(Protocol):
+    def expose(self) -> bytes: ...
+
+
+class _TestValue:
+    """The value of a secret that a test has constructed."""
+
+    def __init__(self, value: str | bytes) -> None:
+        self._bytes = value.encode() if isinstance(value, str) else value
+
+    def expose(self) -> bytes:
+        return self._bytes
+
+
+class _Label(str):
+    """What `str` makes of a secret. It can be printed and logged, but not encoded as a key or a password would be."""
+
+    __slots__ = ()
+
+    def __str__(self) -> str:
+        return self
+
+    def encode(self, encoding: str = "utf-8", errors: str = "strict") -> NoReturn:
+        raise UsageError(f"{self} is only the label of a secret", "call expose() to get its value")
+
+    def __reduce__(self) -> tuple[type[str], tuple[str]]:
+        return str, (str.__str__(self),)
+
+
 class Secret:
-    """A value that cannot be printed by accident. It stays outside Python's memory until you expose it."""
+    """A value that cannot be printed by accident. It stays outside Python's memory until you expose it.
+
+    A test can construct one: `Secret("value")`, or `Secret("prod/key", 1, "value")`.
+    """
 
     __slots__ = ("_value", "path", "version")
 
-    def __init__(self, path: str, version: int | None, value: _native.Value) -> None:
-        self.path = path
+    @overload
+    def __init__(self, value: str | bytes, /) -> None: ...
+
+    @overload
+    def __init__(self, path: str, version: int | None, value: str | bytes | _Value) -> None: ...
+
+    @overload
+    def __init__(self, *, path: str = ..., version: int | None = ..., value: str | bytes) -> None: ...
+
+    def __init__(self, path: Any = None, version: int | None = 1, value: Any = None) -> None:
+        if value is None:
+            path, value = None, path
+        if value is None:
+            raise UsageError("a Secret needs a value", 'write Secret("value")')
+        self.path: str = path or "test/secret"
         #: The version that was read. Tokens and the credentials of leases have none.
         self.version = version
-        self._value = value
+        self._value: _Value = _TestValue(value) if isinstance(value, str | bytes) else value
 
     def expose(self) -> str:
         """Returns the value as text."""
@@ -45,6 +90,10 @@ class Secret:
         version = "" if self.version is None else f" v{self.version}"
         return f"<{type(self).__name__} {self.path}{version}>"
 
+    def __str__(self) -> str:
+        # A library that copies the label, and then signs with it, must not get a key that others can guess.
+        return _Label(f"{repr(self)[:-1]} #{secrets.token_urlsafe(16)}>")
+
     def _refuse(self, *_: object) -> NoReturn:
         # A placeholder that is sent in place of a key would fail far from its cause.
         raise UsageError(f"{self!r} cannot become part of a string, or be pickled", "call expose() to get its value")
@@ -63,7 +112,7 @@ class Token(Secret):
 
     __slots__ = ("expires", "subject")
 
-    def __init__(self, audience: str, subject: str, expires: datetime, value: _native.Value) -> None:
+    def __init__(self, audience: str, subject: str, expires: datetime, value: str | bytes | _Value) -> None:
         super().__init__(f"tokens/{audience}", None, value)
         self.subject = subject
         self.expires = expires
@@ -79,3 +128,26 @@ class Change:
     versions: list[int]
     #: The change's position in the cluster's log.
     index: int
+
+
+@dataclass(frozen=True)
+class Version:
+    """One version of a secret. It has no value."""
+
+    version: int
+    #: `live`, `hidden`, `expired` or `destroyed`.
+    state: str
+    created: datetime
+    expires: datetime | None
+    #: The name of the identity that wrote it.
+    author: str
+
+
+@dataclass(frozen=True)
+class Metadata:
+    """What the nodes know about a secret, apart from its values."""
+
+    #: The number of the latest version.
+    latest: int
+    #: The entries that `set_metadata` has set.
+    entries: dict[str, str]

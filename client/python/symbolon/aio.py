@@ -1,7 +1,8 @@
 """The same calls for asyncio. Cancelling a task cancels its call, but a cancelled write may still be applied."""
 
 import builtins
-from collections.abc import AsyncIterator, Generator, Iterable
+import os
+from collections.abc import AsyncIterator, Generator, Iterable, Mapping
 from typing import Any, Generic, TypeVar
 
 from . import _native, _requests
@@ -10,7 +11,7 @@ from ._client import ClientBase, on_default_client
 from ._requests import Duration
 from ._resources import AsyncLease as Lease
 from ._resources import AsyncWatch as Watch
-from ._values import Change, Secret, Token
+from ._values import Change, Metadata, Secret, Token, Version
 
 # `list` is left out, so that `import *` does not replace the built-in one.
 __all__ = [
@@ -20,10 +21,16 @@ __all__ = [
     "delete",
     "get",
     "get_many",
+    "history",
     "lease",
     "load_env",
+    "load_env_file",
+    "metadata",
     "put",
+    "resolve_env",
+    "set_metadata",
     "token",
+    "undelete",
     "variables",
     "watch",
 ]
@@ -84,10 +91,19 @@ class Client(ClientBase):
         return await run_async(self._session, _requests.get(path, version, purpose, wait, fresh))
 
     async def get_many(
-        self, paths: Iterable[str], *, purpose: str = "", wait: Duration | None = None, fresh: bool = False
+        self,
+        paths: Iterable[str],
+        *,
+        purpose: str = "",
+        wait: Duration | None = None,
+        fresh: bool = False,
+        skip_missing: bool = False,
     ) -> dict[str, Secret]:
-        """Reads several secrets concurrently, and returns them by path. It fails if one of them does."""
-        return await run_async(self._session, _requests.get_many(paths, purpose, wait, fresh))
+        """Reads several secrets concurrently, and returns them by path. It fails if one of them does.
+
+        `skip_missing` leaves out those that are deleted, expired or unknown, each with a warning.
+        """
+        return await run_async(self._session, _requests.get_many(paths, purpose, wait, fresh, skip_missing))
 
     async def put(
         self,
@@ -103,8 +119,28 @@ class Client(ClientBase):
         return await run_async(self._session, _requests.put(path, value, cas, ttl, purpose, wait))
 
     async def delete(self, path: str, *, purpose: str = "", wait: Duration | None = None) -> None:
-        """Deletes all versions of a secret. `symbolon undelete` restores them."""
+        """Deletes all versions of a secret. `undelete` restores them."""
         await run_async(self._session, _requests.delete(path, purpose, wait))
+
+    async def undelete(
+        self, path: str, versions: Iterable[int] = (), *, purpose: str = "", wait: Duration | None = None
+    ) -> None:
+        """Restores these deleted versions of a secret, or by default all."""
+        await run_async(self._session, _requests.undelete(path, versions, purpose, wait))
+
+    async def metadata(self, path: str) -> Metadata:
+        """Returns a secret's metadata. It reads no value."""
+        return await run_async(self._session, _requests.metadata(path))
+
+    async def set_metadata(
+        self, path: str, entries: Mapping[str, str | None], *, purpose: str = "", wait: Duration | None = None
+    ) -> None:
+        """Sets these metadata entries, and removes those that are `None`. Metadata is not encrypted."""
+        await run_async(self._session, _requests.set_metadata(path, entries, purpose, wait))
+
+    async def history(self, path: str) -> builtins.list[Version]:
+        """Returns a secret's versions, oldest first. It reads no value."""
+        return await run_async(self._session, _requests.history(path))
 
     async def list(self, folder: str = "", *, recursive: bool = False) -> builtins.list[str]:
         """Returns the paths in a folder; those of subfolders end with a slash. `recursive` lists their secrets."""
@@ -120,7 +156,24 @@ class Client(ClientBase):
         """Sets a variable in `os.environ` for each secret in a folder, and returns their names."""
         paths = await run_async(self._session, _requests.settable_variables(folder))
         paths = _requests.missing_variables(paths, override)
-        return _requests.set_variables(paths, await self.get_many(paths.values(), purpose=purpose, wait=wait))
+        secrets = await self.get_many(paths.values(), purpose=purpose, wait=wait, skip_missing=True)
+        return _requests.set_folder_variables(paths, secrets)
+
+    async def load_env_file(
+        self,
+        file: str | os.PathLike[str] = ".env",
+        *,
+        override: bool = False,
+        purpose: str = "",
+        wait: Duration | None = None,
+    ) -> builtins.list[str]:
+        """Sets the variables of a .env file, in which `symbolon:PATH` stands for a secret, and returns their names."""
+        call = _requests.read_env_file(file, override, purpose, wait)
+        return _requests.set_variables(await run_async(self._session, call))
+
+    async def resolve_env(self, *, purpose: str = "", wait: Duration | None = None) -> builtins.list[str]:
+        """Replaces each `symbolon:PATH` in `os.environ` with that secret, and returns the names of those variables."""
+        return _requests.set_variables(await run_async(self._session, _requests.resolve(os.environ, purpose, wait)))
 
     async def token(self, audience: str, *, purpose: str = "", wait: Duration | None = None) -> Token:
         """Gets a JWT that identifies this program to an audience."""
@@ -142,9 +195,15 @@ get = on_default_client(Client, Client.get)
 get_many = on_default_client(Client, Client.get_many)
 put = on_default_client(Client, Client.put)
 delete = on_default_client(Client, Client.delete)
+undelete = on_default_client(Client, Client.undelete)
+metadata = on_default_client(Client, Client.metadata)
+set_metadata = on_default_client(Client, Client.set_metadata)
+history = on_default_client(Client, Client.history)
 list = on_default_client(Client, Client.list)
 variables = on_default_client(Client, Client.variables)
 load_env = on_default_client(Client, Client.load_env)
+load_env_file = on_default_client(Client, Client.load_env_file)
+resolve_env = on_default_client(Client, Client.resolve_env)
 token = on_default_client(Client, Client.token)
 watch = on_default_client(Client, Client.watch)
 lease = on_default_client(Client, Client.lease)

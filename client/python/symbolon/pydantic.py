@@ -3,9 +3,64 @@
 import logging
 from typing import Any, ClassVar
 
+from pydantic.fields import FieldInfo
 from pydantic_settings import BaseSettings, EnvSettingsSource, PydanticBaseSettingsSource, SettingsConfigDict
 
 import symbolon
+
+from . import _requests
+from ._calls import run
+from ._client import _default_session
+
+
+def _resolve(values: dict[str, Any], client: symbolon.Client | None) -> dict[str, Any]:
+    """Returns `values`, in which each `symbolon:PATH` is replaced with that secret."""
+    references = {name: value for name, value in values.items() if _requests.is_reference(value)}
+    if not references:
+        return values
+    secrets = run(client._session if client else _default_session(), _requests.resolve(references, "", None))
+    return values | {name: secret.expose() for name, secret in secrets.items()}
+
+
+class _References(PydanticBaseSettingsSource):
+    """Passes on the variables of another source, but resolves the references among those that the settings need."""
+
+    def __init__(self, source: EnvSettingsSource, client: symbolon.Client | None) -> None:
+        super().__init__(source.settings_cls)
+        self._source = source
+        self._client = client
+        # pydantic keeps each source's result under this name.
+        self.__name__ = type(source).__name__
+
+    def get_field_value(self, field: FieldInfo, field_name: str) -> tuple[Any, str, bool]:
+        return self._source.get_field_value(field, field_name)
+
+    def __call__(self) -> dict[str, Any]:
+        source, variables = self._source, self._source.env_vars
+        names = _missing_names(source, self.current_state)
+        needed = {name: value for name, value in variables.items() if _is_needed(source, name, names)}
+        source.env_vars = dict(variables) | _resolve(needed, self._client)
+        try:
+            return source()
+        finally:
+            source.env_vars = variables
+
+
+def _missing_names(source: EnvSettingsSource, state: dict[str, Any]) -> set[str]:
+    """Returns the variables of the fields that the earlier sources have not filled in `state`."""
+    names: set[str] = set()
+    for field_name, field in source.settings_cls.model_fields.items():
+        spellings = source._extract_field_info(field, field_name)
+        # A dictionary may be one part of a nested model.
+        if all(isinstance(state.get(key, {}), dict) for key, _, _ in spellings):
+            names.update(variable for _, variable, _ in spellings)
+    return names
+
+
+def _is_needed(source: EnvSettingsSource, variable: str, names: set[str]) -> bool:
+    """Returns whether `variable` is one of `names`, or a nested field of one."""
+    delimiter = source.env_nested_delimiter
+    return variable in names or any(variable.startswith(f"{name}{delimiter}") for name in names if delimiter)
 
 
 class Source(EnvSettingsSource):
@@ -20,16 +75,15 @@ class Source(EnvSettingsSource):
         return {}
 
     def __call__(self) -> dict[str, Any]:
-        names = self._missing_names()
+        names = _missing_names(self, self.current_state)
         if not names:
             return {}
         client = self._client or symbolon
         paths = {self._apply_case_sensitive(name): path for name, path in client.variables(self._folder).items()}
         self._warn_about_similar_names(names, paths)
-        nested = tuple(f"{name}{self.env_nested_delimiter}" for name in names if self.env_nested_delimiter)
-        paths = {name: path for name, path in paths.items() if name in names or name.startswith(nested)}
-        secrets = client.get_many(paths.values())
-        self.env_vars = {name: secrets[path].expose() for name, path in paths.items()}
+        paths = {name: path for name, path in paths.items() if _is_needed(self, name, names)}
+        secrets = client.get_many(paths.values(), skip_missing=True)
+        self.env_vars = {name: secrets[path].expose() for name, path in paths.items() if path in secrets}
         try:
             return super().__call__()
         finally:
@@ -53,19 +107,11 @@ class Source(EnvSettingsSource):
                     lowercase_paths[spelling],
                 )
 
-    def _missing_names(self) -> set[str]:
-        """Returns the variables of the fields that no earlier source has filled."""
-        names: set[str] = set()
-        for field_name, field in self.settings_cls.model_fields.items():
-            spellings = self._extract_field_info(field, field_name)
-            # A dictionary may be one part of a nested model.
-            if all(isinstance(self.current_state.get(key, {}), dict) for key, _, _ in spellings):
-                names.update(variable for _, variable, _ in spellings)
-        return names
-
 
 class Settings(BaseSettings):
     """Settings whose fields come from `folder`, unless an argument, a variable or a .env file sets them.
+
+    In a variable or a .env file, `symbolon:PATH` stands for that secret.
 
     class Shop(Settings, folder="prod/shop"):
         stripe_key: SecretStr
@@ -93,4 +139,9 @@ class Settings(BaseSettings):
     ) -> tuple[PydanticBaseSettingsSource, ...]:
         if cls._symbolon_source is None:
             raise symbolon.UsageError(f"{cls.__name__} has no folder", 'add folder="prod/shop" after its base class')
-        return init_settings, env_settings, dotenv_settings, file_secret_settings, Source(cls, *cls._symbolon_source)
+        folder, client = cls._symbolon_source
+        variables = [
+            _References(source, client) if isinstance(source, EnvSettingsSource) else source
+            for source in (env_settings, dotenv_settings)
+        ]
+        return init_settings, *variables, file_secret_settings, Source(cls, folder, client)

@@ -90,3 +90,24 @@ class Cache(unittest.TestCase):
             for node in nodes:
                 os.kill(node, signal.SIGCONT)
         eventually(lambda: not fails(symbolon.SymbolonError, client.get, path), 90)
+
+    @unittest.skipUnless(os.environ.get("STOP_NODES"), "it stops the cluster that the other tests use")
+    def test_without_nodes_hits_last_for_the_offline_time(self):
+        plain, path = self.cached_client()
+        client = symbolon.Client(identity=WORK / self.agent, cache=["py/cache/" + path.split("/")[2]], offline=600)
+        self.fill(client, path)
+        self.fill(plain, path)
+        nodes = [int(file.read_text()) for file in (WORK / "cluster/run").iterdir()]
+        try:
+            for node in nodes:
+                os.kill(node, signal.SIGSTOP)
+            with self.assertLogs("symbolon") as logs:
+                eventually(lambda: "of this outage" in str(logs.output), 90)
+            self.assertFalse(self.is_cached(plain, path))
+            self.assertEqual(client.get(path).expose(), "old")
+        finally:
+            for node in nodes:
+                os.kill(node, signal.SIGCONT)
+        eventually(lambda: not fails(symbolon.SymbolonError, plain.get, path), 90)
+        shell(f"symbolon agent suspend {self.agent}")
+        eventually(lambda: fails(symbolon.LoginNeeded, client.get, path), 60)

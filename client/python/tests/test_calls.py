@@ -58,8 +58,12 @@ class Calls(unittest.TestCase):
         key = symbolon.get("prod/stripe/key")
         with self.assertLogs() as logs:
             logging.warning("%s %r", key, [key])
-        self.assertIn("<Secret prod/stripe/key v1> [<Secret prod/stripe/key v1>]", logs.output[0])
-        self.assertEqual(json.dumps(copy.deepcopy(key), default=str), '"<Secret prod/stripe/key v1>"')
+        self.assertRegex(logs.output[0], r"<Secret prod/stripe/key v1 #\S+> \[<Secret prod/stripe/key v1>]")
+        self.assertRegex(json.dumps(copy.deepcopy(key), default=str), r'^"<Secret prod/stripe/key v1 #\S+>"$')
+        # A library that takes the label for the key fails, or else gets something that nobody can guess.
+        self.assertRaisesRegex(symbolon.UsageError, r"expose\(\)", str(str(key)).encode)
+        self.assertNotEqual(str(key), str(key))
+        self.assertIs(type(pickle.loads(pickle.dumps(str(key)))), str)
         for use in [lambda: f"Bearer {key}", lambda: "Bearer " + key, lambda: pickle.dumps(key)]:
             self.assertRaisesRegex(symbolon.UsageError, r"expose\(\)", use)
 
@@ -151,7 +155,7 @@ class Calls(unittest.TestCase):
         token = symbolon.Client(identity=WORK / "example").token("crm")
         claims = json.loads(base64.urlsafe_b64decode(token.expose().split(".")[1] + "=="))
         self.assertEqual((claims["sub"], claims["exp"]), (token.subject, token.expires.timestamp()))
-        self.assertEqual(str(token), "<Token tokens/crm>")
+        self.assertEqual(repr(token), "<Token tokens/crm>")
 
     def test_a_watch_reports_changes_until_it_is_closed(self):
         with symbolon.watch("py/watched/") as changes:

@@ -45,7 +45,9 @@ class Leases(unittest.TestCase):
 
     def test_a_suspension_ends_the_lease_and_says_so(self):
         agent = new_agent("--read leases/main/orders")
-        with self.assertLogs("symbolon"), symbolon.Client(identity=WORK / agent).lease("main/orders") as db:
+        with self.assertLogs("symbolon") as logs, symbolon.Client(identity=WORK / agent).lease("main/orders") as db:
             shell(f"symbolon agent suspend {agent}")
             eventually(lambda: db.ended and not can_log_in(db.user))
+            # The program makes no call meanwhile.
+            eventually(lambda: "has ended" in str(logs.output))
         self.assertIn("suspended", str(db.ended))

@@ -7,14 +7,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
-use symbolon_client::{Client, Error, Rights, Watch};
+use symbolon_client::renewal::DENIED_PAUSE;
+use symbolon_client::{Client, Code, Error, Rights, Watch};
 use symbolon_crypto::secret::SecretBytes;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::clock::Moment;
-use crate::config::NoticeHandler;
+use crate::config::{NoticeHandler, Setup};
 use crate::connection::lock;
+use symbolon_client::Moment;
 
 /// The longest time for which a value is kept. Policies that depend on the time change their answer without notice.
 const LIFETIME_MAX: Duration = Duration::from_secs(300);
@@ -39,7 +40,16 @@ pub(crate) type VersionedValue = (u64, Arc<SecretBytes>);
 struct Entry {
     value: VersionedValue,
     requested: Moment,
-    lifetime: Duration,
+    /// The time from the request until the version expires.
+    time_to_expiry: Duration,
+}
+
+impl Entry {
+    /// Returns whether the entry may still be served, if `silence` does not count towards [`LIFETIME_MAX`].
+    fn is_alive(&self, silence: Duration) -> bool {
+        let age = self.requested.age();
+        age < self.time_to_expiry && age.saturating_sub(silence) < LIFETIME_MAX
+    }
 }
 
 #[derive(Default)]
@@ -60,6 +70,8 @@ struct FolderState {
 
 struct Folder {
     prefix: String,
+    /// How long after the last confirmation values are served if the nodes do not answer.
+    offline_limit: Duration,
     state: Mutex<FolderState>,
 }
 
@@ -78,6 +90,10 @@ impl Folder {
         }
     }
 
+    fn is_within_offline_limit(&self, state: &FolderState) -> bool {
+        state.confirmed.is_some_and(|moment| moment.age() < self.offline_limit)
+    }
+
     async fn start_watch(&self, cluster: &Client) -> Result<Watch, Error> {
         let start = Moment::now();
         let target = if self.prefix.is_empty() { "/" } else { &self.prefix };
@@ -88,23 +104,34 @@ impl Folder {
     }
 
     /// Applies the changes that `watch` reports, until it fails.
-    async fn follow(&self, mut watch: Watch) -> Error {
-        let mut last_purge = Moment::now();
+    async fn follow(&self, mut watch: Watch, on_notice: &NoticeHandler) -> Error {
+        let (mut last_purge, mut is_outage_reported) = (Moment::now(), false);
         loop {
             let position = watch.position();
             match timeout(CHECK_INTERVAL, watch.next()).await {
                 Ok(Ok(change)) => self.invalidate(Some(&change.path)),
+                // Afterwards, the watch reports what has changed meanwhile.
+                Ok(Err(error)) if error.is_outage() && self.is_within_offline_limit(&lock(&self.state)) => {
+                    if !std::mem::replace(&mut is_outage_reported, true) {
+                        let (prefix, seconds) = (&self.prefix, self.offline_limit.as_secs());
+                        on_notice(&format!(
+                            "the cached values of {prefix} are served for up to {seconds} s of this outage: {}",
+                            error.message
+                        ));
+                    }
+                }
                 Ok(Err(error)) => return error,
                 Err(_) => {}
             }
             let mut state = lock(&self.state);
             if watch.position() != position {
                 state.confirmed = Some(Moment::now());
+                is_outage_reported = false;
             }
             if last_purge.age() > PURGE_INTERVAL {
                 last_purge = Moment::now();
                 state.entries.retain(|_, entries| {
-                    entries.retain(|_, entry| entry.requested.age() < entry.lifetime);
+                    entries.retain(|_, entry| entry.is_alive(self.offline_limit));
                     !entries.is_empty()
                 });
             }
@@ -116,7 +143,7 @@ impl Folder {
         loop {
             is_reported &= watch.is_err();
             let error = match watch {
-                Ok(watch) => self.follow(watch).await,
+                Ok(watch) => self.follow(watch, &on_notice).await,
                 Err(error) => error,
             };
             lock(&self.state).confirmed = None;
@@ -128,10 +155,10 @@ impl Folder {
                 ));
             }
             // Each denied attempt is an entry in the audit log.
-            sleep(if symbolon_leases::is_refusal(&error) {
-                LIFETIME_MAX
-            } else {
-                RETRY_INTERVAL
+            sleep(match error.code {
+                Code::UnknownKey => DENIED_PAUSE,
+                _ if error.is_denial() => LIFETIME_MAX,
+                _ => RETRY_INTERVAL,
             })
             .await;
             watch = self.start_watch(&cluster).await;
@@ -154,8 +181,9 @@ pub(crate) struct Ticket {
 }
 
 impl Cache {
-    /// Starts watching the folders with these `prefixes`, and the client's permissions.
-    pub(crate) async fn start(cluster: &Client, prefixes: &[String], on_notice: &NoticeHandler) -> Self {
+    /// Starts watching the cached folders, and the client's permissions.
+    pub(crate) async fn start(cluster: &Client, setup: &Setup) -> Self {
+        let (prefixes, on_notice) = (&setup.cached_folders, &setup.on_notice);
         let mut cache = Self::default();
         if prefixes.is_empty() {
             return cache;
@@ -163,6 +191,7 @@ impl Cache {
         cache.folders.extend(prefixes.iter().map(|prefix| {
             Arc::new(Folder {
                 prefix: prefix.clone(),
+                offline_limit: setup.offline_limit,
                 state: Mutex::default(),
             })
         }));
@@ -198,10 +227,22 @@ impl Cache {
             .is_some_and(|moment| moment.age() < UNCONFIRMED_TIME_MAX);
         #[cfg(feature = "sabotage")]
         let is_confirmed = is_confirmed || symbolon_sabotage::Bug::CacheServesUnwatched.on();
-        let is_expired = entry.requested.age() >= entry.lifetime;
+        if !is_confirmed {
+            drop(state);
+            return self.get_during_outage(path, purpose);
+        }
+        let is_expired = !entry.is_alive(Duration::ZERO);
         #[cfg(feature = "sabotage")]
         let is_expired = is_expired && !symbolon_sabotage::Bug::CacheServesExpired.on();
-        (is_confirmed && !is_expired).then(|| entry.value.clone())
+        (!is_expired).then(|| entry.value.clone())
+    }
+
+    /// Returns a value that was cached when the nodes last answered, unless the offline limit has passed since.
+    pub(crate) fn get_during_outage(&self, path: &str, purpose: &str) -> Option<VersionedValue> {
+        let folder = self.folder_of(path)?;
+        let state = lock(&folder.state);
+        let entry = state.entries.get(path)?.get(purpose)?;
+        (folder.is_within_offline_limit(&state) && entry.is_alive(state.confirmed?.age())).then(|| entry.value.clone())
     }
 
     /// Returns a ticket for a read of `path`, if that is in a folder which is being watched.
@@ -221,6 +262,16 @@ impl Cache {
     /// Drops the entries for `path`.
     pub(crate) fn invalidate(&self, path: &str) {
         self.folder_of(path).inspect(|folder| folder.invalidate(Some(path)));
+    }
+
+    /// Drops the entries for `path`, if there are any. Otherwise, reads that are under way may still be cached.
+    pub(crate) fn forget(&self, path: &str) {
+        if self
+            .folder_of(path)
+            .is_some_and(|folder| lock(&folder.state).entries.contains_key(path))
+        {
+            self.invalidate(path);
+        }
     }
 
     /// Drops all entries. The watches continue.
@@ -246,26 +297,25 @@ impl Ticket {
         value: VersionedValue,
     ) -> Result<(), Error> {
         let metadata = cluster.metadata(path).await.inspect_err(|error| {
-            if symbolon_leases::is_refusal(error) {
+            if error.is_denial() {
                 lock(&self.folder.state).uncacheable.insert(path.to_owned());
             }
         })?;
         let Some(version) = metadata.versions.iter().find(|version| version.version == value.0) else {
             return Ok(());
         };
-        let lifetime = match version.expires_ms {
-            0 => LIFETIME_MAX,
+        let time_to_expiry = match version.expires_ms {
+            0 => Duration::MAX,
             expires_ms => {
                 Duration::from_millis(expires_ms.saturating_sub(cluster.ask_the_time().await + LOG_TIME_LAG_MS))
-                    .min(LIFETIME_MAX)
             }
         };
-        self.insert(path, purpose, value, lifetime);
+        self.insert(path, purpose, value, time_to_expiry);
         Ok(())
     }
 
     /// Adds the entry, unless something in its folder was invalidated during the read.
-    fn insert(self, path: &str, purpose: &str, value: VersionedValue, lifetime: Duration) {
+    fn insert(self, path: &str, purpose: &str, value: VersionedValue, time_to_expiry: Duration) {
         let mut state = lock(&self.folder.state);
         let is_outdated = state.generation != self.generation;
         #[cfg(feature = "sabotage")]
@@ -280,7 +330,7 @@ impl Ticket {
         let entry = Entry {
             value,
             requested: self.requested,
-            lifetime,
+            time_to_expiry,
         };
         state
             .entries
@@ -298,12 +348,17 @@ mod tests {
 
     /// Returns a cache with one watched folder, which holds an entry for [`PATH`].
     fn filled_cache(lifetime: Duration) -> Cache {
+        filled_offline_cache(lifetime, Duration::ZERO)
+    }
+
+    fn filled_offline_cache(lifetime: Duration, offline_limit: Duration) -> Cache {
         let state = FolderState {
             confirmed: Some(Moment::now()),
             ..FolderState::default()
         };
         let folder = Folder {
             prefix: "prod/".to_owned(),
+            offline_limit,
             state: Mutex::new(state),
         };
         let cache = Cache {
@@ -325,6 +380,31 @@ mod tests {
         assert!(cache.ticket("production/key").is_none());
         lock(&cache.folders[0].state).confirmed = None;
         assert!(cache.get(PATH, "why").is_none() && cache.ticket(PATH).is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_value_outlasts_an_outage_until_the_offline_limit_or_its_expiry() {
+        let seconds = Duration::from_secs;
+        for (time_to_expiry, offline_s, last_served_s) in [
+            (Duration::MAX, 0, 27),
+            (Duration::MAX, 900, 899),
+            (seconds(400), 900, 399),
+        ] {
+            let cache = filled_offline_cache(time_to_expiry, seconds(offline_s));
+            sleep(seconds(last_served_s)).await;
+            assert!(cache.get(PATH, "why").is_some() && cache.get(PATH, "").is_none());
+            sleep(seconds(1)).await;
+            assert!(cache.get(PATH, "why").is_none() && cache.get_during_outage(PATH, "why").is_none());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_value_that_was_too_old_before_an_outage_is_not_served_during_it() {
+        let cache = filled_offline_cache(Duration::MAX, Duration::from_secs(900));
+        sleep(LIFETIME_MAX + Duration::from_secs(1)).await;
+        lock(&cache.folders[0].state).confirmed = Some(Moment::now());
+        sleep(UNCONFIRMED_TIME_MAX).await;
+        assert!(cache.get(PATH, "why").is_none());
     }
 
     #[test]

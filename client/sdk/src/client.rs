@@ -3,28 +3,24 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use symbolon_client::limits::BATCH_IN_FLIGHT;
-use symbolon_client::{Change, Code, Error, Intent, IssuedToken, PutOptions};
+use symbolon_client::{Code, Error, Intent, IssuedToken, MetadataChange, PutOptions};
 use symbolon_leases::roles::RoleName;
 use symbolon_settings::errors::usage;
+use symbolon_settings::session::retry_while_unreachable;
 use symbolon_values::{folder, names};
-use symbolon_wire::codes::Exit;
 
 use crate::advice::explain;
-use crate::config::{Config, Setup};
+use crate::config::{Config, NoticeHandler, Setup};
 use crate::connection::{Connection, Connector};
 use crate::secret::{Reference, parse_folder, parse_path};
-use crate::{Lease, Secret};
+use crate::{Lease, Metadata, Secret, Watch};
 
 /// The time by which a call may exceed the timeout, so that the more precise errors of its requests come first.
 const TIMEOUT_GRACE: Duration = Duration::from_millis(500);
-/// The time within which a failure means that a connection was closed, and not that the nodes are silent.
-const QUICK_FAILURE: Duration = Duration::from_secs(1);
-/// How long a watch waits for its turn. Nodes count the watches of a process for 10 s after it has exited.
-const OVERLOAD_PATIENCE: Duration = Duration::from_secs(15);
 
 /// Why a call is made, and how long it may wait for an approval.
 #[derive(Debug, Clone, Default)]
@@ -57,6 +53,16 @@ pub struct WriteOptions {
     pub ttl: Option<Duration>,
 }
 
+impl WriteOptions {
+    /// Returns the time to live in milliseconds, or 0 for none.
+    pub(crate) fn ttl_ms(&self) -> Result<u64, Error> {
+        match self.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)) {
+            Some(0) => Err(usage("the ttl is zero").next("leave it out if the version should not expire")),
+            ttl_ms => Ok(ttl_ms.unwrap_or_default()),
+        }
+    }
+}
+
 /// A client for one cluster and one identity. It connects when a call needs that. Clones share the connection.
 #[derive(Clone)]
 pub struct Client {
@@ -73,7 +79,13 @@ impl std::fmt::Debug for Client {
 impl Client {
     /// Reads the settings and the identity, but does not connect yet.
     pub fn new(config: Config) -> Result<Self, Error> {
-        Setup::load(config).map(Self::with_setup).map_err(explain)
+        Self::with_offline_limit(config, Duration::ZERO)
+    }
+
+    /// Like [`Self::new`], but cached values outlast an outage of the cluster for up to `limit`. A denial still applies
+    /// at once.
+    pub fn with_offline_limit(config: Config, limit: Duration) -> Result<Self, Error> {
+        Setup::load(config, limit).map(Self::with_setup).map_err(explain)
     }
 
     pub(crate) fn with_setup(setup: Setup) -> Self {
@@ -123,6 +135,20 @@ impl Client {
     /// Reads several secrets concurrently, and returns them in order. It fails if one of them does. One approval can
     /// cover them all.
     pub async fn get_many(&self, paths: &[String], options: &ReadOptions) -> Result<Vec<Secret>, Error> {
+        self.read_many(paths, options, false).await
+    }
+
+    /// Like [`Self::get_many`], but leaves out the secrets that are deleted, expired or unknown, each with a notice.
+    pub async fn get_existing(&self, paths: &[String], options: &ReadOptions) -> Result<Vec<Secret>, Error> {
+        self.read_many(paths, options, true).await
+    }
+
+    pub(crate) async fn read_many(
+        &self,
+        paths: &[String],
+        options: &ReadOptions,
+        skip_missing: bool,
+    ) -> Result<Vec<Secret>, Error> {
         let references: Result<Vec<_>, _> = paths.iter().map(|path| Reference::parse(path)).collect();
         let references = &references.map_err(explain)?;
         self.call(&options.access, move |connection| async move {
@@ -135,6 +161,9 @@ impl Client {
             while let Some(result) = results.next().await {
                 match result {
                     Ok(secret) => secrets.push(secret),
+                    Err(error) if skip_missing && error.code == Code::NotFound => {
+                        (self.setup().on_notice)(&format!("a secret is skipped: {}", error.message));
+                    }
                     // The other reads continue, so that approvers see all of them.
                     Err(error) if error.code == Code::ApprovalMissing => drop(missing_approval.get_or_insert(error)),
                     Err(error) => return Err(error),
@@ -158,13 +187,10 @@ impl Client {
 
     /// Like [`Self::variables`], but without those that affect how programs are started, such as `PATH`.
     pub async fn settable_variables(&self, folder: &str) -> Result<BTreeMap<String, String>, Error> {
-        let mut variables = self.variables(folder).await?;
-        for (name, path) in variables.extract_if(.., |name, _| names::is_protected(name)) {
-            (self.setup().on_notice)(&format!(
-                "{path} does not replace {name}, which affects how programs are started"
-            ));
-        }
-        Ok(variables)
+        Ok(without_protected(
+            self.variables(folder).await?,
+            &self.setup().on_notice,
+        ))
     }
 
     /// Returns the paths of the secrets in `folder`, and those of its subfolders with a trailing slash. With
@@ -187,29 +213,39 @@ impl Client {
 
     /// Writes a new version of a secret, and returns its number. If the future is dropped, the write may still happen.
     pub async fn put(&self, path: &str, value: &[u8], options: &WriteOptions) -> Result<u64, Error> {
-        let ttl_ms = options
-            .ttl
-            .map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
-        if ttl_ms == Some(0) {
-            return Err(usage("the ttl is zero").next("leave it out if the version should not expire"));
-        }
-        let put_options = PutOptions {
+        let put_options = &PutOptions {
             cas: options.cas,
-            ttl_ms: ttl_ms.unwrap_or_default(),
+            ttl_ms: options.ttl_ms()?,
             ..PutOptions::default()
         };
-        let connection = self.prepare_change(Intent::Write, path, &options.access).await?;
-        let result = connection.cluster.put(path, value, put_options).await;
-        self.connector.invalidate_cached(path);
-        result.map(|put| put.version).map_err(explain)
+        let put =
+            |connection: Arc<Connection>| async move { connection.cluster.put(path, value, put_options.clone()).await };
+        Ok(self.change(Intent::Write, path, &options.access, put).await?.version)
     }
 
-    /// Deletes all versions of a secret. `symbolon undelete` restores them.
+    /// Deletes all versions of a secret. [`Self::undelete`] restores them.
     pub async fn delete(&self, path: &str, access: &Access) -> Result<(), Error> {
-        let connection = self.prepare_change(Intent::Delete, path, access).await?;
-        let result = connection.cluster.delete(path, &[]).await;
-        self.connector.invalidate_cached(path);
-        result.map(drop).map_err(explain)
+        let delete = |connection: Arc<Connection>| async move { connection.cluster.delete(path, &[]).await };
+        self.change(Intent::Delete, path, access, delete).await.map(drop)
+    }
+
+    /// Restores these deleted versions of a secret, or all if `versions` is empty.
+    pub async fn undelete(&self, path: &str, versions: &[u64], access: &Access) -> Result<(), Error> {
+        let undelete = |connection: Arc<Connection>| async move { connection.cluster.undelete(path, versions).await };
+        self.change(Intent::Undelete, path, access, undelete).await.map(drop)
+    }
+
+    /// Returns a secret's metadata and the history of its versions. It reads no value.
+    pub async fn metadata(&self, path: &str) -> Result<Metadata, Error> {
+        parse_path(path).map_err(explain)?;
+        let read = |connection: Arc<Connection>| async move { connection.cluster.metadata(path).await };
+        Ok(Metadata::from_reply(&self.call(&Access::default(), read).await?))
+    }
+
+    /// Changes a secret's metadata, which is not encrypted.
+    pub async fn set_metadata(&self, path: &str, change: &MetadataChange, access: &Access) -> Result<(), Error> {
+        let write = |connection: Arc<Connection>| async move { connection.cluster.set_metadata(path, change).await };
+        self.change(Intent::WriteMetadata, path, access, write).await.map(drop)
     }
 
     /// Starts watching a secret, or with a trailing slash, everything below a folder.
@@ -218,7 +254,7 @@ impl Client {
             Ok(Watch {
                 changes: connection.cluster.watch(path, None).await?,
                 connector: Arc::clone(&self.connector),
-                _connection: connection,
+                connection,
             })
         })
         .await
@@ -255,45 +291,70 @@ impl Client {
     {
         let connection = self.connector.connect().await.map_err(explain)?;
         let Some(limit) = access.wait else {
-            return self
-                .retry_if_disconnected(|| attempt(Arc::clone(&connection)))
-                .await
-                .map_err(explain);
+            return self.retry(&connection, &attempt).await.map_err(explain);
         };
         let mut approval = connection.cluster.wait_for_approval(limit).await;
         let report = |reason: &str| (self.setup().on_notice)(&format!("{reason}; waiting for the approval"));
         loop {
-            match self.retry_if_disconnected(|| attempt(Arc::clone(&connection))).await {
+            match self.retry(&connection, &attempt).await {
                 Err(error) => approval.after_failure(error, report).await.map_err(explain)?,
                 result => return result,
             }
         }
     }
 
-    /// Repeats `attempt` once if it fails quickly because too few nodes answer. When a key has too many connections,
-    /// nodes close the oldest, and that is usually the one of a process whose forked workers come and go.
-    async fn retry_if_disconnected<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
+    /// Repeats `attempt` until the timeout while too few nodes answer, and once if the identity has a new key. Nodes may
+    /// be restarting. They also close the oldest connection of a key that has too many, which is usually the one of a
+    /// process whose forked workers come and go.
+    async fn retry<T, F>(
+        &self,
+        connection: &Arc<Connection>,
+        attempt: &impl Fn(Arc<Connection>) -> F,
+    ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let start = Instant::now();
-        match attempt().await {
-            Err(error) if error.code == Code::NoQuorum && start.elapsed() < QUICK_FAILURE => attempt().await,
-            result => result,
+        let attempt_patiently =
+            || retry_while_unreachable(self.setup().settings.timeout, || attempt(Arc::clone(connection)));
+        let first_key = *connection.cluster.identity().fingerprint();
+        match attempt_patiently().await {
+            Err(error) => self.connector.recover_from(error, connection, first_key).await?,
+            result => return result,
         }
+        attempt_patiently().await
     }
 
-    /// Returns the connection for a change. A change itself cannot state a purpose, so that needs its own request.
-    async fn prepare_change(&self, intent: Intent, path: &str, access: &Access) -> Result<Arc<Connection>, Error> {
+    /// Makes a change with `attempt`. A change itself cannot state a purpose, so that needs its own request. It is
+    /// repeated only if the nodes have rejected the key, because otherwise it may have been applied.
+    async fn change<T, F>(
+        &self,
+        intent: Intent,
+        path: &str,
+        access: &Access,
+        attempt: impl Fn(Arc<Connection>) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
         parse_path(path).map_err(explain)?;
-        self.call(access, |connection| async move {
+        let ask = |connection: Arc<Connection>| async move {
             if access.wait.is_some() || !access.purpose.is_empty() {
                 connection.cluster.may(intent, path, &access.purpose).await?;
             }
-            connection.cache.invalidate(path);
             Ok(connection)
-        })
-        .await
+        };
+        let connection = self.call(access, ask).await?;
+        connection.cache.invalidate(path);
+        let first_key = *connection.cluster.identity().fingerprint();
+        let result = match attempt(Arc::clone(&connection)).await {
+            Err(error) => match self.connector.recover_from(error, &connection, first_key).await {
+                Ok(()) => attempt(connection).await,
+                Err(error) => Err(error),
+            },
+            result => result,
+        };
+        self.connector.invalidate_cached(path);
+        result.map_err(explain)
     }
 
     async fn read(
@@ -316,8 +377,26 @@ impl Client {
             connection.cluster.get(path, options.version, purpose),
         )
         .await;
-        let opened =
-            result.map_err(|_| Error::new(Code::Timeout, format!("{path} was not read within {limit:?}")))??;
+        let timed_out = |_| {
+            Err(Error::new(
+                Code::Timeout,
+                format!("{path} was not read within {limit:?}"),
+            ))
+        };
+        let opened = match result.unwrap_or_else(timed_out) {
+            Ok(opened) => opened,
+            Err(error) if error.is_outage() => {
+                let (version, value) = cache
+                    .get_during_outage(path, purpose)
+                    .filter(|_| is_latest)
+                    .ok_or(error)?;
+                return reference.select(version, value);
+            }
+            Err(error) => {
+                cache.forget(path);
+                return Err(error);
+            }
+        };
         for culprit in &opened.culprits {
             (self.setup().on_notice)(&format!("{culprit}; tell the operators"));
         }
@@ -338,45 +417,15 @@ impl Client {
     }
 }
 
-/// The changes to a secret or below a folder. Dropping it ends the watch.
-pub struct Watch {
-    changes: symbolon_client::Watch,
-    connector: Arc<Connector>,
-    /// This keeps the client from counting as idle.
-    _connection: Arc<Connection>,
-}
-
-impl Watch {
-    /// Waits for the next change, also across outages. No change is lost if the future is dropped.
-    ///
-    /// Fails with [`Code::TooFarBehind`] if the nodes no longer know all changes, as after they were restarted.
-    pub async fn next(&mut self) -> Result<Change, Error> {
-        // When the nodes first and last reported too many watches.
-        let mut overloads: Option<(Instant, Instant)> = None;
-        loop {
-            match self.changes.next().await {
-                Ok(change) => {
-                    // The cache's own watch may be a moment behind, and the caller is about to read the secret.
-                    self.connector.invalidate_cached(&change.path);
-                    return Ok(change);
-                }
-                Err(error) if error.code == Code::TooFarBehind => {
-                    // Any secret may have changed, and the cache's own watch may not have noticed the gap yet.
-                    self.connector.clear_cache();
-                    return Err(error.next("start a new watch, and then read the secrets again"));
-                }
-                Err(error) if error.code == Code::Overloaded => {
-                    let recent = overloads.filter(|(_, latest)| latest.elapsed() < OVERLOAD_PATIENCE);
-                    let first = recent.map_or_else(Instant::now, |(first, _)| first);
-                    if first.elapsed() > OVERLOAD_PATIENCE {
-                        return Err(explain(error));
-                    }
-                    overloads = Some((first, Instant::now()));
-                }
-                // The watch has already waited, and can continue. It also pauses between its requests.
-                Err(error) if matches!(error.code.exit(), Exit::Unavailable | Exit::Timeout) => {}
-                Err(error) => return Err(explain(error)),
-            }
-        }
+/// Removes the variables that affect how programs are started, each with a notice.
+pub(crate) fn without_protected(
+    mut variables: BTreeMap<String, String>,
+    on_notice: &NoticeHandler,
+) -> BTreeMap<String, String> {
+    for (name, path) in variables.extract_if(.., |name, _| names::is_protected(name)) {
+        on_notice(&format!(
+            "{path} does not replace {name}, which affects how programs are started"
+        ));
     }
+    variables
 }

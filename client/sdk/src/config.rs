@@ -1,7 +1,7 @@
 //! A client's options, and how they combine with the environment and the configuration files.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde::de::IgnoredAny;
@@ -9,10 +9,15 @@ use symbolon_client::tokens::Environment;
 use symbolon_client::{Endpoint, Error, Identity, IdentityError};
 use symbolon_settings::environment::{ConfigPaths, Variables};
 use symbolon_settings::errors::{local, usage};
+use symbolon_settings::identity_source::IdentityFile;
 use symbolon_settings::session;
 use symbolon_settings::settings::{Overrides, Settings};
 
+use crate::connection::lock;
 use crate::secret::parse_folder;
+
+/// The longest time for which cached values may outlast an outage.
+const OFFLINE_LIMIT_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// A function that shows a message which is no error, such as the reason why a call waits.
 pub type NoticeHandler = Arc<dyn Fn(&str) + Send + Sync>;
@@ -24,7 +29,7 @@ pub struct Config {
     pub context: Option<String>,
     /// The cluster's address.
     pub endpoint: Option<String>,
-    /// The identity file.
+    /// The identity file, or its text.
     pub identity: Option<PathBuf>,
     /// The time limit for each request to the nodes. A call may need several.
     pub timeout: Option<Duration>,
@@ -50,32 +55,45 @@ impl Default for Config {
     }
 }
 
+impl Config {
+    /// Checks the options that need no file, and returns the prefixes of the cached folders.
+    pub(crate) fn check(&self, offline_limit: Duration) -> Result<Vec<String>, Error> {
+        if self
+            .timeout
+            .is_some_and(|timeout| timeout.is_zero() || timeout > Duration::from_secs(86_400))
+        {
+            return Err(usage("the timeout must be more than zero, and at most a day").next("pass it in seconds"));
+        }
+        if offline_limit > OFFLINE_LIMIT_MAX {
+            return Err(usage("the offline time must be at most a day").next("pass it in seconds"));
+        }
+        if !offline_limit.is_zero() && self.cache.is_empty() {
+            return Err(usage("only cached values outlast an outage").next("name their folders in the option cache"));
+        }
+        self.cache.iter().map(|folder| parse_folder(folder)).collect()
+    }
+}
+
 /// Everything that is needed to connect.
 #[derive(Clone)]
 pub(crate) struct Setup {
     pub(crate) settings: Settings,
     pub(crate) endpoint: Endpoint,
-    pub(crate) identity: Arc<Identity>,
+    /// The identity with the newest key that the nodes have accepted.
+    identity: Arc<Mutex<Arc<Identity>>>,
+    identity_file: Option<IdentityFile>,
     /// The cached folders, each with a trailing slash, or empty for the root.
     pub(crate) cached_folders: Vec<String>,
+    /// How long cached values outlast an outage.
+    pub(crate) offline_limit: Duration,
     pub(crate) on_notice: NoticeHandler,
     environment: Environment,
 }
 
 impl Setup {
     /// Reads the configuration files and the identity.
-    pub(crate) fn load(config: Config) -> Result<Self, Error> {
-        if config
-            .timeout
-            .is_some_and(|timeout| timeout.is_zero() || timeout > Duration::from_secs(86_400))
-        {
-            return Err(usage("the timeout must be more than zero, and at most a day").next("pass it in seconds"));
-        }
-        let cached_folders = config
-            .cache
-            .iter()
-            .map(|folder| parse_folder(folder))
-            .collect::<Result<_, _>>()?;
+    pub(crate) fn load(config: Config, offline_limit: Duration) -> Result<Self, Error> {
+        let cached_folders = config.check(offline_limit)?;
         let variables = Variables::new(|name| config.environment.get(name).cloned());
         session::ensure_outside_run(&variables)?;
         let overrides = Overrides {
@@ -89,7 +107,9 @@ impl Setup {
         let (settings, _) = Settings::resolve::<IgnoredAny, IgnoredAny>(overrides, &variables, &paths)?;
         Ok(Self {
             endpoint: session::endpoint(&settings)?,
-            identity: load_identity(&settings, &config.environment)?,
+            identity: Arc::new(Mutex::new(load_identity(&settings, &config.environment)?)),
+            identity_file: IdentityFile::of(&settings),
+            offline_limit,
             settings,
             cached_folders,
             on_notice: config.on_notice,
@@ -98,13 +118,32 @@ impl Setup {
     }
 
     /// Returns the setup for a forked process. A job gets a new key, because nodes limit the connections of each one.
-    /// An identity file is not read again, because the process may have given up the permission.
+    /// An identity file need not be readable any longer, because the process may have given up the permission.
     pub(crate) fn for_child(&self) -> Result<Self, Error> {
-        let mut setup = self.clone();
-        if self.settings.identity.is_none() {
-            setup.identity = load_identity(&self.settings, &self.environment)?;
-        }
-        Ok(setup)
+        let identity = match self.settings.has_identity() {
+            true => self.identity(),
+            false => load_identity(&self.settings, &self.environment)?,
+        };
+        Ok(Self {
+            identity: Arc::new(Mutex::new(identity)),
+            ..self.clone()
+        })
+    }
+
+    pub(crate) fn identity(&self) -> Arc<Identity> {
+        Arc::clone(&lock(&self.identity))
+    }
+
+    /// Returns the identity in the file, if that has another key than `current`.
+    pub(crate) fn successor_of(&self, current: &Identity) -> Result<Option<Arc<Identity>>, Error> {
+        self.identity_file
+            .as_ref()
+            .map_or(Ok(None), |file| file.successor_of(current))
+    }
+
+    /// Makes later connections use `identity`, which the nodes have accepted.
+    pub(crate) fn set_identity(&self, identity: Arc<Identity>) {
+        *lock(&self.identity) = identity;
     }
 }
 

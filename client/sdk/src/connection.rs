@@ -3,18 +3,22 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use symbolon_client::Error;
+use symbolon_client::{Code, Error, Identity};
+use symbolon_crypto::Hash;
 use symbolon_settings::session;
 
 use crate::cache::Cache;
-use crate::clock::Moment;
 use crate::config::Setup;
+use symbolon_client::Moment;
 
 /// How long an unused connection stays open. Nodes allow 64 for each key, which many workers may share.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The gap between heartbeats from which a process counts as frozen. Nodes drop a silent connection after 10 s.
 const FROZEN_TIME: Duration = Duration::from_secs(5);
+
+/// How often the identity file is read again while a connection is open.
+const IDENTITY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Locks `mutex`. The standard locks are used because they survive a fork.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -104,31 +108,92 @@ impl Connector {
         *lock(&self.slot) = None;
     }
 
-    async fn open(&self) -> Result<Arc<Connection>, Error> {
-        let setup = &self.setup;
-        let opened = session::connect(
-            &setup.settings,
-            setup.endpoint.clone(),
-            Arc::clone(&setup.identity),
-            None,
-        )
-        .await?;
+    /// Handles the `error` of a request that was made with `used_key`. Returns `Ok` if the request should be repeated,
+    /// because the nodes have rejected a key that the identity file has replaced.
+    pub(crate) async fn recover_from(
+        &self,
+        error: Error,
+        connection: &Connection,
+        used_key: Hash,
+    ) -> Result<(), Error> {
+        if error.code != Code::UnknownKey {
+            return Err(error);
+        }
+        match switch_to_new_key(&self.setup, &connection.cluster).await {
+            Ok(()) if connection.cluster.identity().fingerprint() != &used_key => Ok(()),
+            Ok(()) => Err(error),
+            Err(reason) => Err(error.because(format!("the identity file has no other usable key: {}", reason.message))),
+        }
+    }
+
+    async fn connect_as(&self, identity: &Arc<Identity>) -> Result<symbolon_client::Client, Error> {
+        let Setup { settings, endpoint, .. } = &self.setup;
+        let connect = || session::connect(settings, endpoint.clone(), Arc::clone(identity), None);
+        let opened = session::retry_while_unreachable(settings.timeout, connect).await?;
         // The only warning is that the roster cannot be cached. That is normal in a container, and costs a round trip.
-        let cluster = opened.client;
-        let cache = Cache::start(&cluster, &setup.cached_folders, &setup.on_notice).await;
+        Ok(opened.client)
+    }
+
+    async fn open(&self) -> Result<Arc<Connection>, Error> {
+        let (setup, identity) = (&self.setup, self.setup.identity());
+        let cluster = match self.connect_as(&identity).await {
+            Err(error) if error.code == Code::UnknownKey => {
+                let successor = setup.successor_of(&identity)?.ok_or(error)?;
+                let cluster = self.connect_as(&successor).await?;
+                setup.set_identity(successor);
+                cluster
+            }
+            result => result?,
+        };
+        // If the old key no longer works either, the call reports why this has failed.
+        let _ = switch_to_new_key(setup, &cluster).await;
+        let cache = Cache::start(&cluster, setup).await;
         let connection = Arc::new(Connection { cluster, cache });
         *lock(&self.slot) = Some(OpenConnection {
             connection: Arc::clone(&connection),
             last_use: Moment::now(),
             last_heartbeat: Moment::now(),
         });
-        tokio::spawn(supervise(Arc::downgrade(&self.slot), Arc::downgrade(&connection)));
+        // Values that are to outlast an outage need their connection.
+        let may_idle_out = setup.offline_limit.is_zero();
+        tokio::spawn(supervise(
+            Arc::downgrade(&self.slot),
+            Arc::downgrade(&connection),
+            may_idle_out,
+        ));
+        tokio::spawn(follow_identity_file(setup.clone(), Arc::downgrade(&connection)));
         Ok(connection)
     }
 }
 
+/// Makes `cluster` use the key in the identity file, if that is new and the nodes accept it.
+async fn switch_to_new_key(setup: &Setup, cluster: &symbolon_client::Client) -> Result<(), Error> {
+    let Some(identity) = setup.successor_of(cluster.identity())? else {
+        return Ok(());
+    };
+    let result = cluster.switch_identity(Arc::clone(&identity)).await;
+    // Another task may have been faster.
+    if cluster.identity().fingerprint() != identity.fingerprint() {
+        result?;
+    }
+    setup.set_identity(identity);
+    Ok(())
+}
+
+/// Keeps the watches, leases and caches of `connection` on the newest key.
+async fn follow_identity_file(setup: Setup, connection: Weak<Connection>) {
+    loop {
+        tokio::time::sleep(IDENTITY_INTERVAL).await;
+        let Some(cluster) = connection.upgrade().map(|connection| connection.cluster.clone()) else {
+            return;
+        };
+        // The file may be replaced before the nodes know its key. A call that is rejected reports any other failure.
+        let _ = switch_to_new_key(&setup, &cluster).await;
+    }
+}
+
 /// Empties `slot` once `connection` is idle or was frozen.
-async fn supervise(slot: Weak<Slot>, connection: Weak<Connection>) {
+async fn supervise(slot: Weak<Slot>, connection: Weak<Connection>, may_idle_out: bool) {
     loop {
         tokio::time::sleep(HEARTBEAT_INTERVAL).await;
         let Some(slot) = slot.upgrade() else { return };
@@ -137,7 +202,7 @@ async fn supervise(slot: Weak<Slot>, connection: Weak<Connection>) {
         let Some(open) = slot.as_mut().filter(is_own) else {
             return;
         };
-        let is_idle = connection.strong_count() == 1 && open.last_use.age() > IDLE_TIME_MAX;
+        let is_idle = may_idle_out && connection.strong_count() == 1 && open.last_use.age() > IDLE_TIME_MAX;
         if is_idle || open.last_heartbeat.age() >= FROZEN_TIME {
             *slot = None;
             return;

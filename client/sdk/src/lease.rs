@@ -12,6 +12,7 @@ use symbolon_crypto::secret::SecretBytes;
 use symbolon_leases::roles::{Role, RoleName};
 use symbolon_leases::tls::{certificates_for, unverified_warning};
 use symbolon_settings::errors::local;
+use symbolon_values::parts::extract_part;
 use tempfile::NamedTempFile;
 use tokio::sync::watch;
 
@@ -19,6 +20,7 @@ use crate::Secret;
 use crate::advice::explain;
 use crate::config::NoticeHandler;
 use crate::connection::Connection;
+use crate::secret::parse_path;
 
 /// How often the nodes are asked whether the account is still allowed, if they announce no change.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -94,6 +96,46 @@ impl Lease {
         ca_file.map(|_| lease)
     }
 
+    /// Returns a lease that only repeats the credentials in `url`. It lasts until it is ended, or `denial` is ready.
+    pub(crate) fn from_url(
+        role: &RoleName,
+        url: &SecretBytes,
+        denial: impl Future<Output = Error> + Send + 'static,
+    ) -> Self {
+        let secret = |part: &str, value: &[u8]| Secret {
+            path: format!("{}#{part}", role.path()),
+            version: 0,
+            value: Arc::new(SecretBytes::copy_from(value)),
+        };
+        // The URL of a database in a file has none of these parts.
+        let part = |name| {
+            let path = parse_path(&role.path()).ok();
+            let value = path.and_then(|path| extract_part(&path, url.expose(), name).ok());
+            value.map_or_else(String::new, |value| {
+                String::from_utf8_lossy(value.expose()).into_owned()
+            })
+        };
+        let ((stop, mut stopped), (report, ending)) = (watch::channel(()), watch::channel(Ending::default()));
+        tokio::spawn(async move {
+            let reason = tokio::select! { error = denial => error, _ = stopped.changed() => ended_by_program() };
+            report.send_replace(Ending {
+                reason: Some(reason),
+                revocation: Some(Ok(())),
+            });
+        });
+        Self {
+            user: part("username"),
+            password: secret("password", part("password").as_bytes()),
+            url: secret("url", url.expose()),
+            host: part("host"),
+            port: part("port").parse().unwrap_or_default(),
+            database: part("database"),
+            ca_file: None,
+            stop,
+            ending,
+        }
+    }
+
     /// Returns the file with the CA certificates that verify the database, if that uses TLS.
     pub fn ca_file(&self) -> Option<&Path> {
         self.ca_file.as_deref().map(NamedTempFile::path)
@@ -139,6 +181,10 @@ fn write_ca_file(role: &Role) -> Result<Option<Arc<NamedTempFile>>, Error> {
     Ok(Some(Arc::new(file)))
 }
 
+fn ended_by_program() -> Error {
+    Error::new(Code::LeaseOver, "the program has ended the lease").next("get a new one")
+}
+
 /// Renews `account` until it cannot continue or `stopped` says so, and then revokes it.
 async fn maintain(
     mut account: symbolon_leases::lease::Lease,
@@ -153,7 +199,7 @@ async fn maintain(
             on_notice(&format!("the lease of {role} has ended: {}", error.message));
             explain(error)
         }
-        _ = stopped.changed() => Error::new(Code::LeaseOver, "the program has ended the lease").next("get a new one"),
+        _ = stopped.changed() => ended_by_program(),
     };
     report.send_modify(|ending| ending.reason = Some(reason));
     let revocation = match account.revoke().await {

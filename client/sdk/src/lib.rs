@@ -16,19 +16,22 @@
 mod advice;
 mod cache;
 mod client;
-mod clock;
 mod config;
 mod connection;
 pub mod host;
 mod lease;
+mod metadata;
 mod secret;
+mod watch;
 
-pub use client::{Access, Client, ReadOptions, Watch, WriteOptions};
+pub use client::{Access, Client, ReadOptions, WriteOptions};
 pub use config::{Config, NoticeHandler};
 pub use lease::Lease;
+pub use metadata::{Metadata, Version};
 pub use secret::Secret;
 pub use symbolon_client::tokens::Environment;
-pub use symbolon_client::{Change, ChangeKind, Code, Error, IssuedToken};
+pub use symbolon_client::{Change, ChangeKind, Code, Error, IssuedToken, MetadataChange};
+pub use watch::Watch;
 
 /// Connects with the settings and the identity that the `symbolon` command would use.
 pub async fn connect() -> Result<Client, Error> {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use symbolon_client::Error;
 
 use crate::errors::local;
+use crate::identity_source::IdentityText;
 
 /// The name of the environment variable that is set for programs that run inside `symbolon run --proxy`.
 pub const INSIDE_RUN: &str = "SYMBOLON_RUN";
@@ -30,8 +31,15 @@ const SETTINGS_VARIABLES: [&str; 12] = [
 ];
 
 /// A copy of the environment variables that affect settings.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub struct Variables(BTreeMap<&'static str, OsString>);
+
+impl std::fmt::Debug for Variables {
+    /// Shows only the names, because `SYMBOLON_IDENTITY` may hold a private key.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
 
 impl Variables {
     /// Copies the variables from any environment. `lookup` returns the value of a variable.
@@ -47,6 +55,12 @@ impl Variables {
     /// Copies the variables from the environment of this process.
     pub fn of_this_process() -> Self {
         Self::new(|name| std::env::var_os(name))
+    }
+
+    /// Returns whether `SYMBOLON_IDENTITY` holds an identity itself, and not its path.
+    pub fn hold_identity(&self) -> bool {
+        let value = self.path("SYMBOLON_IDENTITY");
+        value.is_some_and(|value| IdentityText::recognize(&value).is_some())
     }
 
     /// Returns whether the variable is set, even if it is empty.

@@ -1,5 +1,8 @@
 //! Writes files atomically, with the right permissions.
 
+use std::fs::{File, Metadata, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
 use symbolon_client::Error;
@@ -11,7 +14,8 @@ use crate::errors::file;
 pub enum Readers {
     /// Only the file's owner (mode 0600).
     Owner,
-    /// All users (mode 0644), for files that people pass on to each other.
+    /// All users (mode 0644) that the umask allows, for files that people pass on to each other. A file that exists
+    /// keeps its readers.
     All,
     /// The same users as for the file that is replaced, given as that file's mode.
     Same(u32),
@@ -23,6 +27,9 @@ pub fn replace_file(path: &Path, content: &[u8], readers: Readers) -> Result<(),
     let target = path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
     create_parent(&target)?;
     let temporary = write_temporary(&target, content, readers)?;
+    if let (Ok(previous), Readers::All | Readers::Same(_)) = (target.metadata(), readers) {
+        copy_access(&previous, temporary.as_file()).map_err(|error| file(path, &error))?;
+    }
     temporary.persist(&target).map_err(|error| file(path, &error.error))?;
     Ok(())
 }
@@ -45,6 +52,18 @@ pub fn new_file(path: &Path, content: &[u8], readers: Readers) -> Result<(), Err
     Ok(())
 }
 
+/// Gives `file` the mode of the file that it replaces, and its owner and group as far as this process may. The umask
+/// must not lock out a server that reads it.
+fn copy_access(previous: &Metadata, file: &File) -> io::Result<()> {
+    let result = fchown(file, Some(previous.uid()), Some(previous.gid()));
+    let mode = match result.or_else(|_| fchown(file, None, Some(previous.gid()))) {
+        Ok(()) => previous.mode(),
+        // The file has another group now, which gets no more than all users.
+        Err(_) => previous.mode() & (0o707 | (previous.mode() & 0o007) << 3),
+    };
+    file.set_permissions(Permissions::from_mode(mode & 0o777))
+}
+
 fn parent(path: &Path) -> &Path {
     path.parent()
         .filter(|directory| !directory.as_os_str().is_empty())
@@ -57,16 +76,14 @@ fn create_parent(path: &Path) -> Result<(), Error> {
 
 /// Writes the content to a temporary file beside `path`.
 fn write_temporary(path: &Path, content: &[u8], readers: Readers) -> Result<tempfile::NamedTempFile, Error> {
-    use std::io::Write;
-    use std::os::unix::fs::PermissionsExt;
     let mode = match readers {
         Readers::Owner => 0o600,
         Readers::All => 0o644,
         Readers::Same(mode) => mode,
     };
-    let to_error = |error: std::io::Error| file(path, &error);
+    let to_error = |error: io::Error| file(path, &error);
     let mut temporary = tempfile::Builder::new()
-        .permissions(std::fs::Permissions::from_mode(mode))
+        .permissions(Permissions::from_mode(mode))
         .tempfile_in(parent(path))
         .map_err(to_error)?;
     temporary
@@ -80,7 +97,19 @@ fn write_temporary(path: &Path, content: &[u8], readers: Readers) -> Result<temp
 mod tests {
     use super::*;
     use std::fs;
-    use std::os::unix::fs::{PermissionsExt, symlink};
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn a_replaced_file_keeps_its_readers_whatever_the_umask() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("jwks.json");
+        fs::write(&path, "old").unwrap();
+        for mode in [0o666, 0o640] {
+            fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
+            replace_file(&path, b"new", Readers::All).unwrap();
+            assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, mode);
+        }
+    }
 
     #[test]
     fn a_private_file_replaces_a_link_instead_of_its_target() {

@@ -9,6 +9,7 @@ pub mod duration;
 pub mod environment;
 pub mod errors;
 pub mod files;
+pub mod identity_source;
 pub mod session;
 pub mod settings;
 pub mod text;

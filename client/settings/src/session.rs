@@ -56,10 +56,23 @@ pub fn identity(
     environment: &Environment,
     load: impl FnOnce(&Path, Option<Arc<dyn Tokens>>) -> Result<Arc<Identity>, Error>,
 ) -> Result<Arc<Identity>, Error> {
-    if settings.identity.is_none()
+    if !settings.has_identity()
         && let Some(tokens) = environment.tokens()
     {
         return Ok(Arc::new(Identity::of_job(tokens, &mut UnwrapErr(SysRng))?));
+    }
+    let shown_tokens = || {
+        let no_token_error =
+            || local(format!("{SHOW_TOKEN} is set, but no OIDC token is available")).next("see docs/logins/README.md");
+        let is_requested = settings.variables.value(SHOW_TOKEN).is_some_and(|value| value != "0");
+        is_requested
+            .then(|| environment.tokens().ok_or_else(no_token_error))
+            .transpose()
+    };
+    if let Some(text) = &settings.identity_text {
+        return Ok(Arc::new(
+            shown_tokens()?.into_iter().fold(text.parse()?, Identity::with_tokens),
+        ));
     }
     let path = settings.identity.as_deref().ok_or_else(|| {
         let error = local("no identity is configured").because("neither --identity nor the context names a file");
@@ -68,13 +81,7 @@ pub fn identity(
             None => error.next("symbolon identity new spiffe://your-domain/agent/name --out name.identity"),
         }
     })?;
-    let mut tokens = None;
-    if settings.variables.value(SHOW_TOKEN).is_some_and(|value| value != "0") {
-        let no_token_error =
-            || local(format!("{SHOW_TOKEN} is set, but no OIDC token is available")).next("see docs/logins/README.md");
-        tokens = Some(environment.tokens().ok_or_else(no_token_error)?);
-    }
-    load(path, tokens)
+    load(path, shown_tokens()?)
 }
 
 /// A connected client, with any warning that arose while connecting.
@@ -117,6 +124,25 @@ pub async fn connect(
         ));
     }
     Ok(Connection { client, warning })
+}
+
+/// Repeats `attempt` while it fails because nodes cannot be reached, but starts no attempt after `patience`.
+pub async fn retry_while_unreachable<T, F>(patience: Duration, attempt: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    const PAUSE: Duration = Duration::from_millis(250);
+    let start = Instant::now();
+    loop {
+        match attempt().await {
+            Err(error)
+                if matches!(error.code, Code::Unreachable | Code::NoQuorum) && start.elapsed() + PAUSE < patience =>
+            {
+                tokio::time::sleep(PAUSE).await;
+            }
+            result => return result,
+        }
+    }
 }
 
 /// Detects whether the cluster has gone back to an earlier roster. If the cluster lacks the newest roster that this

@@ -19,6 +19,7 @@
 //! one, because the author of a repository must not decide where its users' secrets go.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -30,6 +31,7 @@ use symbolon_client::Error;
 use crate::duration::parse_duration;
 use crate::environment::{ConfigPaths, Variables};
 use crate::errors::{file, local};
+use crate::identity_source::IdentityText;
 use crate::text;
 
 /// The default of `--timeout`. A leader election takes a second or two, and people are willing to wait ten.
@@ -70,6 +72,10 @@ pub struct Settings {
     pub project_selects_cluster: bool,
     /// The path of the identity file, which holds the key with which the client authenticates.
     pub identity: Option<PathBuf>,
+    /// The identity itself, if it was given in place of that path.
+    pub identity_text: Option<IdentityText>,
+    /// Whether the caller has chosen the context, the cluster, the identity or the configuration file directly.
+    is_overridden: bool,
     /// The time limit for requests.
     pub timeout: Duration,
     /// The user's configuration file. It need not exist.
@@ -157,6 +163,10 @@ impl Settings {
         variables: &Variables,
         places: &ConfigPaths,
     ) -> Result<(Self, ProgramSettings<Format, Api>), Error> {
+        let is_overridden = overrides.context.is_some()
+            || overrides.endpoint.is_some()
+            || overrides.identity.is_some()
+            || overrides.config.is_some();
         let config = overrides.config.or_else(|| variables.path("SYMBOLON_CONFIG"));
         let config = config.map(|path| variables.expand_home(&path));
         let user_file_is_required = config.is_some();
@@ -198,9 +208,10 @@ impl Settings {
         let endpoint = overrides.endpoint.or(endpoint);
         let active_entry = entry.as_ref().filter(|_| endpoint.is_none());
         let dev_folder = active_entry.and_then(|entry| dev_folder(entry.identity.as_deref()?));
-        let identity = overrides
-            .identity
-            .or(fallback_identity)
+        let identity = overrides.identity.or(fallback_identity);
+        let identity_text = identity.as_deref().and_then(IdentityText::recognize);
+        let identity = identity
+            .filter(|_| identity_text.is_none())
             .map(|path| variables.expand_home(&path));
 
         let mut private_paths = private_files(&user_file);
@@ -239,6 +250,8 @@ impl Settings {
             project_selects_cluster: project_selects_context && endpoint.is_none(),
             endpoint: endpoint.or_else(|| entry.map(|entry| entry.endpoint)),
             identity,
+            identity_text,
+            is_overridden,
             timeout,
             user_file,
             dev_folder,
@@ -247,6 +260,33 @@ impl Settings {
             variables: variables.clone(),
         };
         Ok((settings, program_settings))
+    }
+
+    /// Returns whether an identity is selected. Without one, a CI job or a pod logs in with its OIDC token.
+    pub fn has_identity(&self) -> bool {
+        self.identity.is_some() || self.identity_text.is_some()
+    }
+
+    /// Returns the variables with which another program finds the same cluster and identity. Those without a value
+    /// must be removed. There are none if the program would find them anyway.
+    pub fn variables_for_child(&self) -> Result<Vec<(&'static str, Option<OsString>)>, Error> {
+        if !self.is_overridden {
+            return Ok(Vec::new());
+        }
+        let absolute = |path: &PathBuf| {
+            std::path::absolute(path)
+                .map(OsString::from)
+                .map_err(|error| file(path, &error))
+        };
+        let identity_file = self.identity.as_ref().map(absolute).transpose()?;
+        let identity_text = self.identity_text.as_ref().map(IdentityText::expose);
+        let user_file = Some(&self.user_file).filter(|file| self.files.contains(file));
+        Ok(vec![
+            ("SYMBOLON_CONFIG", user_file.map(absolute).transpose()?),
+            ("SYMBOLON_CONTEXT", self.context.as_ref().map(OsString::from)),
+            ("SYMBOLON_ENDPOINT", self.endpoint.as_ref().map(OsString::from)),
+            ("SYMBOLON_IDENTITY", identity_file.or(identity_text)),
+        ])
     }
 }
 
@@ -316,7 +356,9 @@ fn identities<Format, Api>(
     config
         .contexts
         .values()
-        .filter_map(move |entry| Some(directory.join(variables.expand_home(entry.identity.as_ref()?))))
+        .filter_map(|entry| entry.identity.as_ref())
+        .filter(|identity| IdentityText::recognize(identity).is_none())
+        .map(move |identity| directory.join(variables.expand_home(identity)))
 }
 
 /// Returns the directory of the `symbolon dev` cluster whose operator has this identity, if there is such a cluster.

@@ -10,15 +10,23 @@ use crate::names::variable;
 
 /// Lists the secrets in a folder, keyed by the name of the environment variable that each one sets.
 pub async fn variables(client: &Client, folder: &Path) -> Result<BTreeMap<String, Path>, Error> {
-    let mut secrets = BTreeMap::new();
-    for entry in client
-        .list_all(folder.as_str())
-        .await?
+    let entries = client.list_all(folder.as_str()).await?;
+    let names = entries
         .iter()
         .filter(|entry| !entry.folder)
-    {
-        let name = variable(&entry.name);
-        let path = Path::parse(&format!("{folder}/{}", entry.name));
+        .map(|entry| entry.name.as_str());
+    variables_for(folder, names)
+}
+
+/// Like [`variables`], for a folder whose secrets have these names.
+pub fn variables_for<'a>(
+    folder: &Path,
+    secret_names: impl Iterator<Item = &'a str>,
+) -> Result<BTreeMap<String, Path>, Error> {
+    let mut secrets = BTreeMap::new();
+    for secret_name in secret_names {
+        let name = variable(secret_name);
+        let path = Path::parse(&format!("{folder}/{secret_name}"));
         let path = path.map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
         if let Some(other) = secrets.insert(name.clone(), path.clone()) {
             return Err(usage(format!("{other} and {path} would both set {name}"))

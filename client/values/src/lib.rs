@@ -6,3 +6,5 @@ pub mod dotenv;
 pub mod folder;
 pub mod names;
 pub mod parts;
+pub mod references;
+pub mod versions;

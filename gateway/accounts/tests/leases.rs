@@ -434,6 +434,9 @@ async fn on_postgres_a_group_lends_its_rights_and_an_admin_does_not() {
             .contains("is an admin")
     );
     assert!(manager.test_role(&like("shop"), &server.address).await.unwrap()[0].contains("NOLOGIN"));
+    server.run("admin", "admin", "ALTER ROLE shop REPLICATION").await;
+    assert!(manager.test_role(&like("shop"), &server.address).await.unwrap()[1].contains("cannot replicate"));
+    server.run("admin", "admin", "ALTER ROLE shop NOREPLICATION").await;
     let error = manager
         .test_role(&like("Read Only"), &server.address)
         .await

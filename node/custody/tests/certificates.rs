@@ -11,7 +11,7 @@ use symbolon_custody::gate;
 use symbolon_wire::Code;
 use symbolon_wire::certificates::CERTIFICATES_PER_HOLDER_MAX;
 use symbolon_wire::v1;
-use symbolon_wire::x509::Issuer;
+use symbolon_wire::x509::{Issuer, Profile};
 
 #[test]
 fn two_nodes_sign_a_certificate_in_the_name_of_the_caller() {
@@ -20,7 +20,7 @@ fn two_nodes_sign_a_certificate_in_the_name_of_the_caller() {
     let grant = || fixture.certificate(&fixture.request(), &proposal).unwrap();
     let authority = fixture.ca();
     let issuer = Issuer::of(authority.signing_key().unwrap()).unwrap();
-    let message = issuer.unsigned_certificate(&proposal.serial(fixture.agent.id), "agent", &proposal);
+    let message = issuer.unsigned_certificate(Profile::Second, &proposal.serial(fixture.agent.id), "agent", &proposal);
     assert_eq!(grant().document().message(), message);
 
     let sign = |position| {
@@ -276,4 +276,30 @@ fn a_holder_has_room_for_a_limited_number_of_unexpired_certificates() {
     assert_eq!(fixture.certify(&proposal).code, Code::TooLarge as u32);
     fixture.advance_to(proposal.end_s + 301);
     fixture.recorded_proposal(&[]);
+}
+
+#[test]
+fn a_certificate_lasts_no_longer_than_its_most_generous_permit_allows() {
+    let mut fixture = SecretFixture::with_ca();
+    let permit = |annotation: &str, path: &str| {
+        format!(r#"{annotation} permit(principal, action == Action::"issue", resource == Secret::"certs/{path}");"#)
+    };
+    let own = |annotation| permit(annotation, "own");
+    let (hour, longer) = (r#"@certificateMinutes("60")"#, r#"@certificateMinutes("90")"#);
+    let unlimited_s = u64::from(LIFETIME_S);
+    for (policies, hosts, lifetime_s) in [
+        (own(hour), &[][..], 3_600),
+        (own(r#"@certificateMinutes("2h")"#), &[], 3_600),
+        (own(hour) + &own(longer), &[], 5_400),
+        (own(hour) + &own(""), &[], unlimited_s),
+        (own(hour) + &permit("", "hosts/db"), &["db"], unlimited_s),
+        (own("") + &permit(longer, "hosts/db"), &["db"], 5_400),
+    ] {
+        assert_applied(&fixture.world.set_policies(&policies));
+        let terms = fixture.terms(&fixture.request(), hosts).unwrap();
+        assert_eq!(terms.end_s - fixture.now_s(), lifetime_s, "{policies}");
+        let longest = fixture.recorded_proposal(hosts);
+        let refusal = (lifetime_s < unlimited_s).then_some(Code::Conflict);
+        assert_eq!(fixture.refusal_of(&longest), refusal, "{policies}");
+    }
 }

@@ -3,6 +3,7 @@
 use crate::common::signing::{ISSUER, TOKEN_POLICY, assert_applied, audience, claims_of, token_of};
 use crate::common::{RequestParams, SecretFixture, record_ruling};
 use serde_json::json;
+use symbolon_state::audiences;
 use symbolon_state::testing::Author;
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
@@ -264,5 +265,55 @@ fn a_consent_ends_with_each_thing_that_it_rests_on() {
         assert!(cluster.token("desk", "lead").is_ok());
         change(&mut cluster);
         assert_eq!(cluster.token("desk", "lead"), Err(Code::Denied), "change {number}");
+    }
+}
+
+#[test]
+fn a_consent_ends_when_its_audience_is_removed_or_becomes_another_service() {
+    let payroll = v1::Audience {
+        aud: "api://payroll".to_owned(),
+        ..for_people("desk")
+    };
+    let longer = v1::Audience {
+        lifetime_s: 1_800,
+        ..for_people("desk")
+    };
+    for (is_removed, next, survives) in [
+        (true, for_people("desk"), false),
+        (false, payroll, false),
+        (false, longer, true),
+    ] {
+        let mut cluster = Delegation::new();
+        let both = [item(ACT_FOR, "tokens/desk"), item(ACT_FOR, "tokens/mail")];
+        assert_eq!(cluster.submit(None, cluster.decision(&both, 5)), 0);
+        let world = &mut cluster.fixture.world;
+        let stored = audiences::all(&world.records).unwrap().audiences;
+        let desk = stored.iter().find(|stored| stored.audience == Some(for_people("desk")));
+        let mut previous = desk.unwrap().revision;
+        if is_removed {
+            assert_applied(&world.submit_as_operators(Payload::SetAudience(v1::SetAudience {
+                audience: Some(for_people("desk")),
+                previous,
+                remove: true,
+            })));
+            previous = audiences::all(&world.records).unwrap().last_removal;
+        }
+        assert_applied(&cluster.fixture.set_audience(next, previous));
+        assert_eq!(cluster.token("desk", "lead").is_ok(), survives);
+        assert!(cluster.token("mail", "lead").is_ok());
+    }
+}
+
+#[test]
+fn a_policy_can_let_people_consent_for_one_registration_of_a_name() {
+    let mut cluster = Delegation::new();
+    for (id, code) in [
+        ("0".repeat(32), Code::Denied as u32),
+        (hex::encode(cluster.fixture.agent_id()), 0),
+    ] {
+        let condition = format!(r#""approve", resource) when {{ context.holderId == "{id}" }}"#);
+        let policies = POLICIES.replace(r#""approve", resource)"#, &condition);
+        assert_applied(&cluster.fixture.world.set_policies(&policies));
+        assert_eq!(cluster.consent(None, 5), code);
     }
 }

@@ -7,6 +7,7 @@ use crate::commands::{ApplyError, Refusal};
 use crate::records::PrincipalRecord;
 use crate::view::{Fault, Records, View, load, store};
 use crate::{consents, keys, levels, query};
+use bytes::Bytes;
 use prost::Message;
 use symbolon_policy::{Action, Approving, Decision, PolicySet, PrincipalKind, Rights};
 use symbolon_wire::ids::{self, PrincipalId};
@@ -48,7 +49,7 @@ impl ActiveApproval {
         let (since_ms, minutes) = start_and_minutes(&self.approval);
         let may_approve_at = |time_ms| {
             self.approver
-                .may_approve(policies, &holder.name, access, (time_ms, minutes))
+                .may_approve(policies, holder, access, (time_ms, minutes))
                 .allowed()
         };
         let is_strict = self.level >= levels::STRICT_APPROVALS;
@@ -194,12 +195,12 @@ impl Subject {
         }
     }
 
-    /// Decides whether the policies let this principal approve the action and path in `item` for the principal named
+    /// Decides whether the policies let this principal approve the action and path in `item` for the principal
     /// `holder`. The approval would be given at log time `at_ms`, and last `minutes`.
     pub fn may_approve(
         &self,
         policies: &PolicySet,
-        holder: &str,
+        holder: &PrincipalRecord,
         item: &v1::Approved,
         (at_ms, minutes): (u64, u64),
     ) -> Decision {
@@ -212,9 +213,11 @@ impl Subject {
             cas: None,
             local: None,
         };
+        let holder_id = hex::encode(&holder.id);
         let approving = Some(Approving {
             action: &item.action,
-            holder,
+            holder: &holder.name,
+            holder_id: &holder_id,
             minutes,
         });
         access.decide_with(
@@ -309,6 +312,36 @@ pub(crate) fn apply(
     holder.grants = grants.encode_to_vec().into();
     store(records, keys::principal(id), &holder);
     Ok(())
+}
+
+/// Withdraws all consents and approvals for exactly this `path`, and returns whether there were any. Refusals stay.
+pub(crate) fn withdraw_all(records: &mut dyn Records, path: &str) -> Result<bool, Fault> {
+    const PAGE_SIZE: usize = 1_000;
+    let mut has_withdrawn = false;
+    let mut after = Bytes::new();
+    loop {
+        let page = query::principals(records, &after, PAGE_SIZE)?;
+        let Some(last) = page.last() else {
+            return Ok(has_withdrawn);
+        };
+        after = last.id.clone();
+        for mut holder in page {
+            let previous = grants(&holder)?;
+            let mut grants = previous.clone();
+            remove_approved_items(
+                &mut grants,
+                |approval| !approval.refused,
+                |item| !item.folder && item.path == path,
+            );
+            if grants != previous {
+                let id = PrincipalId::parse(&holder.id).map_err(|_| Fault::Corrupt { kind: keys::PRINCIPAL })?;
+                grants.revision += 1;
+                holder.grants = grants.encode_to_vec().into();
+                store(records, keys::principal(id), &holder);
+                has_withdrawn = true;
+            }
+        }
+    }
 }
 
 fn check_form(command: &v1::ApproveAccess, level: u32) -> Result<(), Refusal> {
@@ -416,7 +449,7 @@ fn add_approval(
     }
 
     for item in &command.what {
-        let decision = author.may_approve(policies, &holder.name, item, start_and_minutes(&approval));
+        let decision = author.may_approve(policies, holder, item, start_and_minutes(&approval));
         if !decision.allowed() || author.suspension(&item.path, now_ms).is_some() {
             let description = v1::Approved::in_words(std::slice::from_ref(item));
             let reasons = if decision.allowed() {

@@ -1,11 +1,11 @@
 //! Token audiences: the services for which the cluster issues tokens (docs/specs/signing.md).
 
 use crate::commands::{ApplyError, Refusal, Success};
-use crate::keys;
 use crate::machine::Effect;
 use crate::signing_keys::{invalid_setting, token_authority};
 use crate::view::{Fault, Records, View, load, store};
-use symbolon_wire::signing::{AUDIENCES_MAX, check_audience_name};
+use crate::{approvals, keys, levels, query};
+use symbolon_wire::signing::{AUDIENCES_MAX, check_audience_name, token_path};
 use symbolon_wire::{Code, v1};
 
 /// Returns the list of all audiences.
@@ -30,17 +30,22 @@ pub(crate) fn set(records: &mut dyn Records, log_index: u64, set: &v1::SetAudien
     } = all(records)?;
     let position = audiences.partition_point(|stored| name_of(stored) < name);
     let exists = audiences.get(position).is_some_and(|stored| name_of(stored) == name);
-    let revision = exists.then(|| audiences.remove(position).revision);
+    let previous = exists.then(|| audiences.remove(position));
     if set.remove && !exists {
         let refusal = Refusal::new(Code::NotFound, format!("there is no audience '{name}'"));
         return Err(refusal.next("symbolon token list").into());
     }
     // An addition follows the last removal, so that a delayed command cannot bring a removed audience back.
-    if set.previous != revision.unwrap_or(last_removal) {
+    if set.previous != previous.as_ref().map_or(last_removal, |previous| previous.revision) {
         let refusal = Refusal::new(Code::Conflict, format!("'{name}' was changed in the meantime"));
         return Err(refusal.next("symbolon token list").into());
     }
 
+    // People have agreed to one service, and not to whichever gets its name. An addition counts too, because the name
+    // may have been removed at an earlier feature level.
+    let previous = previous.and_then(|previous| previous.audience);
+    let keeps_service = !set.remove && previous.is_some_and(|previous| is_same_service(&previous, &audience));
+    let path = token_path(name);
     if set.remove {
         last_removal = log_index;
     } else {
@@ -59,10 +64,26 @@ pub(crate) fn set(records: &mut dyn Records, log_index: u64, set: &v1::SetAudien
             last_removal,
         },
     );
+    let mut effects = vec![Effect::Authorities];
+    if !keeps_service
+        && query::feature_level(records)? >= levels::AUDIENCE_BOUND_APPROVALS
+        && approvals::withdraw_all(records, &path)?
+    {
+        effects.push(Effect::Principals);
+    }
     Ok(Success {
-        effects: vec![Effect::Authorities],
+        effects,
         ..Success::default()
     })
+}
+
+/// Returns whether two settings of an audience differ at most in the lifetime of tokens.
+fn is_same_service(previous: &v1::Audience, next: &v1::Audience) -> bool {
+    let with_next_lifetime = v1::Audience {
+        lifetime_s: next.lifetime_s,
+        ..previous.clone()
+    };
+    with_next_lifetime == *next
 }
 
 fn name_of(stored: &v1::StoredAudience) -> &str {

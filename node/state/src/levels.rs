@@ -73,7 +73,17 @@ pub const DELEGATION: u32 = 12;
 pub const POLICY_SUSPENSIONS: u32 = 13;
 
 /// The feature level from which operators can record gaps in audit logs, and confirm a restore of the whole cluster.
-pub const RESTORES: u32 = 14;
+pub const RESTORES: u32 = symbolon_wire::AUDIT_GAPS_LEVEL;
+
+/// The feature level from which a permit's `@certificateMinutes` limits the lifetime of certificates.
+pub const CERTIFICATE_LIMITS: u32 = symbolon_wire::LIMITED_PERMITS_LEVEL;
+
+/// The feature level from which certificates and revocation lists have the second profile.
+pub const SECOND_X509_PROFILE: u32 = 15;
+
+/// The feature level from which removing an audience, or giving it to another service, withdraws the consents and
+/// approvals for it.
+pub const AUDIENCE_BOUND_APPROVALS: u32 = 15;
 
 /// The feature level of a simulated future build, for tests of rolling upgrades. From this level on, a secret without
 /// its own limit keeps only its newest [`NEXT_VERSIONS_KEPT`] versions, and each write destroys the version that falls

@@ -27,6 +27,7 @@ pub(crate) enum Attribute {
     ApprovedAction,
     Holder,
     HolderGroups,
+    HolderId,
     Minutes,
     StatedPurpose,
     Platform,
@@ -35,7 +36,7 @@ pub(crate) enum Attribute {
 }
 
 impl Attribute {
-    const ALL: [Self; 25] = [
+    const ALL: [Self; 26] = [
         Self::Id,
         Self::Name,
         Self::Owner,
@@ -56,6 +57,7 @@ impl Attribute {
         Self::ApprovedAction,
         Self::Holder,
         Self::HolderGroups,
+        Self::HolderId,
         Self::Minutes,
         Self::StatedPurpose,
         Self::Platform,
@@ -85,6 +87,7 @@ impl Attribute {
             Self::ApprovedAction => "approvedAction",
             Self::Holder => "holder",
             Self::HolderGroups => "holderGroups",
+            Self::HolderId => "holderId",
             Self::Minutes => "minutes",
             Self::StatedPurpose => "statedPurpose",
             Self::Platform => "platform",

@@ -16,7 +16,7 @@ use cedar_policy::{
 use cedar_policy_core::ast::Expr;
 use miette::Diagnostic;
 
-use crate::attributes::AttributeSet;
+use crate::attributes::{Attribute, AttributeSet};
 use crate::decision::{Effect, PolicyRef};
 use crate::digest::FieldHash;
 use crate::error::{CompileError, LiteralDefect, Problem, Problems, SourceNameDefect};
@@ -151,12 +151,18 @@ pub(crate) fn compile_sources(
     }
     // The action `suspend` has less context than the other actions on the cluster. Policies for all actions are checked
     // without it, so that those which were valid before it existed stay valid.
-    let (about_suspension, others): (Vec<_>, Vec<_>) = newly_parsed
+    let needs_newer_schema = |policy: &CheckedPolicy| {
+        let reads_holder_id =
+            policy.used_attributes != AttributeSet::ALL && policy.used_attributes.contains(Attribute::HolderId);
+        schema_level >= SchemaLevel::FromLevel13 && names_suspend(&policy.policy)
+            || schema_level >= SchemaLevel::FromLevel15 && reads_holder_id && names_only_approve(&policy.policy)
+    };
+    let (newer, others): (Vec<_>, Vec<_>) = newly_parsed
         .into_iter()
-        .partition(|policy| schema_level >= SchemaLevel::FromLevel13 && names_suspend(&policy.checked.policy));
+        .partition(|policy| needs_newer_schema(&policy.checked));
     validate(&others, schema_level.min(SchemaLevel::FromLevel11))?;
-    if !about_suspension.is_empty() {
-        validate(&about_suspension, schema_level)?;
+    if !newer.is_empty() {
+        validate(&newer, schema_level)?;
     }
     Ok(checked_sources)
 }
@@ -378,14 +384,22 @@ fn check_not_all_jobs(checked: &CheckedPolicy) -> Result<(), CompileError> {
     }
 }
 
-fn names_suspend(policy: &Policy) -> bool {
-    let actions = match policy.action_constraint() {
+/// Returns the actions in the scope of `policy`. There are none if it applies to all.
+fn named_actions(policy: &Policy) -> Vec<EntityUid> {
+    match policy.action_constraint() {
         ActionConstraint::Any => Vec::new(),
         ActionConstraint::Eq(uid) => vec![uid],
         ActionConstraint::In(uids) => uids,
-    };
-    let mut names = actions.iter().map(|uid| uid.id().unescaped());
-    names.any(|name| name == crate::Action::Suspend.name())
+    }
+}
+
+fn names_suspend(policy: &Policy) -> bool {
+    let actions = named_actions(policy);
+    actions.iter().any(|uid| uid.id().unescaped() == Action::Suspend.name())
+}
+
+fn names_only_approve(policy: &Policy) -> bool {
+    matches!(&named_actions(policy)[..], [uid] if uid.id().unescaped() == Action::Approve.name())
 }
 
 fn validate(parsed: &[ParsedPolicy<'_>], schema_level: SchemaLevel) -> Result<(), CompileError> {

@@ -290,6 +290,8 @@ pub struct Approving<'a> {
     pub action: &'a str,
     /// The name of the principal that receives the approval: `context.holder`.
     pub holder: &'a str,
+    /// The id of that principal, in hexadecimal: `context.holderId`.
+    pub holder_id: &'a str,
     /// The approval's duration: `context.minutes`.
     pub minutes: u64,
 }
@@ -614,6 +616,8 @@ impl<'a> Request<'a> {
             if let Some(Approving {
                 action,
                 holder,
+                // Leaving it out keeps the digest the same as on nodes of earlier builds.
+                holder_id: _,
                 minutes,
             }) = rights.approving
             {

@@ -148,6 +148,9 @@ static VALIDATOR_LEVEL_9: LazyLock<Validator> = LazyLock::new(|| build_validator
 /// The validator for feature levels 11 and 12, which have no action `suspend`.
 static VALIDATOR_LEVEL_11: LazyLock<Validator> = LazyLock::new(|| build_validator(&schema_text_at_level(11)));
 
+/// The validator for feature levels 13 and 14, which have no `context.holderId`.
+static VALIDATOR_LEVEL_13: LazyLock<Validator> = LazyLock::new(|| build_validator(&schema_text_at_level(13)));
+
 /// The version of the schema against which policies are checked, which depends on the cluster's feature level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SchemaLevel {
@@ -159,6 +162,8 @@ pub(crate) enum SchemaLevel {
     FromLevel11,
     /// The schema with the action `suspend`.
     FromLevel13,
+    /// The schema with `context.holderId`.
+    FromLevel15,
 }
 
 impl SchemaLevel {
@@ -169,7 +174,8 @@ impl SchemaLevel {
             6..=8 => Self::FromLevel6,
             9..=10 => Self::FromLevel9,
             11..=12 => Self::FromLevel11,
-            _ => Self::FromLevel13,
+            13..=14 => Self::FromLevel13,
+            _ => Self::FromLevel15,
         }
     }
 
@@ -180,7 +186,8 @@ impl SchemaLevel {
             Self::FromLevel6 => &VALIDATOR_LEVEL_6,
             Self::FromLevel9 => &VALIDATOR_LEVEL_9,
             Self::FromLevel11 => &VALIDATOR_LEVEL_11,
-            Self::FromLevel13 => &VALIDATOR,
+            Self::FromLevel13 => &VALIDATOR_LEVEL_13,
+            Self::FromLevel15 => &VALIDATOR,
         }
     }
 }

@@ -175,6 +175,16 @@ impl PolicySet {
             .map(|policy| &policy.reference)
     }
 
+    /// Returns for how many minutes at most a permit allows a certificate, if it has a `@certificateMinutes`. Earlier
+    /// builds accept any text there, so one that is not a positive number stands for an hour.
+    #[must_use]
+    pub fn certificate_minutes(&self, permit: &PolicyRef) -> Option<u32> {
+        let mut policies = self.sources.get(&*permit.file)?.policies.iter();
+        let checked = policies.find(|checked| checked.reference == *permit)?;
+        let minutes = checked.policy.annotation("certificateMinutes")?.parse().ok();
+        Some(minutes.filter(|minutes| *minutes > 0).unwrap_or(60))
+    }
+
     /// Returns whether any policy uses `context.secrets`, the number of different secrets that a client has requested
     /// in this hour.
     #[must_use]

@@ -74,4 +74,10 @@ impl From<v1::request::Kind> for v1::Request {
 /// it, so that honest nodes apply the log identically during a rolling upgrade.
 ///
 /// `docs/operations/upgrade.md` lists what each level adds.
-pub const FEATURE_LEVEL: u32 = 14;
+pub const FEATURE_LEVEL: u32 = 15;
+
+/// The feature level from which operators can record gaps in audit logs.
+pub const AUDIT_GAPS_LEVEL: u32 = 14;
+
+/// The feature level from which policies can limit the lifetime of certificates, and can test `context.holderId`.
+pub const LIMITED_PERMITS_LEVEL: u32 = 15;

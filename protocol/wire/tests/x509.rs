@@ -7,7 +7,7 @@ use symbolon_crypto::sign::SigningKey;
 use symbolon_wire::certificates::{BadCertificate, check_host, check_hosts};
 use symbolon_wire::ids::PrincipalId;
 use symbolon_wire::v1;
-use symbolon_wire::x509::{Issuer, Revocation, assemble, is_listed};
+use symbolon_wire::x509::{Issuer, Profile, Revocation, assemble, is_listed};
 use x509_parser::extensions::GeneralName;
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
@@ -40,34 +40,74 @@ fn proposal(hosts: &[&str]) -> v1::CertificateProposal {
     }
 }
 
-fn unsigned_certificate(subject_path: &str, hosts: &[&str]) -> Vec<u8> {
+fn unsigned_certificate(profile: Profile, subject_path: &str, hosts: &[&str]) -> Vec<u8> {
     let proposal = proposal(hosts);
-    issuer(&root()).unsigned_certificate(&proposal.serial(PrincipalId([3; 16])), subject_path, &proposal)
+    let serial = proposal.serial(PrincipalId([3; 16]));
+    issuer(&root()).unsigned_certificate(profile, &serial, subject_path, &proposal)
 }
 
-#[test]
-fn the_bytes_of_certificates_and_lists_are_frozen() {
+/// Returns a sample of each kind of document, as text.
+fn documents(profile: Profile) -> String {
     let root = root();
+    let issuer = issuer(&root);
     let revocations = [Revocation {
         serial: [0x44; 16],
         time_s: START_S,
     }];
     let documents = [
-        ("root", issuer(&root).unsigned_root()),
-        ("request", issuer(&root).unsigned_request()),
+        ("root", issuer.unsigned_root()),
+        ("request", issuer.unsigned_request()),
         (
             "server",
-            unsigned_certificate("agent/db-1", &["10.0.0.5", "db.acme.example"]),
+            unsigned_certificate(profile, "agent/db-1", &["10.0.0.5", "db.acme.example"]),
         ),
-        ("client", unsigned_certificate("10.0.0.5", &[])),
-        ("empty list", issuer(&root).unsigned_crl(0, START_S, &[])),
-        ("list", issuer(&root).unsigned_crl(7, START_S + 3_599, &revocations)),
+        ("client", unsigned_certificate(profile, "10.0.0.5", &[])),
+        ("empty list", issuer.unsigned_crl(profile, 0, START_S, &[])),
+        ("list", issuer.unsigned_crl(profile, 7, START_S + 3_599, &revocations)),
     ];
-    insta::assert_snapshot!(
-        documents
-            .map(|(name, der)| format!("{name}\n{}", hex::encode(der)))
-            .join("\n\n")
-    );
+    documents
+        .map(|(name, der)| format!("{name}\n{}", hex::encode(der)))
+        .join("\n\n")
+}
+
+#[test]
+fn the_bytes_of_certificates_and_lists_are_frozen() {
+    insta::assert_snapshot!(documents(Profile::First));
+}
+
+#[test]
+fn the_bytes_of_the_second_profile_are_frozen() {
+    insta::assert_snapshot!(documents(Profile::Second));
+}
+
+#[test]
+fn each_revocation_gives_a_later_list_that_is_valid_already() {
+    let root = root();
+    let this_update = |revocations: &[Revocation], now_s: u64| {
+        let der = assemble(&issuer(&root).unsigned_crl(Profile::Second, 1, now_s, revocations), &[]);
+        let (_, list) = parse_x509_crl(&der).unwrap();
+        assert!(list.last_update().timestamp() <= (now_s - 1_800).cast_signed());
+        let mut entries = list.iter_revoked_certificates();
+        assert!(entries.all(|entry| entry.revocation_date <= list.last_update()));
+        list.last_update().timestamp()
+    };
+    let mut revocations = Vec::new();
+    let mut previous = this_update(&revocations, START_S);
+    // The first revocation is dated before the hour of the first list, and others share a second.
+    for time_s in [START_S - 30, START_S, START_S, START_S, START_S + 1, START_S + 3_599] {
+        revocations.insert(
+            0,
+            Revocation {
+                serial: [0x44; 16],
+                time_s,
+            },
+        );
+        let current = this_update(&revocations, time_s.max(START_S));
+        assert!(current > previous, "{time_s}");
+        previous = current;
+    }
+    // Log time is a day ahead.
+    this_update(&revocations, START_S - 86_400);
 }
 
 #[test]
@@ -80,7 +120,7 @@ fn a_holder_that_is_named_like_a_host_has_no_name_that_passes_for_it() {
         ("167772165", &[], None),
         (&long_path, &[], None),
     ] {
-        let der = assemble(&unsigned_certificate(path, hosts), &[]);
+        let der = assemble(&unsigned_certificate(Profile::Second, path, hosts), &[]);
         let (_, certificate) = parse_x509_certificate(&der).unwrap();
         let names = &certificate
             .subject_alternative_name()
@@ -104,7 +144,10 @@ fn a_later_list_has_a_higher_number_and_names_its_entries() {
         time_s: START_S,
     });
     let number = |revision, now_s| {
-        let der = assemble(&issuer(&root).unsigned_crl(revision, now_s, &revocations), &[]);
+        let der = assemble(
+            &issuer(&root).unsigned_crl(Profile::First, revision, now_s, &revocations),
+            &[],
+        );
         let (_, list) = parse_x509_crl(&der).unwrap();
         assert_eq!(list.iter_revoked_certificates().count(), 2);
         assert!(is_listed(&der, &[0x55; 16]) && !is_listed(&der, &[0x66; 16]));

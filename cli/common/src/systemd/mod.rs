@@ -211,6 +211,10 @@ pub fn service_unit_text(description: &str, settings: &str, arguments: &[String]
 
 /// Returns the `--identity` and `--endpoint` arguments with which a unit connects to the cluster as this command does.
 pub fn connection_arguments(settings: &Settings, sandbox: Option<&Sandbox>) -> Result<Vec<String>, Error> {
+    if settings.identity_text.is_some() {
+        let message = "a service needs its identity in a file, but this command got the identity itself";
+        return Err(local(message).next("save it with mode 0600, and pass --identity FILE"));
+    }
     let mut arguments = Vec::new();
     if let Some(identity) = &settings.identity {
         arguments.extend(["--identity".to_owned(), identity_argument(identity, sandbox)?]);

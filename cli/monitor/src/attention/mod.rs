@@ -1,6 +1,7 @@
 //! What needs a person's attention, as data: a kind, a sentence, and the command that helps.
 
 pub mod agents;
+mod certificates;
 pub mod nodes;
 mod restores;
 pub mod services;
@@ -49,7 +50,7 @@ pub enum Kind {
     Gateway,
     /// A rotation is overdue or blocked.
     Rotation,
-    /// A server's certificate has not been renewed in time.
+    /// A server's certificate has not been renewed in time, or a policy permits long-lived certificates.
     Certificate,
     /// A registration expires soon.
     Expiring,

@@ -1,7 +1,5 @@
 //! What needs attention about unseal keys, gateways, rotations, signing keys and certificates.
 
-use symbolon_cli_common::times::format_timestamp;
-
 use super::{Item, Kind};
 use crate::command::Command;
 use crate::snapshot::Snapshot;
@@ -36,15 +34,7 @@ pub fn items(snapshot: &Snapshot) -> Vec<Item> {
     }
     if let Some(certificates) = snapshot.certificates.value() {
         add(Kind::NodeWarning, "status", certificates.ca_warnings.clone());
-        for (host, certificate) in certificates.overdue(snapshot.now_ms) {
-            let end_ms = certificate.end_s.saturating_mul(1000);
-            let item = Item::new(Kind::Certificate)
-                .text("the certificate of ")
-                .principal(&certificate.holder_name)
-                .report(format!(" for {host} expires at {}", format_timestamp(end_ms)))
-                .text(", and has not been renewed; check that symbolon cert runs there, and that its registration lasts longer");
-            items.push(item.time(end_ms).command(Command::new("cert list")));
-        }
+        items.extend(super::certificates::items(snapshot, certificates));
     }
     items
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use aho_corasick::{AhoCorasick, AhoCorasickKind, BuildError, MatchKind};
 
 use super::vendors::{BodyFormat, VENDORS};
-use super::{FileKind, KeyMatch, is_ordinary_text, is_placeholder, is_random, slice_from};
+use super::{FileKind, IDENTITY_KIND, KeyMatch, is_ordinary_text, is_placeholder, is_random, slice_from};
 use crate::apis::Apis;
 
 const URL_MARKER: &str = "://";
@@ -84,6 +84,13 @@ impl KeyDetector {
         let mut keys: Vec<KeyMatch> = Vec::new();
         for hit in self.prefixes.find_iter(text) {
             let candidate = match text.get(hit.range()).unwrap_or_default() {
+                // Nobody invents an identity for a test.
+                PRIVATE_KEY_MARKER if is_in_identity(text, hit.start()) => {
+                    private_key(text, hit.end(), FileKind::Credentials).map(|key| KeyMatch {
+                        kind: IDENTITY_KIND.to_owned(),
+                        ..key
+                    })
+                }
                 URL_MARKER | PRIVATE_KEY_MARKER if place == FileKind::Tests => None,
                 URL_MARKER => url_password(text, hit.start(), place),
                 PRIVATE_KEY_MARKER => private_key(text, hit.end(), place),
@@ -212,8 +219,14 @@ fn url_password(text: &str, offset: usize, place: FileKind) -> Option<KeyMatch> 
         .then(|| KeyMatch::new(&format!("{scheme} login"), start + user.len() + 1, ("", password)))
 }
 
+/// Returns whether the private key at `offset` in `text` is that of a Symbolon identity.
+fn is_in_identity(text: &str, offset: usize) -> bool {
+    let preceding = text.get(text.floor_char_boundary(offset.saturating_sub(300))..offset);
+    preceding.is_some_and(|preceding| preceding.contains("spiffe://") && preceding.contains("client_secret = "))
+}
+
 /// Returns the PEM private key whose `-----BEGIN` line ends at offset `from` in `text`. Returns `None` if the key has a
-/// passphrase or is a sample in source code.
+/// passphrase or is abbreviated.
 fn private_key(text: &str, from: usize, place: FileKind) -> Option<KeyMatch> {
     /// The base64 text with which an unencrypted OpenSSH private key begins: the `openssh-key-v1` header with the
     /// cipher `none`.
@@ -228,11 +241,16 @@ fn private_key(text: &str, from: usize, place: FileKind) -> Option<KeyMatch> {
     let is_encrypted = label.starts_with("ENCRYPTED")
         || body.contains("ENCRYPTED")
         || label.starts_with("OPENSSH") && !body.contains(UNENCRYPTED_OPENSSH);
-    ((is_file || place >= FileKind::Settings) && !is_encrypted && body.len() >= 64 && !body.contains("...")).then(
-        || KeyMatch {
-            range: from..from + body.len(),
-            kind: "private key".to_owned(),
-            ..KeyMatch::default()
-        },
-    )
+    // Code that handles keys has both markers too, but no line of a key between them.
+    let mut runs = body.split(|letter: char| !letter.is_ascii_alphanumeric() && !"+/".contains(letter));
+    let has_key_line = runs.any(|run| run.len() >= 60 && is_random(run));
+    ((is_file || has_key_line || place >= FileKind::Settings)
+        && !is_encrypted
+        && body.len() >= 64
+        && !body.contains("..."))
+    .then(|| KeyMatch {
+        range: from..from + body.len(),
+        kind: "private key".to_owned(),
+        ..KeyMatch::default()
+    })
 }

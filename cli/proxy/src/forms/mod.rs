@@ -14,6 +14,8 @@ pub use file_kind::FileKind;
 pub use key_formats::KeyDetector;
 pub use ordinary_text::is_ordinary_text;
 
+/// The kind of a [`KeyMatch`] for the private key in a Symbolon identity.
+pub const IDENTITY_KIND: &str = "Symbolon identity";
 /// The comments that tell the secret scanner to ignore a line as a false positive.
 const ALLOW_COMMENTS: [&str; 2] = ["symbolon:allow", "gitleaks:allow"];
 /// The minimum length that a detected secret key must have for its last characters to be shown. Those characters would
@@ -55,11 +57,11 @@ impl KeyDetector {
     /// the text comes from.
     #[must_use]
     pub fn find(&self, text: &str, place: FileKind) -> Vec<KeyMatch> {
-        // Symbolon's own identity files are not findings.
-        if text.starts_with("version = ") && text.contains("\nname = \"spiffe://") {
-            return Vec::new();
-        }
         let mut keys = self.find_by_format(text, place);
+        // The other fields of an identity file are of no use without its key.
+        if text.starts_with("version = ") && text.contains("\nname = \"spiffe://") {
+            return keys;
+        }
         let mut keys_by_name = settings::find_by_name(text, place);
         keys_by_name.retain(|key| {
             let next = keys.get(keys.partition_point(|other| other.range.end <= key.range.start));

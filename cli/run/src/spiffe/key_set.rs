@@ -39,11 +39,11 @@ impl KeySet {
         })
     }
 
-    /// Returns the keys as SPIFFE bundles, which mark them with `jwt-svid` in place of `sig`.
+    /// Returns the keys as JWT bundles. Like those of SPIRE, they have no `use`, because libraries disagree about its value.
     pub(super) fn bundles(&self) -> JwtBundlesResponse {
         let mut keys = self.keys.clone();
-        for usage in keys.iter_mut().filter_map(|key| key.get_mut("use")) {
-            *usage = "jwt-svid".into();
+        for key in keys.iter_mut().filter_map(Value::as_object_mut) {
+            key.remove("use");
         }
         let key_set = json!({ "keys": keys }).to_string().into_bytes();
         let trust_domains = self.trust_domains.iter().filter(|_| !keys.is_empty());

@@ -22,9 +22,9 @@ use http::Request;
 use prost::Message;
 use symbolon_cert::Snapshot;
 use symbolon_cli_common::failure::{Error, file};
+use symbolon_client::renewal::{Outcome, Renewal, Schedule};
 use symbolon_client::{Client, Rights};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_leases::is_refusal;
 use symbolon_token::trust_domain_of;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{UnixListener, UnixStream};
@@ -214,21 +214,18 @@ impl WorkloadApi {
     }
 
     /// Keeps the keys for JWTs current. While the nodes are unreachable, the last ones stay in use.
-    async fn follow_key_set(&self, mut permissions: Rights) -> Infallible {
-        let mut has_failed = false;
+    async fn follow_key_set(&self, permissions: Rights) -> Infallible {
+        let mut renewal = Renewal::new(permissions, Schedule::every(KEY_SET_INTERVAL));
         loop {
-            permissions.changed(KEY_SET_INTERVAL).await;
-            let result = KeySet::fetch(&self.client).await;
-            let had_failed = std::mem::replace(&mut has_failed, result.is_err());
-            match result {
-                Ok(keys) if Some(&keys) != self.key_set.borrow().as_ref() => {
+            match renewal.next(KeySet::fetch(&self.client)).await {
+                Outcome::Renewed(keys) if Some(&keys) != self.key_set.borrow().as_ref() => {
                     drop(self.key_set.send_replace(Some(keys)))
                 }
-                Err(error) if is_refusal(&error) => drop(self.key_set.send_replace(None)),
-                Err(error) if !had_failed => {
+                Outcome::Denied(_) => drop(self.key_set.send_replace(None)),
+                Outcome::Failed(error) if renewal.has_changed() => {
                     print_or_defer(&format!("symbolon cannot update the keys for JWTs: {}", error.message));
                 }
-                Ok(_) | Err(_) => {}
+                _ => {}
             }
         }
     }

@@ -3,6 +3,7 @@
 
 mod approvals;
 mod certificates;
+mod policy_text;
 mod scope;
 mod suspension;
 mod tokens;
@@ -10,8 +11,9 @@ mod tokens;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use serde_json::json;
+use symbolon_cert::ca::parse_lifetime_s;
 use symbolon_cert::parse_host;
 use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, say};
@@ -26,19 +28,22 @@ use symbolon_monitor::access::compile_active;
 use symbolon_policy::Action;
 use symbolon_settings::text::shell_join;
 use symbolon_token::audiences::parse_name;
-use symbolon_wire::Code;
-use symbolon_wire::certificates::paths_for;
+use symbolon_wire::certificates::{OWN_PATH, paths_for};
 use symbolon_wire::ids::{PrincipalId, PrincipalKind};
 use symbolon_wire::rights::ACT_FOR;
 use symbolon_wire::v1;
+use symbolon_wire::{Code, LIMITED_PERMITS_LEVEL};
 
 use super::agent::find_principal;
 use super::forks;
 use super::generated_policies::PolicyChange;
 use super::issuer;
 use crate::platforms::{GITHUB_REF_CLAIMS, Platform, SubjectClaims, resolve_subject};
+use crate::upgrade::active_level;
 use crate::verbs::command::{SaveOptions, SignedChange, submit_or_save};
 use approvals::ApprovalReview;
+use certificates::Lifetimes;
+use policy_text::PolicyFile;
 use scope::Scope;
 
 /// The header that marks the files which this command generated and may replace.
@@ -46,6 +51,7 @@ const GENERATED_HEADER: &str = "// Made by: symbolon allow ";
 
 #[derive(Debug, Args)]
 #[command(
+    group(ArgGroup::new("certificates").multiple(true).args(["cert", "hosts"])),
     after_help = "Example:\n  symbolon allow billing-bot --read prod/stripe --expires 90d\n  \
                   symbolon allow billing-bot --read prod/db --if-approved-by leads --expires 365d\n  \
                   symbolon allow report-bot --token reports --expires 90d\n  \
@@ -73,6 +79,9 @@ pub(crate) struct Allow {
     /// DNS name or IPv4 address that its certificates may have; implies --cert (repeatable)
     #[arg(long = "host", conflicts_with_all = ["read", "secret", "token"], value_parser = parse_host, value_name = "NAME")]
     hosts: Vec<String>,
+    /// Longest lifetime of its certificates [default: 1h without a host, or else that of the CA]
+    #[arg(long = "for", requires = "certificates", value_parser = parse_lifetime_s, value_name = "TIME")]
+    lifetime_s: Option<u32>,
     /// Let it suspend the agents in this group for up to an hour, as notify --suspend-as does
     #[arg(long, conflicts_with_all = ["read", "secret", "token", "cert", "hosts", "if_approved_by"], value_name = "GROUP")]
     suspend: Option<String>,
@@ -123,6 +132,8 @@ struct Subject {
     conditions: Vec<String>,
     /// The principal id of a job. It is `None` for an agent, and if the policy covers jobs with different ids.
     job_id: Option<PrincipalId>,
+    /// The principal id of an agent, in hexadecimal.
+    agent_id: Option<String>,
 }
 
 /// Runs `symbolon allow`, which grants an agent, a CI job or a pod access through a policy. Returns the exit code.
@@ -152,9 +163,32 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     for group in allow.if_approved_by.iter().chain(&allow.for_people) {
         secret_path(group)?;
     }
-    let text = generate_policy(allow, &subject, &scopes, (&name, expires_ms))?;
+    let needs_level = allow.is_for_certificates() || allow.if_approved_by.is_some() || allow.for_people.is_some();
+    let is_outdated = needs_level && active_level(&client).await < LIMITED_PERMITS_LEVEL;
+    let policy_file = PolicyFile {
+        name: &name,
+        subject: &subject,
+        resources: &scopes,
+        expires_ms,
+        lifetimes: Lifetimes::choose(allow, previous),
+        holder_id: subject.agent_id.as_deref().filter(|_| !is_outdated),
+    };
+    let text = policy_file.text(allow)?;
 
+    scopes.retain(|scope| allow.if_approved_by.is_none() || !allow.is_implied(scope));
     let mut warnings = approval_warnings(allow, &client, &subject, (&current, &name), &scopes).await?;
+    warnings.extend(Lifetimes::warning(allow, &subject, previous, is_outdated));
+    if is_outdated && allow.for_people.is_some() {
+        warnings.insert(format!(
+            "below feature level {LIMITED_PERMITS_LEVEL}, people can also consent for a later agent with this name"
+        ));
+    }
+    if previous.matches("forbid(").count() > text.matches("forbid(").count() && allow.if_approved_by.is_some() {
+        warnings.insert(
+            "other policies can now permit certificates without a host; add --cert to keep requiring an approval"
+                .to_owned(),
+        );
+    }
     if allow.if_approved_by.is_none() && previous.contains("context.approvals") {
         warnings.insert(
             "this previously required an approval and no longer does; add --if-approved-by to keep the requirement"
@@ -258,6 +292,7 @@ async fn agent_subject(allow: &Allow, client: &Client) -> Result<Subject, Error>
         scope,
         conditions: vec![id_condition],
         job_id: None,
+        agent_id: Some(id.clone()),
         identity: SubjectClaims {
             name: principal.name,
             claims: vec![("id".to_owned(), id)],
@@ -291,6 +326,11 @@ impl Allow {
 
     fn is_for_certificates(&self) -> bool {
         self.cert || !self.hosts.is_empty()
+    }
+
+    /// Returns whether `scope` is in the policy only because the certificates for `--host` need it.
+    fn is_implied(&self, scope: &Scope) -> bool {
+        !self.cert && !self.hosts.is_empty() && scope.sample_path() == OWN_PATH
     }
 
     /// Returns the words for what the policy permits, as they follow "may" and as they follow a name.
@@ -345,6 +385,9 @@ impl Allow {
         }
         if self.cert {
             words.push("--cert".to_owned());
+        }
+        if let Some(lifetime_s) = self.lifetime_s {
+            words.extend(["--for".to_owned(), format!("{}m", lifetime_s / 60)]);
         }
         if self.secret {
             words.push("--secret".to_owned());
@@ -458,102 +501,9 @@ async fn job_subject(allow: &Allow, client: &Client, platform: &str, job_name: &
         scope: format!("principal is Job in Group::{}", in_group(first)?),
         conditions,
         job_id: tokens::job_id(issuer, &identity),
+        agent_id: None,
         identity,
     })
-}
-
-/// Generates the text of the Cedar policy file.
-fn generate_policy(
-    allow: &Allow,
-    subject: &Subject,
-    resources: &[Scope],
-    (file, expires_ms): (&str, u64),
-) -> Result<String, Error> {
-    let until = format_utc_minute(expires_ms);
-    let expiry = [format!("context.logTime < {expires_ms} // {until}")];
-    let id = file.trim_end_matches(".cedar");
-    let subject_name = symbolon_cli_common::output::printable(&subject.identity.name);
-    let mut text = format!(
-        "{GENERATED_HEADER}{}\n// {subject_name} {} {} until {until}.\n",
-        allow.renewal_arguments(),
-        allow.verb_forms().1,
-        allow.describe_access()
-    );
-    if let Some(group) = &allow.suspend {
-        return Ok(text + &suspension::policy(id, subject, group, &expiry[0])?);
-    }
-    let action = allow.action().name();
-    let browsing_actions: &[&str] = if allow.action() == Action::Read {
-        &["list", "readMetadata"]
-    } else {
-        &[]
-    };
-    let members_of = |group: &str| format!("principal in Group::\"{group}\"");
-    let approving = |action: &str| {
-        let holder = format!("context.holder == \"{subject_name}\"");
-        [format!("context.approvedAction == \"{action}\""), holder]
-    };
-    for (number, resource) in resources.iter().enumerate() {
-        let id = match number {
-            0 => id.to_owned(),
-            number => format!("{id}-{}", number + 1),
-        };
-        let mut permit = |id: &str, scope: &str, actions: &[&str], conditions: &[&[String]]| {
-            let actions = actions
-                .iter()
-                .map(|action| format!("Action::\"{action}\""))
-                .collect::<Vec<_>>()
-                .join(", ");
-            let conditions = conditions.concat().join(" &&\n  ");
-            text.push_str(&format!("@id(\"{id}\")\npermit(\n  {scope},\n  action in [{actions}],\n  {resource}\n) when {{\n  {conditions}\n}};\n"));
-        };
-        let (scope, subject_conditions) = (&subject.scope, &subject.conditions);
-        if let Some(group) = &allow.for_people {
-            permit(
-                &format!("{id}-consent"),
-                &members_of(group),
-                &["approve"],
-                &[&approving(ACT_FOR), &expiry],
-            );
-        }
-        let Some(group) = &allow.if_approved_by else {
-            permit(
-                &id,
-                scope,
-                &[&[action], browsing_actions].concat(),
-                &[subject_conditions, &expiry],
-            );
-            continue;
-        };
-        permit(
-            &id,
-            scope,
-            &[action],
-            &[subject_conditions, &["context.approvals >= 1".to_owned()], &expiry],
-        );
-        // This lets the agent request all secrets of a folder together.
-        if !browsing_actions.is_empty() {
-            permit(
-                &format!("{id}-list"),
-                scope,
-                browsing_actions,
-                &[subject_conditions, &expiry],
-            );
-        }
-        permit(
-            &format!("{id}-approve"),
-            &members_of(group),
-            &["approve"],
-            &[&approving(action), &expiry],
-        );
-        // Permits add up, so only a forbid keeps a wider policy from lifting the requirement. It does not expire, because
-        // the wider policy would apply from that day on.
-        text.push_str(&format!(
-            "@id(\"{id}-approval-required\")\nforbid(\n  {scope},\n  action == Action::\"{action}\",\n  {resource}\n) when {{\n  {} &&\n  context.approvals < 1\n}};\n",
-            subject_conditions.join(" &&\n  ")
-        ));
-    }
-    Ok(text)
 }
 
 /// Formats a time in UTC, to the minute.

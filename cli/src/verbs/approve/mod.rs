@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use clap::Args;
 use symbolon_cli_common::failure::{DONE, Error, usage};
+use symbolon_cli_common::long_running;
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect_without_deadline, secret_path};
+use symbolon_cli_common::session::secret_path;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{format_short_time, ms, parse_duration, timestamp_json};
 use symbolon_cli_common::{confirmation, passphrase};
@@ -90,7 +91,7 @@ pub(crate) async fn approve(args: &Approve, settings: &Settings) -> Result<u8, E
             folder: is_folder,
         });
     }
-    let client = connect_without_deadline(settings).await?;
+    let client = long_running::connect(settings).await?;
     let result = match &args.who {
         Some(who) => decide(&client, args, (who, permissions), settings).await,
         None if args.given => requests::list_active(&client, settings).await,

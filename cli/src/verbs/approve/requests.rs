@@ -11,7 +11,6 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{format_short_time, timestamp_json};
 use symbolon_client::Client;
-use symbolon_gateway::is_refusal;
 use symbolon_wire::rights::APPROVED_MAX;
 use symbolon_wire::{Code, v1};
 
@@ -188,7 +187,7 @@ pub(super) async fn follow(client: &Client, settings: &Settings) -> Result<(), E
         change_watcher.changed(max_interval).await;
         match pending_requests(client).await {
             Ok(latest) => requests = latest,
-            Err(error) if is_refusal(&error) => return Err(error),
+            Err(error) if error.is_denial() => return Err(error),
             Err(error) => say(&format!("warning: {}", printable(&error.message))),
         }
     }

@@ -9,8 +9,8 @@ use std::io::{BufRead, Read};
 use clap::Args;
 use serde_json::{Value, json};
 use symbolon_cli_common::failure::{DONE, Error, local, usage};
+use symbolon_cli_common::long_running;
 use symbolon_cli_common::output::write_all;
-use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_monitor::{Monitor, ReadOnly};
 use symbolon_policy::Action;
@@ -49,7 +49,7 @@ pub(crate) struct McpArgs {
 
 /// Runs `audit mcp` until the client closes standard input.
 pub(super) async fn serve(args: &McpArgs, settings: &Settings) -> Result<u8, Error> {
-    let client = connect_without_deadline(settings).await?;
+    let client = long_running::connect(settings).await?;
     let granted = check_permissions(
         &client,
         &client,

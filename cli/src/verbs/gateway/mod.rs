@@ -7,12 +7,14 @@ use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 
 use clap::{Args, Subcommand};
 use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::long_running;
 use symbolon_cli_common::output::{printable, say};
 use symbolon_cli_common::session::{connect_without_deadline, endpoint};
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::Endpoint;
 use symbolon_gateway::daemon::serve;
 use symbolon_gateway::limits::PORT;
+use symbolon_settings::identity_source::IdentityFile;
 use symbolon_wire::Code;
 use tokio::net::TcpListener;
 use url::Url;
@@ -121,10 +123,20 @@ pub(crate) async fn gateway(gateway: &Gateway, settings: &Settings) -> Result<u8
     let listener = listen(gateway.place.socket(&cluster)?).await?;
     let socket = listener.local_addr().map_err(|error| local(error.to_string()))?;
     let address = gateway.place.advertised_address(socket, &cluster)?;
-    let Err(error) = serve(client, listener, &address, &program_directories(settings), |line| {
-        say(&printable(line))
-    })
-    .await;
+    long_running::Hangups::survive()?;
+    let programs = program_directories(settings);
+    let new_key = async {
+        match IdentityFile::of(settings) {
+            Some(file) => long_running::switch_to_next_key(&client, &file, say).await,
+            None => std::future::pending().await,
+        }
+    };
+    let error = tokio::select! {
+        Err(error) = serve(client.clone(), listener, &address, &programs, |line| say(&printable(line))) => error,
+        // Programs recognize a gateway by its key, which it publishes when it starts.
+        () = new_key => match symbolon_run::restart::exec_self()? {},
+        error = long_running::wait_until_copy_is_rejected(&client, settings) => error,
+    };
     Err(match error.code {
         Code::Denied => error.next(
             "ask an operator to register the gateway and grant its permissions: symbolon database add … --gateway NAME",

@@ -8,11 +8,15 @@
 //! working, and no thread can enter an interpreter that is shutting down. Requests and results are JSON, but values
 //! travel beside them and stay in Rust's memory until the host exposes them.
 
+mod backend;
+mod environment;
+mod fake;
 mod fork;
 mod queue;
 mod requests;
 mod runtime;
 mod scope;
+mod testing;
 
 use std::sync::Arc;
 
@@ -23,6 +27,7 @@ pub use queue::{Completion, Queue};
 pub use requests::describe_error;
 pub use runtime::{Pause, pause};
 pub use scope::{Scope, Session};
+pub use testing::Fake;
 
 /// A value that the host holds without having exposed it.
 pub struct Value(Arc<SecretBytes>);

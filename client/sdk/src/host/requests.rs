@@ -15,9 +15,11 @@ use symbolon_wire::codes::Exit;
 use tokio::sync::{Mutex, watch};
 
 use super::Value;
+use super::backend::{Backend, BackendWatch};
+use super::environment::Assignments;
 use super::scope::Registry;
 use crate::connection::lock;
-use crate::{Access, Client, Config, Lease, NoticeHandler, ReadOptions, Watch, WriteOptions};
+use crate::{Access, Config, Lease, MetadataChange, NoticeHandler, ReadOptions, WriteOptions};
 
 /// A number of seconds.
 #[derive(Clone, Copy, Deserialize)]
@@ -43,6 +45,7 @@ struct ConfigFields {
     timeout: Option<Seconds>,
     #[serde(default)]
     cache: Vec<String>,
+    offline: Option<Seconds>,
     environment: BTreeMap<String, String>,
 }
 
@@ -52,6 +55,11 @@ enum Operation {
     Get,
     Put,
     Delete,
+    Undelete,
+    Metadata,
+    SetMetadata,
+    ResolveEnv,
+    LoadEnvFile,
     List,
     Variables,
     SettableVariables,
@@ -67,7 +75,7 @@ enum Operation {
 #[serde(deny_unknown_fields)]
 pub(super) struct Request {
     operation: Operation,
-    /// The secret, folder, audience or role.
+    /// The secret, folder, audience, role or file.
     #[serde(default)]
     target: String,
     /// The secrets to read.
@@ -81,6 +89,19 @@ pub(super) struct Request {
     fresh: bool,
     #[serde(default)]
     recursive: bool,
+    #[serde(default)]
+    skip_missing: bool,
+    #[serde(default)]
+    versions: Vec<u64>,
+    /// The metadata entries to set, or without a text, to remove.
+    #[serde(default)]
+    entries: BTreeMap<String, Option<String>>,
+    /// The host's current variables.
+    #[serde(default)]
+    environment: BTreeMap<String, String>,
+    /// Whether a `.env` file replaces those.
+    #[serde(default, rename = "override")]
+    overrides: bool,
     cas: Option<u64>,
     ttl: Option<Seconds>,
     /// The id of the call that opened a watch or a lease.
@@ -101,9 +122,10 @@ pub(super) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
     })
 }
 
-pub(super) fn parse_config(json: &str, on_notice: NoticeHandler) -> Result<Config, Error> {
+/// Returns a client's options, and how long its cached values outlast an outage.
+pub(super) fn parse_config(json: &str, on_notice: NoticeHandler) -> Result<(Config, Duration), Error> {
     let fields: ConfigFields = parse(json)?;
-    Ok(Config {
+    let config = Config {
         context: fields.context,
         endpoint: fields.endpoint,
         identity: fields.identity,
@@ -111,7 +133,8 @@ pub(super) fn parse_config(json: &str, on_notice: NoticeHandler) -> Result<Confi
         cache: fields.cache,
         environment: fields.environment.into_iter().collect(),
         on_notice,
-    })
+    };
+    Ok((config, fields.offline.map_or(Duration::ZERO, |offline| offline.0)))
 }
 
 /// Returns an error as the JSON object from which hosts build their own. `kind` names its class.
@@ -144,7 +167,7 @@ pub fn describe_error(error: &Error) -> Json {
 pub(super) enum Resource {
     Watch {
         /// The watch, and its last change. That is returned again if the host has cancelled the call that got it.
-        state: Box<Mutex<(Watch, Option<Change>)>>,
+        state: Box<Mutex<(BackendWatch, Option<Change>)>>,
         is_closed: watch::Sender<bool>,
     },
     Lease(Box<Lease>),
@@ -187,7 +210,7 @@ impl Resource {
 
 /// Makes the call with this `id`, and returns its result and the values that belong to that.
 pub(super) async fn run(
-    client: &Client,
+    client: &Backend,
     registry: &Registry,
     id: u32,
     request: Request,
@@ -208,10 +231,30 @@ pub(super) async fn run(
                 version: request.version,
                 fresh: request.fresh,
             };
-            let secrets = client.get_many(&request.paths, &options).await?;
-            let versions: Vec<u64> = secrets.iter().map(|secret| secret.version).collect();
-            values.extend(secrets.into_iter().map(|secret| Value(secret.value)));
-            json!(versions)
+            let secrets = client.read_many(&request.paths, &options, request.skip_missing).await?;
+            values.extend(secrets.iter().map(|secret| Value(Arc::clone(&secret.value))));
+            secrets
+                .iter()
+                .map(|secret| json!([secret.path, secret.version]))
+                .collect()
+        }
+        Operation::ResolveEnv | Operation::LoadEnvFile => {
+            let assignments = match request.operation {
+                Operation::ResolveEnv => Assignments::of_environment(&request.environment)?,
+                _ => Assignments::of_file(target.as_ref(), request.environment, request.overrides)?,
+            };
+            let options = ReadOptions {
+                access,
+                ..ReadOptions::default()
+            };
+            let secrets = client.read_many(&assignments.paths(), &options, false).await?;
+            let variables = assignments.fill(&secrets)?;
+            values.extend(
+                variables
+                    .values()
+                    .map(|text| Value(Arc::new(SecretBytes::copy_from(text.as_bytes())))),
+            );
+            variables.into_keys().collect()
         }
         Operation::Put => {
             let options = WriteOptions {
@@ -222,13 +265,25 @@ pub(super) async fn run(
             json!(client.put(target, value.expose(), &options).await?)
         }
         Operation::Delete => json!(client.delete(target, &access).await?),
+        Operation::Undelete => json!(client.undelete(target, &request.versions, &access).await?),
+        Operation::Metadata => json!(client.metadata(target).await?),
+        Operation::SetMetadata => {
+            let mut change = MetadataChange::default();
+            for (key, text) in request.entries {
+                match text {
+                    Some(text) => change.set.extend([(key, text)]),
+                    None => change.remove.extend([key]),
+                }
+            }
+            json!(client.set_metadata(target, &change, &access).await?)
+        }
         Operation::List => json!(client.list(target, request.recursive).await?),
         Operation::Variables => json!(client.variables(target).await?),
         Operation::SettableVariables => json!(client.settable_variables(target).await?),
         Operation::Token => {
-            let token = client.token(target, &access).await?;
-            values.push(Value(Arc::new(token.jwt)));
-            json!({"subject": token.subject, "expires": token.expires_s})
+            let (jwt, subject, expires_s) = client.token(target, &access).await?;
+            values.push(Value(Arc::new(jwt)));
+            json!({"subject": subject, "expires": expires_s})
         }
         Operation::Watch => {
             register(Resource::Watch {

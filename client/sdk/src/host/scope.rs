@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, mpsc};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -14,13 +14,16 @@ use symbolon_client::{Code, Error};
 use symbolon_crypto::secret::SecretBytes;
 use tokio::task::AbortHandle;
 
+use super::backend::Backend;
+use super::fake::FakeCluster;
 use super::fork::ProcessLocal;
 use super::requests::{self, Resource, describe_error, parse_config};
 use super::runtime::runtime;
 use super::{Completion, Queue, Value};
-use crate::Client;
+use crate::advice::explain;
 use crate::config::Setup;
 use crate::connection::lock;
+use crate::{Client, Config, NoticeHandler};
 
 /// How long the end of a process waits for the revocation of its leases.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,6 +40,8 @@ pub(super) struct Registry {
     /// The watches and leases, by the id of the call that opened them.
     pub(super) resources: Mutex<HashMap<u32, Arc<Resource>>>,
     notices: Mutex<Vec<String>>,
+    /// The queue that is woken for a notice even if no call is pending.
+    listener: OnceLock<Queue>,
 }
 
 impl Registry {
@@ -46,35 +51,56 @@ impl Registry {
             notices.push(notice.to_owned());
         }
         drop(notices);
+        self.listener.get().inspect(|queue| queue.wake());
         lock(&self.calls).values().for_each(|(_, queue)| queue.wake());
     }
 }
 
 /// Everything that one interpreter has started. Node.js has one for each worker thread.
 #[derive(Clone)]
-pub struct Scope(Arc<ProcessLocal<Registry>>);
+pub struct Scope {
+    registry: Arc<ProcessLocal<Registry>>,
+    /// The installed fakes, of which the last one answers. A forked child keeps them, so that it reads no real secret.
+    fakes: Arc<Mutex<Vec<FakeCluster>>>,
+}
 
 impl Default for Scope {
     fn default() -> Self {
-        Self(Arc::new(ProcessLocal::empty()))
+        Self {
+            registry: Arc::new(ProcessLocal::empty()),
+            fakes: Arc::default(),
+        }
     }
 }
 
 /// A client that connects anew in a forked child.
 pub struct Session {
-    setup: Setup,
+    scope: Scope,
+    config: Config,
+    offline_limit: Duration,
+    /// The settings, which are not read while a fake is installed.
+    setup: OnceLock<Setup>,
     client: ProcessLocal<Client>,
 }
 
 impl Session {
-    fn client(&self) -> Result<Arc<Client>, Error> {
-        self.client
-            .get_or_create(|| self.setup.for_child().map(Client::with_setup))
+    fn backend(&self) -> Result<Backend, Error> {
+        if let Some(fake) = self.scope.fakes().last() {
+            return Ok(Backend::Fake(fake.clone()));
+        }
+        let create = || match self.setup.get() {
+            Some(setup) => setup.for_child().map(Client::with_setup),
+            None => Client::with_offline_limit(self.config.clone(), self.offline_limit),
+        };
+        let client = self.client.get_or_create(create)?;
+        self.setup.get_or_init(|| client.setup().clone());
+        Ok(Backend::Cluster(client))
     }
 
     /// Returns the version and the value of a secret, if it is cached.
     pub fn get_cached(&self, path: &str, purpose: &str) -> Option<(u64, Value)> {
-        let secret = self.client.get()?.get_cached(path, purpose)?;
+        let client = self.client.get().filter(|_| self.scope.fakes().is_empty())?;
+        let secret = client.get_cached(path, purpose)?;
         Some((secret.version, Value(secret.value)))
     }
 
@@ -86,29 +112,44 @@ impl Session {
 
 impl Scope {
     fn registry(&self) -> Arc<Registry> {
-        let Ok(registry) = self.0.get_or_create(|| Ok::<_, Infallible>(Registry::default()));
+        let Ok(registry) = self.registry.get_or_create(|| Ok::<_, Infallible>(Registry::default()));
         registry
+    }
+
+    pub(super) fn fakes(&self) -> MutexGuard<'_, Vec<FakeCluster>> {
+        lock(&self.fakes)
+    }
+
+    pub(super) fn notice_handler(&self) -> NoticeHandler {
+        let scope = self.clone();
+        Arc::new(move |notice| scope.registry().add_notice(notice))
+    }
+
+    /// Wakes `queue` for each notice, also between calls. Only the first queue counts.
+    pub fn listen(&self, queue: &Queue) {
+        self.registry().listener.get_or_init(|| queue.clone());
     }
 
     /// Creates a client from its options and the host's environment, which are in the JSON object `config`.
     pub fn open_session(&self, config: &str) -> Result<Session, Error> {
-        let scope = self.clone();
-        let client = Client::new(parse_config(
-            config,
-            Arc::new(move |notice| scope.registry().add_notice(notice)),
-        )?)?;
+        let (config, offline_limit) = parse_config(config, self.notice_handler())?;
+        config.check(offline_limit).map_err(explain)?;
         let session = Session {
-            setup: client.setup().clone(),
+            scope: self.clone(),
+            config,
+            offline_limit,
+            setup: OnceLock::new(),
             client: ProcessLocal::empty(),
         };
-        session.client.get_or_create(|| Ok::<_, Error>(client))?;
+        // Wrong settings are reported now.
+        session.backend()?;
         Ok(session)
     }
 
     /// Starts the call that the JSON object `request` describes, and returns its id. `value` is the value of a write.
     pub fn start(&self, session: &Session, queue: &Queue, request: &str, value: &[u8]) -> Result<u32, Error> {
         let (client, request, value) = (
-            session.client()?,
+            session.backend()?,
             requests::parse(request)?,
             SecretBytes::copy_from(value),
         );
@@ -138,7 +179,11 @@ impl Scope {
 
     /// Cancels a call, and closes the watch or the lease that it has opened. Unknown ids are ignored.
     pub fn cancel(&self, id: u32) {
-        let Some((registry, runtime)) = self.0.get().and_then(|registry| Some((registry, runtime().ok()?))) else {
+        let Some((registry, runtime)) = self
+            .registry
+            .get()
+            .and_then(|registry| Some((registry, runtime().ok()?)))
+        else {
             return;
         };
         // On the runtime's thread, the call cannot be about to open something.
@@ -153,7 +198,7 @@ impl Scope {
     /// Returns the messages that the host should log.
     pub fn take_notices(&self) -> Vec<String> {
         let notices = self
-            .0
+            .registry
             .get()
             .map(|registry| std::mem::take(&mut *lock(&registry.notices)));
         notices.unwrap_or_default()
@@ -161,14 +206,14 @@ impl Scope {
 
     /// Returns the error that has ended the lease with this id, as JSON.
     pub fn lease_end(&self, id: u32) -> Option<String> {
-        let resource = Arc::clone(lock(&self.0.get()?.resources).get(&id)?);
+        let resource = Arc::clone(lock(&self.registry.get()?.resources).get(&id)?);
         Some(describe_error(&resource.as_lease()?.ended()?).to_string())
     }
 
     /// Revokes all leases. It blocks for at most two seconds. Calls and watches continue, because other threads may be
     /// waiting for them.
     pub fn end_leases(&self) {
-        let Some(registry) = self.0.get() else { return };
+        let Some(registry) = self.registry.get() else { return };
         let is_lease = |_: &u32, resource: &mut Arc<Resource>| resource.as_lease().is_some();
         let resources: HashMap<_, _> = lock(&registry.resources).extract_if(is_lease).collect();
         let Some(runtime) = (!resources.is_empty()).then(runtime).and_then(Result::ok) else {
@@ -191,7 +236,7 @@ impl Scope {
 
     /// Cancels all calls, and ends all watches and leases.
     pub fn close(&self) {
-        if let Some(registry) = self.0.get() {
+        if let Some(registry) = self.registry.get() {
             let calls = std::mem::take(&mut *lock(&registry.calls));
             calls.values().for_each(|(task, _)| task.abort());
             lock(&registry.resources).retain(|_, resource| resource.as_lease().is_some());

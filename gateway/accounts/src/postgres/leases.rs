@@ -36,7 +36,7 @@ impl Leases for Postgres {
 
     async fn check_leasable(&mut self, template: &str) -> Result<Vec<String>, AccountError> {
         let query = format!(
-            "SELECT pg_has_role(oid, 'MEMBER WITH ADMIN OPTION'), rolcanlogin FROM pg_roles WHERE rolname = {}",
+            "SELECT pg_has_role(oid, 'MEMBER WITH ADMIN OPTION'), rolcanlogin, rolreplication FROM pg_roles WHERE rolname = {}",
             escape_literal(template)
         );
         let row = self
@@ -52,13 +52,16 @@ impl Leases for Postgres {
                 format!("as an admin: GRANT {quoted} TO {} WITH ADMIN OPTION", self.user),
             ));
         }
-        let warning = row.get::<_, bool>(1).then(|| {
+        let login_warning = row.get::<_, bool>(1).then(|| {
             format!(
                 "{template} can log in, and PostgreSQL lets its leases change its password. Once no program needs that login: \
                  ALTER ROLE {quoted} NOLOGIN"
             )
         });
-        Ok(warning.into_iter().collect())
+        let replication_warning = row.get::<_, bool>(2).then(|| {
+            format!("{template} has REPLICATION, which PostgreSQL does not pass on, so its leases cannot replicate")
+        });
+        Ok(login_warning.into_iter().chain(replication_warning).collect())
     }
 
     async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), AccountError> {

@@ -8,11 +8,11 @@ use super::{DecisionContext, Refusal, Requester, Ruling, RulingStart, Verdict, a
 use crate::caller::Caller;
 use bytes::Bytes;
 use symbolon_policy::{Action, PrincipalKind};
-use symbolon_state::{Fault, Subject, ca_keys, certificates, query, signing_keys};
+use symbolon_state::{Fault, Subject, ca_keys, certificates, levels, query, signing_keys};
 use symbolon_wire::certificates::{CERTS_FOLDER, OWN_PATH, SHORT_LIFETIME_S, check_hosts, host_path};
 use symbolon_wire::ids::PrincipalId;
 use symbolon_wire::signing::START_AGE_S_MAX;
-use symbolon_wire::x509::Issuer;
+use symbolon_wire::x509::{Issuer, Profile};
 use symbolon_wire::{Code, v1};
 
 /// How many seconds a request's start may be ahead of the node's clock. What the node signs is valid from an hour
@@ -41,6 +41,8 @@ struct Permission {
     host_leaves: Vec<v1::AuditLeaf>,
     /// When the first of the needed approvals ends.
     approvals_end_ms: Option<u64>,
+    /// The longest lifetime that the permits allow, in seconds.
+    lifetime_s: Option<u64>,
 }
 
 /// The limits that the state sets for a permitted certificate.
@@ -117,7 +119,7 @@ pub fn decide_certificate(
     let issuer = Issuer::of(terms.key).ok_or(KEY_WITHOUT_ROOT)?;
     let certificate = v1::UnsignedX509 {
         to_be_signed: issuer
-            .unsigned_certificate(&serial, &terms.subject_path, proposal)
+            .unsigned_certificate(profile(context)?, &serial, &terms.subject_path, proposal)
             .into(),
         key: terms.key.key.clone(),
         serial: Bytes::copy_from_slice(&serial),
@@ -172,7 +174,9 @@ fn decide_crl_for(
     let revocations = certificates::revocations(context.view, &key.id)?;
     let issuer = Issuer::of(key).ok_or(KEY_WITHOUT_ROOT)?;
     let crl = v1::UnsignedX509 {
-        to_be_signed: issuer.unsigned_crl(revision, request.start_s, &revocations).into(),
+        to_be_signed: issuer
+            .unsigned_crl(profile(context)?, revision, request.start_s, &revocations)
+            .into(),
         key: key.key.clone(),
         serial: Bytes::new(),
     };
@@ -182,6 +186,15 @@ fn decide_crl_for(
         carrier: signing_keys::carrier(context.view, key)?,
     };
     Ok(task.allow(leaf, &format!("revision {revision}")))
+}
+
+fn profile(context: &DecisionContext<'_>) -> Result<Profile, Fault> {
+    Ok(
+        match query::feature_level(context.view)? >= levels::SECOND_X509_PROFILE {
+            true => Profile::Second,
+            false => Profile::First,
+        },
+    )
 }
 
 /// Evaluates the policies for each path of a certificate. If any is denied, returns all refusals, so that approvers
@@ -201,13 +214,19 @@ fn authorize(
     }
     let mut refusals = Vec::new();
     let mut approval_ends_ms = Vec::new();
+    let mut limits_minutes = Vec::new();
     let mut decide_path = |path: &str| {
         let mut leaf = v1::AuditLeaf {
             resource: clip(path),
             ..draft.clone()
         };
         match authorize_issue(context, requester, &mut caller.subject, path, &mut leaf) {
-            Ok(end_ms) => approval_ends_ms.extend(end_ms),
+            Ok(limits) => {
+                approval_ends_ms.extend(limits.approvals_end_ms);
+                // The lifetime of a server's certificate depends on the permits for its hosts.
+                let applies = hosts.is_empty() || path != OWN_PATH;
+                limits_minutes.extend(limits.certificate_minutes.filter(|_| applies));
+            }
             Err(denial) => refusals.push(refuse(leaf.clone(), denial)),
         }
         leaf
@@ -217,7 +236,10 @@ fn authorize(
     if !refusals.is_empty() {
         return Ok(Err(refusals));
     }
+    let heeds_limits = query::feature_level(context.view)? >= levels::CERTIFICATE_LIMITS;
+    let limit_minutes = limits_minutes.into_iter().min().filter(|_| heeds_limits);
     Ok(Ok(Permission {
+        lifetime_s: limit_minutes.map(|minutes| u64::from(minutes) * 60),
         caller,
         leaf,
         host_leaves,
@@ -248,6 +270,7 @@ fn terms<'a>(
     let is_short = subject.kind == PrincipalKind::Job || permission.approvals_end_ms.is_some();
     let limits_s = [
         is_short.then_some(start_s + SHORT_LIFETIME_S),
+        permission.lifetime_s.map(|lifetime_s| start_s + lifetime_s),
         permission.approvals_end_ms.map(|end_ms| end_ms / 1000),
         registration_end_ms(subject).map(|end_ms| end_ms / 1000),
         key.root.as_ref().map(v1::RootCertificate::end_s),

@@ -112,15 +112,22 @@ impl Ruling {
     }
 }
 
-/// Evaluates the policies for the action `issue` at `path`, and notes their decision in `leaf`. If they permit it only
-/// because of approvals, returns when the first of those ends.
+/// The limits under which the policies permit the action `issue`.
+pub(super) struct IssueLimits {
+    /// When the first of the caller's approvals ends, if it needs them.
+    pub(super) approvals_end_ms: Option<u64>,
+    /// The longest `@certificateMinutes` of the permits, unless one of them has none.
+    pub(super) certificate_minutes: Option<u32>,
+}
+
+/// Evaluates the policies for the action `issue` at `path`, and notes their decision in `leaf`.
 pub(super) fn authorize_issue(
     context: &DecisionContext<'_>,
     requester: &Requester<'_>,
     subject: &mut Subject,
     path: &str,
     leaf: &mut v1::AuditLeaf,
-) -> Result<Option<u64>, Refusal> {
+) -> Result<IssueLimits, Refusal> {
     if has_mark(requester.purpose, EXTENSION_MARK) {
         let now_ms = expiry_time_ms(context);
         subject.approvals.retain(|active| !active.approval.expires_soon(now_ms));
@@ -128,10 +135,16 @@ pub(super) fn authorize_issue(
     let access = access_request(context, requester, subject, Action::Issue, Some(path), false);
     let decision = access.decide(context.policies);
     note_decision(leaf, context, &access, &decision);
-    match decision.allowed() {
-        true => Ok(end_of_needed_approvals(context, &access, &decision)),
-        false => Err(denial(context, &access, &decision)),
+    if !decision.allowed() {
+        return Err(denial(context, &access, &decision));
     }
+    let longest_minutes = decision.determining().iter().try_fold(0, |longest, permit| {
+        Some(context.policies.certificate_minutes(permit)?.max(longest))
+    });
+    Ok(IssueLimits {
+        approvals_end_ms: end_of_needed_approvals(context, &access, &decision),
+        certificate_minutes: longest_minutes,
+    })
 }
 
 /// Returns when the first of the caller's approvals ends, if the request would be denied without approvals.

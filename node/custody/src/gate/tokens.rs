@@ -29,7 +29,7 @@ pub fn decide_issue(
         return Ok(refuse(leaf, Refusal::new(Code::BadPath, error.to_string(), "")));
     }
     let approvals_end_ms = match authorize_issue(context, requester, &mut subject, &path, &mut leaf) {
-        Ok(end_ms) => end_ms,
+        Ok(limits) => limits.approvals_end_ms,
         Err(denial) => return Ok(refuse(leaf, denial)),
     };
     Ok(match build_token(context, &subject, request, approvals_end_ms)? {

@@ -7,6 +7,7 @@ mod der;
 
 use core::net::Ipv4Addr;
 
+use symbolon_crypto::enc::sha256;
 use symbolon_crypto::threshold_rsa::PUBLIC_EXPONENT;
 
 use crate::certificates::{Serial, serial_from_hash};
@@ -17,6 +18,12 @@ use der::{BOOLEAN_TRUE, NULL, bit_string, integer, object_id, octet_string, sequ
 pub const BACKDATE_S: u64 = 3_600;
 /// How many seconds a revocation list is valid. Servers reject all certificates once their list has expired.
 pub const CRL_LIFETIME_S: u64 = 30 * 86_400;
+
+/// How many seconds a revocation counts as later than log time says. A list for the next hour may exist by then,
+/// because clients' times may be ahead.
+const REVOCATION_LEAD_S: u64 = 120;
+/// The most seconds by which revocations in quick succession move a list's date ahead of the last one.
+const REVOCATION_SPREAD_S_MAX: u64 = 600;
 
 /// The DNS name in a certificate that has no other. Without one, OpenSSL would take the common name for a host name.
 pub const NO_HOST: &str = "none.invalid";
@@ -47,6 +54,15 @@ const CERTIFICATE_AND_CRL_SIGNING: &[u8] = &[0x03, 0x02, 0x01, 0x06];
 const DNS_NAME: u8 = 0x82;
 const URI: u8 = 0x86;
 const IP_ADDRESS: u8 = 0x87;
+
+/// The version of the rules by which nodes build certificates and revocation lists. The feature level selects it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Profile {
+    /// All lists of one hour have the same date.
+    First,
+    /// Each revocation gives the list a later date, and certificates have a subject key identifier.
+    Second,
+}
 
 /// One key of the CA, as the issuer of certificates and revocation lists.
 #[derive(Debug, Clone, Copy)]
@@ -127,13 +143,14 @@ impl<'a> Issuer<'a> {
     #[must_use]
     pub fn unsigned_certificate(
         &self,
+        profile: Profile,
         serial: &Serial,
         subject_path: &str,
         proposal: &v1::CertificateProposal,
     ) -> Vec<u8> {
         let trust_domain = &self.root.trust_domain;
         let uri = format!("spiffe://{trust_domain}/{subject_path}");
-        let extensions = [
+        let mut extensions = vec![
             critical_extension(BASIC_CONSTRAINTS, &sequence(&[])),
             critical_extension(KEY_USAGE, DIGITAL_SIGNATURE),
             extension(
@@ -143,6 +160,10 @@ impl<'a> Issuer<'a> {
             self.authority_key_extension(),
             extension(SUBJECT_ALT_NAME, &alternative_names(&uri, &proposal.hosts)),
         ];
+        if profile == Profile::Second {
+            let identifier: Vec<u8> = sha256(&proposal.public_key).into_iter().take(20).collect();
+            extensions.push(extension(SUBJECT_KEY_ID, &octet_string(&identifier)));
+        }
         let subject = distinguished_name(trust_domain, common_name(subject_path));
         let period = (proposal.start_s, proposal.end_s);
         self.certificate_body(serial, period, &subject, &proposal.public_key, &extensions)
@@ -150,13 +171,23 @@ impl<'a> Issuer<'a> {
 
     /// Returns the signed part of a revocation list. It is the same for all times `now_s` within one hour.
     #[must_use]
-    pub fn unsigned_crl(&self, revision: u64, now_s: u64, revocations: &[Revocation]) -> Vec<u8> {
+    pub fn unsigned_crl(&self, profile: Profile, revision: u64, now_s: u64, revocations: &[Revocation]) -> Vec<u8> {
         let hour = now_s / 3_600;
         let start_s = hour * 3_600;
-        let entries: Vec<Vec<u8>> = revocations
-            .iter()
-            .map(|revocation| sequence(&[&integer(&revocation.serial), &time(revocation.time_s)]))
-            .collect();
+        let issued_s = match profile {
+            Profile::First => start_s,
+            // Log time can be far ahead, and verifiers reject a list from the future.
+            Profile::Second => last_change_s(revocations).clamp(start_s, now_s.saturating_add(BACKDATE_S / 2)),
+        };
+        let entry = |revocation: &Revocation| {
+            let time_s = match profile {
+                Profile::First => revocation.time_s,
+                // An entry must not be later than its list, and Java ignores one that is ahead of its clock.
+                Profile::Second => revocation.time_s.min(issued_s).saturating_sub(BACKDATE_S),
+            };
+            sequence(&[&integer(&revocation.serial), &time(time_s)])
+        };
+        let entries: Vec<Vec<u8>> = revocations.iter().map(entry).collect();
         // RFC 5280 allows no empty list of entries.
         let entry_list = (!entries.is_empty()).then(|| sequence(&[&entries.concat()]));
         let number = (u128::from(revision) << 32) + u128::from(hour);
@@ -165,7 +196,7 @@ impl<'a> Issuer<'a> {
             &integer(&[1]),
             &algorithm(SHA256_WITH_RSA),
             &self.name(),
-            &time(start_s.saturating_sub(BACKDATE_S)),
+            &time(issued_s.saturating_sub(BACKDATE_S)),
             &time(start_s.saturating_add(CRL_LIFETIME_S)),
             &entry_list.unwrap_or_default(),
             &tagged(
@@ -214,6 +245,18 @@ impl<'a> Issuer<'a> {
     }
 }
 
+/// Returns a time that grows with each revocation, even within one second. Of two lists, OpenSSL uses the one with the
+/// later date, and ignores their numbers.
+fn last_change_s(revocations: &[Revocation]) -> u64 {
+    let lead = |revocation: &Revocation| revocation.time_s.saturating_add(REVOCATION_LEAD_S);
+    let mut times_s: Vec<u64> = revocations.iter().map(lead).collect();
+    times_s.sort_unstable();
+    times_s.into_iter().fold(0, |previous_s: u64, time_s| {
+        let latest_s = time_s.saturating_add(REVOCATION_SPREAD_S_MAX);
+        previous_s.saturating_add(1).clamp(time_s, latest_s)
+    })
+}
+
 /// Joins the signed part of a certificate or revocation list with its signature.
 #[must_use]
 pub fn assemble(to_be_signed: &[u8], signature: &[u8]) -> Vec<u8> {
@@ -230,7 +273,8 @@ pub fn is_listed(crl: &[u8], serial: &Serial) -> bool {
 
 /// Returns the common name for a holder, or `None` if its path is too long or could be mistaken for an address. libpq
 /// compares an IP address with the common name, even if the certificate has DNS names.
-fn common_name(subject_path: &str) -> Option<&str> {
+#[must_use]
+pub fn common_name(subject_path: &str) -> Option<&str> {
     let could_be_address =
         subject_path.starts_with(|first: char| first.is_ascii_digit()) && !subject_path.contains('/');
     (subject_path.len() <= COMMON_NAME_BYTES_MAX && !could_be_address).then_some(subject_path)

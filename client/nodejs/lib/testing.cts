@@ -1,0 +1,76 @@
+/**
+ * A cluster in memory, for the tests of your own code.
+ *
+ *     using cluster = new FakeCluster({ "prod/stripe/key": "sk_test" }).install();
+ */
+
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import { text, toBytes, wrongType } from "./arguments.cjs";
+import { dispatcher } from "./calls.cjs";
+import { Denied, type SymbolonError } from "./errors.cjs";
+import { checked, type Fake } from "./native.cjs";
+import type { Secret } from "./secret.cjs";
+
+/** A call that the code under test has made. Reading several secrets is one `get` for each. */
+export interface RecordedCall {
+  /** `get`, `put`, `delete`, `undelete`, `metadata`, `set_metadata`, `list`, `watch`, `token` or `lease`. */
+  operation: string;
+  /** The secret or folder, `tokens/AUDIENCE`, or `leases/ROLE`. */
+  path: string;
+  purpose: string;
+}
+
+/** While it is installed, it answers the calls of all clients in this thread. Those need no settings. */
+export class FakeCluster implements Disposable {
+  readonly #fake: Fake = dispatcher().scope.createFake();
+
+  constructor(secrets: Record<string, string | Uint8Array | Secret> = {}) {
+    for (const [path, value] of Object.entries(secrets)) this.put(path, value);
+  }
+
+  /** Makes it answer all calls, until `uninstall` or the end of a `using` block. */
+  install(): this {
+    this.#fake.install();
+    return this;
+  }
+
+  /** Gives the calls back to the fake that was installed before, or else to the real cluster. */
+  uninstall(): void {
+    this.#fake.uninstall();
+  }
+
+  [Symbol.dispose](): void {
+    this.uninstall();
+  }
+
+  /** Writes a new version as somebody else would, and returns its number. */
+  put(path: string, value: string | Uint8Array | Secret): number {
+    return this.#control({ command: "put", path: text("path", path) }, toBytes(value));
+  }
+
+  /** Makes each lease of a role such as `main/orders` return this URL of your test database. */
+  addRole(role: string, url: string): void {
+    this.#control({ command: "add_role", role: text("role", role) }, toBytes(url));
+  }
+
+  /** Makes calls throw `error`: those for a secret, those below a folder with a trailing slash, or all. */
+  fail(path = "", error: typeof SymbolonError = Denied): void {
+    if (typeof error?.defaultCode !== "string") throw wrongType("error", error, "an error class such as Denied");
+    this.#control({ command: "fail", target: text("path", path), code: error.defaultCode });
+  }
+
+  /** Undoes all calls of `fail`. */
+  recover(): void {
+    this.#control({ command: "recover" });
+  }
+
+  /** The calls so far, including those that have failed. */
+  get calls(): RecordedCall[] {
+    return this.#control({ command: "calls" });
+  }
+
+  #control<T>(command: object, value?: Uint8Array): T {
+    return JSON.parse(checked(() => this.#fake.control(JSON.stringify(command), value)));
+  }
+}

@@ -1,0 +1,81 @@
+"""Identities that change or come as text, and variables that refer to secrets."""
+
+import base64
+import os
+import unittest
+from unittest import mock
+
+import symbolon
+from support import KEY, WORK, new_agent, shell
+from symbolon.pydantic import Settings
+
+
+class Identities(unittest.TestCase):
+    def test_an_identity_may_be_text_and_no_error_quotes_it(self):
+        text = (WORK / "example").read_text()
+        for form in [text, base64.b64encode(text.encode()).decode()]:
+            self.assertEqual(symbolon.Client(identity=form).get("prod/stripe/key").expose(), KEY)
+            with mock.patch.dict(os.environ, SYMBOLON_IDENTITY=form):
+                self.assertIn("agent/example", symbolon.Client().token("crm").subject)
+        with self.assertRaises(symbolon.ConfigurationError) as caught:
+            symbolon.Client(identity=text[100:])
+        self.assertNotIn(text[150:170], str(caught.exception))
+
+    def test_clients_follow_a_new_key_in_their_identity_file(self):
+        agent = new_agent("--read py/rekey/")
+        permit = f'permit(principal == Agent::"spiffe://local/agent/{agent}", action, resource in Folder::"py/rekey");'
+        shell(f"""exec 9<policies; flock 9; echo '{permit}' >policies/writer.cedar; symbolon policy apply policies""")
+        reader, writer, unconnected = (symbolon.Client(identity=WORK / agent) for _ in range(3))
+        writer.put("py/rekey/key", "old")
+        with reader.watch("py/rekey/") as changes:
+            shell(f"""principal=$(symbolon --identity {agent} identity show --field principal)
+                symbolon identity new spiffe://local/agent/{agent} --principal $principal --out {agent}-next
+                mv {agent}-next {agent}; symbolon agent rekey {agent} {agent}-next.pub""")
+            writer.put("py/rekey/key", "new")
+            self.assertEqual(next(changes).versions, [2])
+        self.assertEqual(unconnected.get("py/rekey/key").expose(), "new")
+
+
+class References(unittest.TestCase):
+    def setUp(self):
+        patch = mock.patch.dict(os.environ)
+        patch.start()
+        self.addCleanup(patch.stop)
+        self.file = WORK / f"{self._testMethodName}.env"
+
+    def test_a_file_sets_its_literals_and_secrets_unless_the_environment_does(self):
+        self.file.write_text("""PASSWORD=symbolon:prod/db#password
+            URL="postgres://shop:${PASSWORD}@${DB_HOST}"
+            KEPT=symbolon:prod/missing
+            UNRESOLVED=symbolon:prod/stripe/key
+            CLUSTER=symbolon://host""")
+        os.environ.update(KEPT="mine", DB_HOST="db", UNRESOLVED="symbolon:prod/stripe/key")
+        names = symbolon.load_env_file(self.file)
+        expected = {"CLUSTER": "symbolon://host", "PASSWORD": "hunter2", "UNRESOLVED": KEY}
+        self.assertEqual({name: os.environ[name] for name in names}, expected | {"URL": "postgres://shop:hunter2@db"})
+        self.assertRaises(symbolon.NotFound, symbolon.load_env_file, self.file, override=True)
+        self.assertEqual(os.environ["KEPT"], "mine")
+
+    def test_references_in_the_environment_are_never_taken_for_values(self):
+        os.environ.update(FIRST="symbolon:prod/stripe/key", KEY="symbolon:prod/stripe/key")
+        self.assertEqual(symbolon.load_env("prod/stripe", override=False), ["KEY"])
+        self.assertEqual((symbolon.resolve_env(), os.environ["FIRST"]), (["FIRST"], KEY))
+        for value in ["symbolon:proxy:stripe=prod/stripe/key", "symbolon:Not A Path"]:
+            os.environ["FIRST"] = value
+            with self.assertRaisesRegex(symbolon.UsageError, "^FIRST ") as caught:
+                symbolon.resolve_env()
+            self.assertNotIn(value[9:], str(caught.exception))
+
+    def test_pydantic_resolves_the_references_of_its_fields_and_skips_deleted_secrets(self):
+        symbolon.put("py/references/removed", "old")
+        symbolon.delete("py/references/removed")
+        self.file.write_text("API_KEY=symbolon:prod/stripe/key\nPASSWORD=symbolon:prod/missing")
+        os.environ.update(PASSWORD="symbolon:prod/db#password", UNUSED="symbolon:prod/missing")
+
+        class Shop(Settings, folder="py/references", env_file=self.file):
+            api_key: str
+            password: str
+            removed: str = "default"
+
+        with self.assertLogs("symbolon"):
+            self.assertEqual(Shop().model_dump(), {"api_key": KEY, "password": "hunter2", "removed": "default"})
