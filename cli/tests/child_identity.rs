@@ -15,13 +15,24 @@ async fn a_command_never_gets_a_stronger_identity_than_its_run() {
     let text = r#"SYMBOLON_IDENTITY="$(base64 -w0 bot)" symbolon"#;
     for symbolon in ["symbolon --identity bot", text] {
         world.expect_exit(0, &format!("{symbolon} {run} -- sh -c 'cd /; symbolon get prod/key'"));
-        world.expect_output(4, &format!("{symbolon} {run} -- symbolon get prod/payroll"), "denied");
+        world.expect_output(
+            4,
+            &format!("{symbolon} {run} -- symbolon get prod/payroll"),
+            "may not read",
+        );
         // The sandbox needs no proxied key.
         let locked = format!(
             "{symbolon} {run} --lock -- sh -c 'test $KEY && ! symbolon get prod/key && ! touch /etc/locked && echo isolated'"
         );
         world.expect_output(0, &locked, "isolated");
     }
+    let printed = world.expect_exit(0, &format!("{text} {run} -- printenv SYMBOLON_IDENTITY"));
+    assert!(printed.len() < 400, "the identity is masked");
+    world.expect_output(
+        2,
+        r#"symbolon --identity "$(cat bot)" get prod/key"#,
+        "--identity takes a file",
+    );
     let damaged = world.expect_exit(1, r#"SYMBOLON_IDENTITY="$(tail -n+2 bot | tac)" symbolon get prod/key"#);
     let identity = std::fs::read_to_string(world.path("bot")).unwrap();
     assert!(

@@ -59,9 +59,11 @@ pub async fn set(options: &Chain, client: &Client) -> Result<Change, Error> {
     let now_ms = client.certificate_time_s().await? * 1000;
     let (chain, outcome) = match &options.file {
         Some(path) => {
-            let checked = read_certificates(path).and_then(|certificates| check(&settings, certificates, now_ms));
-            let chain = checked.map_err(|error| error.because(format!("{} was not used", path.display())))?;
-            warn_about_current_hosts(client, &chain, now_ms).await?;
+            let name_file = |error: Error| error.because(format!("{} was not used", path.display()));
+            let certificates = read_certificates(path).map_err(name_file)?;
+            let chain = check(&settings, certificates.clone(), now_ms).map_err(name_file)?;
+            // The root is not stored, but its constraints count too.
+            warn_about_current_hosts(client, &certificates, now_ms).await?;
             (chain, "now lead to your company's CA")
         }
         None => {
@@ -85,13 +87,13 @@ pub async fn set(options: &Chain, client: &Client) -> Result<Change, Error> {
 }
 
 /// Names the hosts that have a certificate today, and that `chain` does not allow.
-async fn warn_about_current_hosts(client: &Client, chain: &v1::CaChain, now_ms: u64) -> Result<(), Error> {
+async fn warn_about_current_hosts(client: &Client, chain: &[Bytes], now_ms: u64) -> Result<(), Error> {
     let certificates = while_waiting("fetching certificates", client.certificates(false)).await?;
     let valid = certificates
         .into_iter()
         .filter(|certificate| certificate.revoked_ms == 0);
     let hosts: BTreeSet<String> = valid.flat_map(|certificate| certificate.hosts).collect();
-    for warning in warnings_for_hosts(&chain.certificates, &Vec::from_iter(hosts), now_ms) {
+    for warning in warnings_for_hosts(chain, &Vec::from_iter(hosts), now_ms) {
         say(&format!("warning: {warning}"));
     }
     Ok(())
@@ -286,7 +288,9 @@ fn check_link(
     };
     match parent.is_none_or(is_signed_by) {
         true => Ok(()),
-        false => Err("is not signed by the next certificate in the file".to_owned()),
+        false => {
+            Err("is not signed by the next certificate in the file, or with an unsupported key or algorithm".to_owned())
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum as _};
 use symbolon_proxy::apis::{Apis, Entry};
+use symbolon_settings::identity_source::IdentityText;
 use symbolon_settings::settings::{Overrides, Settings as ConnectionSettings};
 
 use crate::failure::{Error, local};
@@ -126,6 +127,11 @@ impl Settings {
     /// Resolves the settings. Flags override the environment, which overrides the configuration files.
     pub fn resolve(global: Global, variables: &Variables, places: &ConfigPaths) -> Result<Self, Error> {
         let format = global.format(variables)?;
+        if global.identity.as_deref().and_then(IdentityText::recognize).is_some() {
+            let error =
+                crate::failure::usage("--identity takes a file, because other programs can read a command line");
+            return Err(error.next("put the text in SYMBOLON_IDENTITY"));
+        }
         let overrides = Overrides {
             context: global.context,
             endpoint: global.endpoint,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_settings::identity_source::IdentityText;
 
 use crate::certificate::{self, Certificate};
 use crate::child::lines::LineFilter;
@@ -131,7 +132,14 @@ impl Access {
         grants: &mut Grants,
     ) -> impl Future<Output = Result<u8, Error>> + use<'a> {
         let masks = (!plan.run.no_mask).then(|| {
-            let secrets = masking::values_to_mask(&grants.values, grants.leases.passwords(), &self.guard);
+            // The command may inherit an identity that is given as text.
+            let identity =
+                std::env::var_os("SYMBOLON_IDENTITY").filter(|text| IdentityText::recognize(text.as_ref()).is_some());
+            let passwords = grants
+                .leases
+                .passwords()
+                .chain(identity.as_ref().map(|text| text.as_encoded_bytes()));
+            let secrets = masking::values_to_mask(&grants.values, passwords, &self.guard);
             Masks::new(secrets, self.tokens.masked())
         });
         let (values, login) = (std::mem::take(&mut grants.values), std::mem::take(&mut grants.login));

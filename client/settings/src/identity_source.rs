@@ -15,7 +15,7 @@ use crate::settings::Settings;
 /// The length from which base64 text counts as an identity, which has over 500 characters, and not as a path.
 const BASE64_CHARS_MIN: usize = 200;
 /// The name of an [`IdentityText`] in messages.
-pub const TEXT_ORIGIN: &str = "the text in SYMBOLON_IDENTITY or --identity";
+pub const TEXT_ORIGIN: &str = "the identity that was given as text";
 
 /// The content of an identity file, which was given in place of its path. It cannot be printed.
 #[derive(Clone)]
@@ -24,7 +24,7 @@ pub struct IdentityText(Arc<Zeroizing<String>>);
 impl IdentityText {
     /// Returns the text in `value`, or `None` if that is a path. A damaged identity counts as text too, because errors
     /// quote paths.
-    pub(crate) fn recognize(value: &Path) -> Option<Self> {
+    pub fn recognize(value: &Path) -> Option<Self> {
         let text = value.to_string_lossy();
         let is_base64 =
             |byte: u8| byte.is_ascii_alphanumeric() || byte.is_ascii_whitespace() || b"+/=-_\"'".contains(&byte);

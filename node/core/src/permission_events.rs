@@ -352,7 +352,13 @@ fn could_approve(
     let now_ms = context.log_time_ms;
     caller.suspension(&item.path, now_ms).is_none()
         && caller
-            .may_approve(context.policies, holder, item, (now_ms, 1))
+            .may_approve(
+                context.policies,
+                holder,
+                item,
+                (now_ms, 1),
+                symbolon_wire::FEATURE_LEVEL,
+            )
             .allowed()
 }
 

@@ -271,7 +271,7 @@ fn a_consent_ends_with_each_thing_that_it_rests_on() {
 #[test]
 fn a_consent_ends_when_its_audience_is_removed_or_becomes_another_service() {
     let payroll = v1::Audience {
-        aud: "api://payroll".to_owned(),
+        aud: "api://other-service".to_owned(),
         ..for_people("desk")
     };
     let longer = v1::Audience {

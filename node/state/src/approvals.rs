@@ -49,7 +49,7 @@ impl ActiveApproval {
         let (since_ms, minutes) = start_and_minutes(&self.approval);
         let may_approve_at = |time_ms| {
             self.approver
-                .may_approve(policies, holder, access, (time_ms, minutes))
+                .may_approve(policies, holder, access, (time_ms, minutes), self.level)
                 .allowed()
         };
         let is_strict = self.level >= levels::STRICT_APPROVALS;
@@ -203,6 +203,7 @@ impl Subject {
         holder: &PrincipalRecord,
         item: &v1::Approved,
         (at_ms, minutes): (u64, u64),
+        level: u32,
     ) -> Decision {
         let access = Access {
             subject: self,
@@ -213,7 +214,11 @@ impl Subject {
             cas: None,
             local: None,
         };
-        let holder_id = hex::encode(&holder.id);
+        // Earlier builds lack the attribute, and a policy can test for it with `has`.
+        let holder_id = match level >= levels::HOLDER_IDS {
+            true => hex::encode(&holder.id),
+            false => String::new(),
+        };
         let approving = Some(Approving {
             action: &item.action,
             holder: &holder.name,
@@ -449,7 +454,7 @@ fn add_approval(
     }
 
     for item in &command.what {
-        let decision = author.may_approve(policies, holder, item, start_and_minutes(&approval));
+        let decision = author.may_approve(policies, holder, item, start_and_minutes(&approval), level);
         if !decision.allowed() || author.suspension(&item.path, now_ms).is_some() {
             let description = v1::Approved::in_words(std::slice::from_ref(item));
             let reasons = if decision.allowed() {

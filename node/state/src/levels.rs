@@ -78,6 +78,9 @@ pub const RESTORES: u32 = symbolon_wire::AUDIT_GAPS_LEVEL;
 /// The feature level from which a permit's `@certificateMinutes` limits the lifetime of certificates.
 pub const CERTIFICATE_LIMITS: u32 = symbolon_wire::LIMITED_PERMITS_LEVEL;
 
+/// The feature level from which policies about approvals get `context.holderId`.
+pub const HOLDER_IDS: u32 = symbolon_wire::LIMITED_PERMITS_LEVEL;
+
 /// The feature level from which certificates and revocation lists have the second profile.
 pub const SECOND_X509_PROFILE: u32 = 15;
 

@@ -197,7 +197,9 @@ fn context(request: &Request<'_>, used_attributes: AttributeSet) -> Result<Conte
             (Some(approving), None) => {
                 add(Attribute::ApprovedAction, &|| Value::from(approving.action));
                 add(Attribute::Holder, &|| Value::from(approving.holder));
-                add(Attribute::HolderId, &|| Value::from(approving.holder_id));
+                if !approving.holder_id.is_empty() {
+                    add(Attribute::HolderId, &|| Value::from(approving.holder_id));
+                }
                 add(Attribute::Minutes, &|| number(approving.minutes));
             }
             (None, None) => add(Attribute::Approvals, &|| number(rights.approvals.into())),

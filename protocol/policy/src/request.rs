@@ -291,6 +291,7 @@ pub struct Approving<'a> {
     /// The name of the principal that receives the approval: `context.holder`.
     pub holder: &'a str,
     /// The id of that principal, in hexadecimal: `context.holderId`.
+    /// If it is empty, the context lacks the attribute.
     pub holder_id: &'a str,
     /// The approval's duration: `context.minutes`.
     pub minutes: u64,
