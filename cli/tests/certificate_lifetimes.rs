@@ -49,7 +49,7 @@ async fn a_certificate_without_a_host_lasts_an_hour_unless_its_permit_allows_mor
     fs::write(world.path("policies/older.cedar"), unlimited).unwrap();
     world.expect_exit(0, &format!("symbolon policy apply policies; {CERT} --to older"));
     world.expect_lifetime("older", 30 * 24 * 60);
-    world.expect_output(0, status, "even after a suspension: older.cedar:1");
+    world.expect_output(0, status, "older.cedar:1; repeat");
 }
 
 #[tokio::test(flavor = "multi_thread")]
