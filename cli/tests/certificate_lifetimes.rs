@@ -38,7 +38,7 @@ async fn a_certificate_without_a_host_lasts_an_hour_unless_its_permit_allows_mor
         "symbolon allow billing-bot --host admin --if-approved-by leads --expires 1d",
     );
     world.expect_exit(0, &format!("{CERT} --to again --host db"));
-    world.expect_output(5, &format!("{CERT} --to second --host admin"), "approval");
+    world.expect_output(5, &format!("{CERT} --to second --host admin"), "person approves");
 
     world.expect_exit(
         0,
