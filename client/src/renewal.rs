@@ -28,12 +28,12 @@ const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Schedule {
     /// The longest pause between two attempts.
     pub interval: Duration,
-    /// How long access lasts after its last confirmation, or `None` if it expires by itself.
+    /// How long access lasts after its last confirmation, or `None` if it has its own expiry.
     pub offline_limit: Option<Duration>,
 }
 
 impl Schedule {
-    /// Returns the schedule for access that expires by itself.
+    /// Returns the schedule for access that has its own expiry.
     #[must_use]
     pub fn every(interval: Duration) -> Self {
         Self {

@@ -277,7 +277,7 @@ fn create_directories(path: &Path) -> io::Result<()> {
     }
     path.parent().map_or(Ok(()), create_directories)?;
     match DirBuilder::new().mode(0o755).create(path) {
-        // Whoever has deleted the directory may be creating it again too.
+        // The program that deleted the directory may be creating it again too.
         Err(_) if path.is_dir() => Ok(()),
         result => result.and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o755))),
     }

@@ -78,7 +78,7 @@ impl IdentityFile {
         }
         let identity = match Identity::load(&self.0) {
             Ok(identity) if identity.fingerprint() != current.fingerprint() => identity,
-            // Nobody is there to type a passphrase.
+            // A running program cannot ask for a passphrase.
             Ok(_) | Err(IdentityError::Locked { .. }) => return Ok(None),
             Err(IdentityError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error.into()),
