@@ -1,7 +1,7 @@
 //! Requests whose responses contain no key material: listings, metadata, the information that a writer needs, and
 //! status. Policy decides each request, and the decision is recorded like that of a read.
 
-use crate::member::{Member, error, unknown_key_error};
+use crate::member::{Member, error};
 use crate::release::{catch_up, unreadable_state_error};
 use crate::requests::Client;
 use crate::status::status;
@@ -442,8 +442,10 @@ impl RequestContext<'_> {
 
     /// Returns this node's status. Any registered principal may ask for it.
     pub(crate) fn status(&self) -> Answer {
-        if self.member.caller(self.client)?.is_none() && !self.is_first_operator() {
-            return Err(unknown_key_error());
+        if let Err(error) = self.member.require_caller(self.client)
+            && (error.code != Code::UnknownKey as u32 || !self.is_first_operator())
+        {
+            return Err(error);
         }
         let mut status = status(self.member);
         if self.is_operator() {

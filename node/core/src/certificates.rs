@@ -1,7 +1,7 @@
 //! Answers the requests to the cluster's certificate authority (docs/specs/certificates.md).
 
 use crate::answers::{Answer, RequestContext};
-use crate::member::{error, unknown_key_error};
+use crate::member::error;
 use crate::submit::require_feature_level;
 use symbolon_custody::gate::{self, DecisionContext, TermsDecision};
 use symbolon_policy::{Action, PrincipalKind};
@@ -78,7 +78,7 @@ impl RequestContext<'_> {
     /// Returns this node's partial signature of a revocation list.
     pub(crate) async fn sign_crl(&self, request: v1::SignCrlRequest) -> Answer {
         // Building a long list is work too, so it counts against the rate limit before it begins.
-        let caller = self.member.caller(self.client)?.ok_or_else(unknown_key_error)?;
+        let caller = self.member.require_caller(self.client)?;
         self.member.signing_limits.charge(caller.subject.id)?;
         let decide = |context: &DecisionContext<'_>| Ok(vec![gate::decide_crl(context, &self.asker(), &request)?]);
         self.sign_if_permitted(0, decide).await

@@ -36,7 +36,7 @@ use symbolon_crypto::sign::{Ed25519SigningKey, Ed25519VerifyingKey, Sign, Verify
 use symbolon_custody::caller::Caller;
 use symbolon_custody::divergence::Heads;
 use symbolon_custody::fragments::Holder;
-use symbolon_custody::gate::{DecisionContext, describe_clock_skew};
+use symbolon_custody::gate::{DecisionContext, Refusal, describe_clock_skew};
 use symbolon_custody::readings::Readings;
 use symbolon_custody::snapshots::SnapshotSignatures;
 use symbolon_state::query;
@@ -480,6 +480,15 @@ impl Member {
         lookup?.map_err(unreadable_state_error)
     }
 
+    /// Like [`Self::caller`], but fails with the reason if there is no such principal.
+    pub(crate) fn require_caller(&self, client: &Client) -> Result<Caller, v1::Error> {
+        let login = client.login.load();
+        let lookup = self.with_context(|context, _| Caller::require(context, &client.key, login.as_deref()));
+        lookup?
+            .map_err(unreadable_state_error)?
+            .map_err(unrecorded_refusal_error)
+    }
+
     /// Runs `decide` with a consistent view of the newest replicated state. Its second argument is
     /// [`crate::machine::PublishedState::decision_revision`], the number of applied log entries that can affect an
     /// access decision.
@@ -506,13 +515,9 @@ impl Member {
     }
 }
 
-/// Returns the error for a client key that belongs to no active principal.
-pub(crate) fn unknown_key_error() -> v1::Error {
-    error(
-        Code::UnknownKey,
-        "the connection's key belongs to no live principal",
-        "ask an operator to register it: symbolon agent register",
-    )
+/// Returns the error for a refusal that has no audit entry.
+pub(crate) fn unrecorded_refusal_error(refusal: Refusal) -> v1::Error {
+    error(refusal.code, refusal.message, refusal.next)
 }
 
 /// Builds a protocol error. `next` tells the user what to do next.

@@ -4,7 +4,7 @@
 
 use crate::answers::{Answer, RequestContext};
 use crate::attempts::Attempts;
-use crate::member::{Member, error, unknown_key_error};
+use crate::member::{Member, error, unrecorded_refusal_error};
 use crate::requests::Client;
 use crate::secrets_per_hour::SecretsPerHour;
 use crate::watchers::Watchers;
@@ -110,11 +110,14 @@ impl RequestContext<'_> {
         &self,
         answer: impl FnOnce(&DecisionContext<'_>, &Caller) -> Result<T, Fault>,
     ) -> Result<T, v1::Error> {
-        let result = self.with_context(|context| {
-            let caller = Caller::find(context, &self.client.key, self.login.as_deref())?;
-            caller.map(|caller| answer(context, &caller)).transpose()
-        });
-        result?.ok_or_else(unknown_key_error)
+        let result =
+            self.with_context(
+                |context| match Caller::require(context, &self.client.key, self.login.as_deref())? {
+                    Ok(caller) => answer(context, &caller).map(Ok),
+                    Err(refusal) => Ok(Err(refusal)),
+                },
+            );
+        result?.map_err(unrecorded_refusal_error)
     }
 
     /// Waits until the caller's permissions differ from the digest in the request, or until the wait times out, and
@@ -232,7 +235,7 @@ impl RequestContext<'_> {
                 };
                 if awaits_decision(context, subject, &attempt, approvals)
                     && !subject.is_related_to(record, level)
-                    && could_approve(context, subject, record, &item)
+                    && could_approve(context, subject, record, &item, level)
                 {
                     visible.push(v1::Attempt {
                         owner: record.owner.clone(),
@@ -348,17 +351,12 @@ fn could_approve(
     caller: &Subject,
     holder: &PrincipalRecord,
     item: &v1::Approved,
+    level: u32,
 ) -> bool {
     let now_ms = context.log_time_ms;
     caller.suspension(&item.path, now_ms).is_none()
         && caller
-            .may_approve(
-                context.policies,
-                holder,
-                item,
-                (now_ms, 1),
-                symbolon_wire::FEATURE_LEVEL,
-            )
+            .may_approve(context.policies, holder, item, (now_ms, 1), level)
             .allowed()
 }
 
@@ -372,11 +370,12 @@ fn holder_message(
         mut approvals,
         ..
     } = grants(record)?;
+    let level = query::feature_level(context.view)?;
     approvals.retain_mut(|approval| {
         if ![&record.id, &approval.approver].contains(&&caller.record.id) {
             approval
                 .what
-                .retain(|item| could_approve(context, caller, record, item));
+                .retain(|item| could_approve(context, caller, record, item, level));
         }
         approval.until_ms > context.log_time_ms && !approval.what.is_empty()
     });

@@ -5,7 +5,7 @@ use crate::answers::{Answer, RequestContext};
 use crate::audit::Entries;
 use crate::cosign::{self, Contradiction};
 use crate::machine::ViewAdapter;
-use crate::member::{error, unknown_key_error};
+use crate::member::error;
 use crate::own_boots;
 use crate::release::unreadable_state_error;
 use bytes::Bytes;
@@ -85,10 +85,7 @@ impl RequestContext<'_> {
     }
 
     fn require_registered(&self) -> Result<(), v1::Error> {
-        self.member
-            .caller(self.client)?
-            .map(|_| ())
-            .ok_or_else(unknown_key_error)
+        self.member.require_caller(self.client).map(drop)
     }
 
     /// Returns the proof that one decision is included in the audit log. Any registered principal may learn that there

@@ -3,7 +3,7 @@
 use crate::answers::RequestContext;
 use crate::boot_admission;
 use crate::gossip;
-use crate::member::{Member, count, error, unknown_key_error};
+use crate::member::{Member, count, error};
 use crate::message_memory::{ConnectionBudgets, ReplyReservation};
 use crate::outcomes;
 pub use crate::release::error_frame;
@@ -77,7 +77,13 @@ pub async fn answer(
     let kind = match parsed.map(|(kind, _)| kind) {
         Ok(kind) if is_unregistered && is_recorded(&kind) && !member.unregistered_denial_limit.take(0) => {
             count(&member.counters.denials);
-            return Some((error_frame(unknown_key_error()), None));
+            // A flood of such requests must cost little, so the reason is not looked up.
+            let refusal = error(
+                Code::UnknownKey,
+                "the connection's key belongs to no live principal",
+                "ask an operator to register it: symbolon agent register",
+            );
+            return Some((error_frame(refusal), None));
         }
         Ok(request::Kind::Read(read)) => {
             let request_info = (request_hash, formats);

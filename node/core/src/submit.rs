@@ -2,7 +2,7 @@
 
 use crate::answers::RequestContext;
 use crate::machine::ViewAdapter;
-use crate::member::{Member, count, error, unknown_key_error};
+use crate::member::{Member, count, error};
 use crate::outcomes;
 use crate::peers::PeerError;
 use crate::requests::Client;
@@ -343,7 +343,7 @@ async fn require_node_silent(member: &Member, node: u32) -> Result<(), v1::Error
 /// Checks that the client is registered, so that nothing is logged for an unregistered client. The state machine checks
 /// again when it applies the entry.
 pub(crate) fn require_registered(member: &Member, client: &Client) -> Result<(), v1::Error> {
-    member.caller(client)?.map(|_| ()).ok_or_else(unknown_key_error)
+    member.require_caller(client).map(drop)
 }
 
 /// Waits until `needed` nodes have confirmed their fragments of a secret's version, which was written at log index

@@ -12,7 +12,7 @@ pub use certificates::{TermsDecision, decide_certificate, decide_crl, decide_ter
 pub use signing::{Document, SigningGrant, SigningPermit};
 pub use tokens::decide_issue;
 
-use crate::caller::Caller;
+use crate::caller::{Caller, inactive_key_refusal};
 use crate::freshness::Deadline;
 use crate::login::Login;
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use symbolon_logins::job;
 use symbolon_policy::{Action, Decision, PolicyRef, PolicySet, PrincipalKind};
 use symbolon_state::approvals::APPROVABLE;
 use symbolon_state::query::{self, is_visible};
-use symbolon_state::records::{PrincipalRecord, VersionRecord, VersionState};
+use symbolon_state::records::{VersionRecord, VersionState};
 use symbolon_state::{Access, Fault, LocalContext, Subject, View, levels};
 use symbolon_wire::certificates::CERTS_FOLDER;
 use symbolon_wire::ids::SecretId;
@@ -523,10 +523,7 @@ fn begin_ruling(
         // An expired, suspended or removed principal is refused like an unregistered client. Auditors learn its name,
         // and so does the client, which has proved that the key is its own.
         let owner = query::key_owner(context.view, requester.client_key)?;
-        let refusal = match (&owner, requester.login) {
-            (None, Some(login)) => login.expiry_refusal(),
-            _ => inactive_key_refusal(owner.as_ref(), expiry_time_ms(context)),
-        };
+        let refusal = inactive_key_refusal(owner.as_ref(), requester.login, expiry_time_ms(context));
         if let Some(owner) = owner {
             (leaf.principal, leaf.principal_name) = (owner.id, owner.name);
         }
@@ -535,33 +532,6 @@ fn begin_ruling(
     leaf.principal = Bytes::copy_from_slice(caller.subject.id.bytes());
     leaf.principal_name.clone_from(&caller.subject.record.name);
     Ok(RulingStart::Proceed(Box::new((leaf, caller))))
-}
-
-/// Returns the refusal, with its reason, for a client whose public key belongs to no active principal.
-fn inactive_key_refusal(owner: Option<&PrincipalRecord>, now_ms: u64) -> Refusal {
-    let refusal = |message: String, next: &str| Refusal::new(Code::UnknownKey, message, next);
-    match owner {
-        None => refusal(
-            "the connection's key belongs to no live principal".to_owned(),
-            "ask an operator to register it: symbolon agent register",
-        ),
-        Some(owner) if owner.removed => refusal(
-            format!("{} was removed", owner.name),
-            "ask an operator to register a new identity: symbolon agent register",
-        ),
-        Some(owner) if owner.suspended => refusal(
-            format!("{} is suspended", owner.name),
-            "ask an operator: symbolon agent resume",
-        ),
-        Some(owner) if owner.expires_ms != 0 && owner.expires_ms <= now_ms => refusal(
-            format!("the registration of {} has expired", owner.name),
-            "ask an operator: symbolon agent change --expires",
-        ),
-        Some(owner) => refusal(
-            format!("{} has another key now", owner.name),
-            "use the identity with the new key",
-        ),
-    }
 }
 
 /// Truncates a client-supplied text and removes its control characters. This bounds both the size of the audit log

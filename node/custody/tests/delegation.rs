@@ -3,10 +3,10 @@
 use crate::common::signing::{ISSUER, TOKEN_POLICY, assert_applied, audience, claims_of, token_of};
 use crate::common::{RequestParams, SecretFixture, record_ruling};
 use serde_json::json;
-use symbolon_state::audiences;
 use symbolon_state::testing::Author;
+use symbolon_state::{audiences, levels, query};
 use symbolon_wire::Code;
-use symbolon_wire::ids::PrincipalKind;
+use symbolon_wire::ids::{PrincipalId, PrincipalKind};
 use symbolon_wire::rights::ACT_FOR;
 use symbolon_wire::v1::{self, command_body::Payload};
 
@@ -316,4 +316,28 @@ fn a_policy_can_let_people_consent_for_one_registration_of_a_name() {
         assert_applied(&cluster.fixture.world.set_policies(&policies));
         assert_eq!(cluster.consent(None, 5), code);
     }
+}
+
+#[test]
+fn below_its_level_a_policy_sees_no_holder_id() {
+    let mut cluster = Delegation::new();
+    let policies = POLICIES.replace(
+        r#""approve", resource)"#,
+        r#""approve", resource) when { context has holderId }"#,
+    );
+    assert_applied(&cluster.fixture.world.set_policies(&policies));
+    let (lead_id, agent_id) = (
+        cluster.lead.id,
+        PrincipalId::parse(&cluster.fixture.agent_id()).unwrap(),
+    );
+    let is_allowed = cluster.fixture.with_context(&cluster.fixture.request(), |context, _| {
+        let now_ms = context.log_time_ms;
+        let [lead, agent] = [lead_id, agent_id].map(|id| query::principal(context.view, id, now_ms).unwrap().unwrap());
+        let consent = item(ACT_FOR, "tokens/desk");
+        [levels::HOLDER_IDS - 1, levels::HOLDER_IDS].map(|level| {
+            lead.may_approve(context.policies, &agent.record, &consent, (now_ms, 5), level)
+                .allowed()
+        })
+    });
+    assert_eq!(is_allowed, [false, true]);
 }
