@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::path::Path as FilePath;
 use std::str::FromStr;
 
-use symbolon_cli_common::failure::{Error, file, local};
-use symbolon_cli_common::limits::CONFIG_BYTES_MAX;
+use symbolon_cli_common::failure::{Error, local};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::references::{MARK, PROXY, has_references, target};
 use symbolon_cli_common::session::secret_path;
 use symbolon_client::Client;
 use symbolon_crypto::secret::SecretBytes;
+use symbolon_values::dotenv;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
@@ -98,27 +98,13 @@ pub struct EnvFileBindings {
     pub(super) literal_names: Vec<String>,
 }
 
-/// Returns the text of a file for `--env-file`.
-pub(super) fn read_env_file(path: &FilePath) -> Result<Zeroizing<String>, Error> {
-    let length = std::fs::metadata(path).map_err(|error| file(path, &error))?.len();
-    if length > CONFIG_BYTES_MAX {
-        return Err(local(format!(
-            "{} is larger than {CONFIG_BYTES_MAX} bytes",
-            path.display()
-        )));
-    }
-    let text = Zeroizing::new(symbolon_settings::text::read(path)?);
-    symbolon_settings::text::check_line_ends(text.trim_end(), path)?;
-    Ok(text)
-}
-
 /// Reads an `--env-file` with lines `NAME=path` or `proxy API=path`. Lines may have `export` and quotes as in a shell,
 /// and `#` starts a comment.
 ///
 /// The file is parsed as a `.env` file with literal values instead if it has a reference such as
 /// `KEY=symbolon:prod/key`, or the line `# symbolon: keys are references`.
 pub fn from_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
-    let text = read_env_file(path)?;
+    let text = dotenv::read(path)?;
     if has_references(&text) {
         return from_dotenv_text(&text, path);
     }
@@ -163,8 +149,8 @@ pub fn from_dotenv_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, 
         local(format!("{}: {reason}", path.display()))
             .next("write NAME=value, NAME=symbolon:path/of/secret, or NAME=symbolon:proxy:API=path/of/secret")
     };
-    let (variables, proxied) = symbolon_cli_common::dotenv::parse_with_preset(text, Vec::new())
-        .map_err(|error| file_error(error.message.clone()))?;
+    let (variables, proxied) =
+        dotenv::parse_with_preset(text, Vec::new()).map_err(|error| file_error(error.message.clone()))?;
     let mut bindings = EnvFileBindings {
         text: Some(Zeroizing::new(text.to_owned())),
         ..EnvFileBindings::default()

@@ -42,7 +42,7 @@ impl EnvFiles {
             let mut file_bindings = match file_bindings {
                 // If one file has references, the project's other files need no marker line.
                 Err(_) if has_references && has_dotenv_name(file) => {
-                    bindings::from_dotenv_text(&bindings::read_env_file(file)?, file)?
+                    bindings::from_dotenv_text(&symbolon_values::dotenv::read(file)?, file)?
                 }
                 file_bindings => file_bindings?,
             };
@@ -149,7 +149,7 @@ fn warn_about_local_file(file: &FilePath, file_bindings: &EnvFileBindings) {
         |text: &str| dotenv::parse_with_preset(text, Vec::new()).map(|(parse_variables, _)| parse_variables);
     let (Ok(base_variables), Ok(local_variables)) = (
         parse_variables(text),
-        bindings::read_env_file(&local).and_then(|text| parse_variables(&text)),
+        symbolon_values::dotenv::read(&local).and_then(|text| parse_variables(&text)),
     ) else {
         return;
     };

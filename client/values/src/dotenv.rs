@@ -2,10 +2,23 @@
 //! except in single quotes. Any other `$` is literal, because a secret may contain any character.
 
 use std::ops::Range;
+use std::path::Path;
 
 use symbolon_client::Error;
-use symbolon_settings::errors::usage;
+use symbolon_settings::errors::{file, local, usage};
+use symbolon_settings::settings::CONFIG_BYTES_MAX;
+use symbolon_settings::text;
 use zeroize::Zeroizing;
+
+/// Returns the text of the `.env` file at `path`.
+pub fn read(path: &Path) -> Result<Zeroizing<String>, Error> {
+    if std::fs::metadata(path).map_err(|error| file(path, &error))?.len() > CONFIG_BYTES_MAX {
+        return Err(local(format!("{} is larger than {CONFIG_BYTES_MAX} bytes", path.display())).next("split it"));
+    }
+    let content = Zeroizing::new(text::read(path)?);
+    text::check_line_ends(content.trim_end(), path)?;
+    Ok(content)
+}
 
 /// One variable of a `.env` file, with its value unquoted and expanded.
 pub struct Variable {

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use symbolon_client::Error;
-use symbolon_settings::errors::{file, local, usage};
-use symbolon_settings::settings::CONFIG_BYTES_MAX;
-use symbolon_settings::text;
+use symbolon_settings::errors::usage;
 use symbolon_values::dotenv::{self, Variable};
 use symbolon_values::references::{PROXY, path_in, target};
 use zeroize::Zeroizing;
@@ -45,11 +43,7 @@ impl Assignments {
         mut environment: BTreeMap<String, String>,
         overrides: bool,
     ) -> Result<Self, Error> {
-        if std::fs::metadata(path).map_err(|error| file(path, &error))?.len() > CONFIG_BYTES_MAX {
-            return Err(local(format!("{} is larger than {CONFIG_BYTES_MAX} bytes", path.display())).next("split it"));
-        }
-        let text = Zeroizing::new(text::read(path)?);
-        text::check_line_ends(text.trim_end(), path)?;
+        let text = dotenv::read(path)?;
         let name_file = |error: Error| {
             usage(format!("{}: {}", path.display(), error.message)).next("write NAME=value or NAME=symbolon:PATH")
         };
