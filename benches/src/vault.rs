@@ -126,6 +126,8 @@ fn start_server(
     let config_file = data.join("config.json");
     std::fs::write(&config_file, config.to_string())?;
     let mut command = servers::command("vault");
+    // Otherwise one of Vault's libraries queries the metadata services of clouds at startup.
+    command.env("SNOWFLAKE_DISABLE_PLATFORM_DETECTION", "true");
     command.env("HOME", &data).args(["server", "-config"]).arg(config_file);
     servers.start(&mut command, data.join("log"))
 }

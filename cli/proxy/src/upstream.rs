@@ -348,9 +348,9 @@ impl Connector {
             }
             let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref());
             unreachable(match tls_error {
-                Some(rustls::Error::InvalidCertificate(_)) => {
-                    io::Error::other(format!("{error}; to trust it, set SSL_CERT_FILE to its CA certificate"))
-                }
+                Some(rustls::Error::InvalidCertificate(
+                    rustls::CertificateError::UnknownIssuer | rustls::CertificateError::BadSignature,
+                )) => io::Error::other(format!("{error}; to trust it, set SSL_CERT_FILE to its CA certificate")),
                 _ => error,
             })
         });
