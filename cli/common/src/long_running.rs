@@ -5,7 +5,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use symbolon_client::Client;
-use symbolon_settings::identity_source::IdentityFile;
+use symbolon_settings::identity_source::{IDENTITY_INTERVAL, IdentityFile};
 use symbolon_wire::Code;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::sleep;
@@ -15,8 +15,8 @@ use crate::output::{printable, say};
 use crate::session::connect_without_deadline;
 use crate::settings::Settings;
 
-/// How often the identity file is read again.
-const IDENTITY_INTERVAL: Duration = Duration::from_secs(3);
+/// How often a program whose key was rejected waits for its identity file, before it gives up.
+const NEW_KEY_ATTEMPTS: u32 = 3;
 /// How often a service with a copy of its identity asks whether the nodes still accept that.
 const COPY_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -45,16 +45,9 @@ pub async fn switch_to_next_key(client: &Client, file: &IdentityFile, print: fn(
     let mut reported_code = None;
     loop {
         sleep(IDENTITY_INTERVAL).await;
-        let result = match file.successor_of(client.identity()) {
-            Ok(Some(identity)) => client.switch_identity(identity).await,
-            Ok(None) => {
-                reported_code = None;
-                continue;
-            }
-            Err(error) => Err(error),
-        };
-        match result {
-            Ok(()) => return print(&printable(&format!("symbolon now uses the new key in {path}"))),
+        match file.switch(client).await {
+            Ok(None) => reported_code = None,
+            Ok(Some(_)) => return print(&printable(&format!("symbolon now uses the new key in {path}"))),
             Err(error) if reported_code.replace(error.code) != Some(error.code) => {
                 let reason = error.in_one_line();
                 print(&printable(&format!(
@@ -64,6 +57,20 @@ pub async fn switch_to_next_key(client: &Client, file: &IdentityFile, print: fn(
             Err(_) => {}
         }
     }
+}
+
+/// Returns `error`, unless the nodes have rejected the key of a client from [`connect`], and accept it or its next one
+/// within a few seconds. An identity file is usually replaced just after `symbolon agent rekey`.
+pub async fn recover_from_rekey(error: Error, client: &Client) -> Result<(), Error> {
+    if error.code == Code::UnknownKey {
+        for _ in 0..NEW_KEY_ATTEMPTS {
+            sleep(IDENTITY_INTERVAL).await;
+            if client.agreed_node_clock_ms().await.is_ok() {
+                return Ok(());
+            }
+        }
+    }
+    Err(error)
 }
 
 /// Waits until the nodes reject the key of a service that has got a copy of its identity from systemd, and returns their

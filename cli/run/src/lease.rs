@@ -222,6 +222,9 @@ impl Leases {
                 "symbolon ends the account in {name}: {}",
                 reason.message
             )));
+            if lost_roles.is_none() {
+                print_or_defer("note: only with --restart does the command get a new account, once that is allowed");
+            }
             while lease.revoke().await.is_err() {
                 tokio::time::sleep(Duration::from_secs(3)).await;
             }

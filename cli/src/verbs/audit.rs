@@ -6,7 +6,7 @@ use std::io::{BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use symbolon_audit::follow::{Cursor, Entry, Follower};
+use symbolon_audit::follow::{Cursor, Entry, Follower, PollResult};
 use symbolon_audit::labels::{decision, resource};
 use symbolon_audit::position::Start;
 use symbolon_audit::scan::{find_exports, replaced_nodes, scan};
@@ -479,9 +479,8 @@ async fn tail(tail: &Tail, settings: &Settings) -> Result<u8, Error> {
     };
     let mut nodes = selected_nodes(&client, tail.node).await?;
     let mut follower = Follower::new(client.clone(), Cursor::new(), Start::Last(tail.limit));
-    let mut timeout = 2 * settings.timeout;
+    let mut batch = while_waiting("fetching entries", follower.poll(&nodes, 2 * settings.timeout)).await?;
     loop {
-        let batch = while_waiting("fetching entries", follower.poll(&nodes, timeout)).await?;
         for (node, error) in &batch.failed {
             say(&format!("warning: node {node}: {}", error.message));
         }
@@ -500,10 +499,27 @@ async fn tail(tail: &Tail, settings: &Settings) -> Result<u8, Error> {
         if !batch.has_more {
             tokio::time::sleep(FOLLOW_INTERVAL).await;
         }
-        timeout = FOLLOW_INTERVAL;
         if tail.node.is_none() {
             // Lost nodes may have been replaced in the meantime.
             nodes = client.roster().indices();
+        }
+        batch = poll_through_outages(&client, &mut follower, &nodes).await?;
+    }
+}
+
+/// Polls until a node answers. Only a denial, or an error that will not pass, ends that.
+async fn poll_through_outages(client: &Client, follower: &mut Follower, nodes: &[u16]) -> Result<PollResult, Error> {
+    let mut is_reported = false;
+    loop {
+        match follower.poll(nodes, FOLLOW_INTERVAL).await {
+            Ok(batch) => return Ok(batch),
+            Err(error) if error.is_temporary() => {
+                if !std::mem::replace(&mut is_reported, true) {
+                    say(&format!("warning: {}; trying again", printable(&error.message)));
+                }
+                tokio::time::sleep(symbolon_client::renewal::RETRY_PAUSE).await;
+            }
+            Err(error) => long_running::recover_from_rekey(error, client).await?,
         }
     }
 }

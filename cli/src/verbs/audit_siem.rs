@@ -28,7 +28,7 @@ use tokio::time::sleep;
 
 use super::audit::{current_and_replaced_nodes, selected_nodes};
 use super::audit_baseline::NetworkOptions;
-use super::audit_siem_files::{CursorFile, Progress, append};
+use super::audit_siem_files::{CursorFile, Progress, append, recreate_directory};
 
 /// The pause between polls.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -205,7 +205,11 @@ impl Export<'_> {
             let batch = match polled {
                 Ok(batch) => batch,
                 Err(error) if matches!(error.code, Code::Denied | Code::UnknownKey) => {
-                    return self.save().and(Err(error));
+                    let saved = self.save();
+                    match long_running::recover_from_rekey(error, &self.client).await {
+                        Ok(()) => continue,
+                        Err(error) => return saved.and(Err(error)),
+                    }
                 }
                 Err(error) => {
                     warn_once(&mut last_warning, &error);
@@ -336,7 +340,7 @@ impl Export<'_> {
         }
         let lines: String = events.iter().map(|event| format!("{event}\n")).collect();
         let result = match self.destination {
-            Some(path) => append(path, &lines),
+            Some(path) => recreate_directory(path).and_then(|()| append(path, &lines)),
             None => std::io::stdout()
                 .write_all(lines.as_bytes())
                 .and_then(|()| std::io::stdout().flush()),
@@ -354,7 +358,7 @@ impl Export<'_> {
     }
 
     fn save(&mut self) -> Result<(), Error> {
-        if let Some(cursor_file) = self.cursor_file.as_ref().filter(|_| !self.is_saved) {
+        if let Some(cursor_file) = self.cursor_file.as_mut().filter(|_| !self.is_saved) {
             cursor_file.save(&self.progress)?;
             self.last_save = Instant::now();
         }

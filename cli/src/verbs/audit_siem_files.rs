@@ -1,15 +1,16 @@
 //! The files of the SIEM export: the one that receives the events, and the cursor that records the progress.
 
 use std::collections::BTreeMap;
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{DirBuilder, File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use symbolon_audit::follow::Cursor;
 use symbolon_audit::repeats::Repeats;
 use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::output::say;
 use symbolon_cli_common::settings::{Readers, replace_file};
 
 /// The version of the cursor file's format.
@@ -45,7 +46,7 @@ impl Progress {
 /// A cursor file that no other export uses while this value exists.
 pub(super) struct CursorFile {
     path: PathBuf,
-    _lock: File,
+    lock: File,
 }
 
 impl CursorFile {
@@ -56,7 +57,7 @@ impl CursorFile {
         match lock.try_lock() {
             Ok(()) => Ok(Self {
                 path: path.to_owned(),
-                _lock: lock,
+                lock,
             }),
             Err(TryLockError::WouldBlock) => Err(local(format!("another export is using {}", path.display()))
                 .next("give each export a cursor of its own")),
@@ -82,10 +83,34 @@ impl CursorFile {
         }
     }
 
-    pub(super) fn save(&self, progress: &Progress) -> Result<(), Error> {
+    pub(super) fn save(&mut self, progress: &Progress) -> Result<(), Error> {
+        if !self.is_locked() {
+            recreate_directory(&self.path).map_err(|error| file(&self.path, &error))?;
+            *self = Self::lock(&self.path)?;
+        }
         let bytes = serde_json::to_vec(progress).map_err(|error| local(error.to_string()))?;
         replace_file(&self.path, &bytes, Readers::Owner)
     }
+
+    /// Returns whether the lock is still beside the cursor. Its directory may have been deleted or replaced.
+    fn is_locked(&self) -> bool {
+        let id = |metadata: io::Result<Metadata>| metadata.ok().map(|metadata| (metadata.dev(), metadata.ino()));
+        id(self.lock.metadata()) == id(self.path.with_added_extension("lock").metadata())
+    }
+}
+
+/// Creates the directory of `path` again if somebody has deleted it while the export was running. The directories above
+/// it are not created, because they may be a disk that is not mounted.
+pub(super) fn recreate_directory(path: &Path) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
+        DirBuilder::new().mode(0o750).create(directory)?;
+        say(&format!(
+            "warning: {} was deleted, and is created again",
+            directory.display()
+        ));
+    }
+    Ok(())
 }
 
 /// Appends whole lines to the file at `path`, and syncs them. The file is opened for each call, so that it can be
@@ -124,6 +149,18 @@ pub(super) fn append(path: &Path, lines: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cursor_is_saved_and_locked_again_after_its_directory_was_deleted() {
+        let parent = tempfile::tempdir().unwrap();
+        let (directory, path) = (parent.path().join("siem"), parent.path().join("siem/cursor"));
+        std::fs::create_dir(&directory).unwrap();
+        let mut cursor = CursorFile::lock(&path).unwrap();
+        std::fs::remove_dir_all(&directory).unwrap();
+        cursor.save(&Progress::new("acme".to_owned(), Some(7))).unwrap();
+        assert_eq!(cursor.load("acme").unwrap().unwrap().since_ms, Some(7));
+        assert!(CursorFile::lock(&path).is_err());
+    }
 
     #[test]
     fn a_line_that_was_cut_off_does_not_damage_the_next() {

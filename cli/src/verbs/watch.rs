@@ -70,7 +70,7 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
         .map(|_| long_running::Hangups::survive())
         .transpose()?;
     let outcome = tokio::select! {
-        outcome = print_changes(&mut watching, watch.run.as_deref(), settings) => outcome.map(Some),
+        outcome = print_changes(&client, &mut watching, watch.run.as_deref(), settings) => outcome.map(Some),
         () = signals.wait() => Ok(None),
     };
     let position = match &outcome {
@@ -127,10 +127,21 @@ async fn is_folder(client: &Client, path: &str) -> bool {
 /// Prints changes of secrets until standard output is closed, and runs the shell command `run` after each new version.
 /// Returns the log position from which a later watch can resume: the one before the first change that could not be
 /// printed.
-async fn print_changes(watching: &mut Watching, run: Option<&str>, settings: &Settings) -> Result<u64, Error> {
+async fn print_changes(
+    client: &Client,
+    watching: &mut Watching,
+    run: Option<&str>,
+    settings: &Settings,
+) -> Result<u64, Error> {
     loop {
         let previous_position = watching.position();
-        let change = watching.next().await?;
+        let change = match watching.next().await {
+            Ok(change) => change,
+            Err(error) => {
+                long_running::recover_from_rekey(error, client).await?;
+                continue;
+            }
+        };
         if !settings
             .output
             .stream_until_closed(&record(&change), &format_change(&change))?

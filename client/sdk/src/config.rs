@@ -141,6 +141,16 @@ impl Setup {
             .map_or(Ok(None), |file| file.successor_of(current))
     }
 
+    /// Makes `cluster` and later connections use the key in the identity file, if that is new and the nodes accept it.
+    pub(crate) async fn switch_to_new_key(&self, cluster: &symbolon_client::Client) -> Result<(), Error> {
+        if let Some(file) = &self.identity_file
+            && let Some(identity) = file.switch(cluster).await?
+        {
+            self.set_identity(identity);
+        }
+        Ok(())
+    }
+
     /// Makes later connections use `identity`, which the nodes have accepted.
     pub(crate) fn set_identity(&self, identity: Arc<Identity>) {
         *lock(&self.identity) = identity;

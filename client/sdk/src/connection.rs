@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use symbolon_client::{Code, Error, Identity};
 use symbolon_crypto::Hash;
+use symbolon_settings::identity_source::IDENTITY_INTERVAL;
 use symbolon_settings::session;
 
 use crate::cache::Cache;
@@ -16,9 +17,6 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The gap between heartbeats from which a process counts as frozen. Nodes drop a silent connection after 10 s.
 const FROZEN_TIME: Duration = Duration::from_secs(5);
-
-/// How often the identity file is read again while a connection is open.
-const IDENTITY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Locks `mutex`. The standard locks are used because they survive a fork.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -119,7 +117,7 @@ impl Connector {
         if error.code != Code::UnknownKey {
             return Err(error);
         }
-        match switch_to_new_key(&self.setup, &connection.cluster).await {
+        match self.setup.switch_to_new_key(&connection.cluster).await {
             Ok(()) if connection.cluster.identity().fingerprint() != &used_key => Ok(()),
             Ok(()) => Err(error),
             Err(reason) => Err(error.because(format!("the identity file has no other usable key: {}", reason.message))),
@@ -146,7 +144,7 @@ impl Connector {
             result => result?,
         };
         // If the old key no longer works either, the call reports why this has failed.
-        let _ = switch_to_new_key(setup, &cluster).await;
+        let _ = setup.switch_to_new_key(&cluster).await;
         let cache = Cache::start(&cluster, setup).await;
         let connection = Arc::new(Connection { cluster, cache });
         *lock(&self.slot) = Some(OpenConnection {
@@ -166,20 +164,6 @@ impl Connector {
     }
 }
 
-/// Makes `cluster` use the key in the identity file, if that is new and the nodes accept it.
-async fn switch_to_new_key(setup: &Setup, cluster: &symbolon_client::Client) -> Result<(), Error> {
-    let Some(identity) = setup.successor_of(cluster.identity())? else {
-        return Ok(());
-    };
-    let result = cluster.switch_identity(Arc::clone(&identity)).await;
-    // Another task may have been faster.
-    if cluster.identity().fingerprint() != identity.fingerprint() {
-        result?;
-    }
-    setup.set_identity(identity);
-    Ok(())
-}
-
 /// Keeps the watches, leases and caches of `connection` on the newest key.
 async fn follow_identity_file(setup: Setup, connection: Weak<Connection>) {
     loop {
@@ -188,7 +172,7 @@ async fn follow_identity_file(setup: Setup, connection: Weak<Connection>) {
             return;
         };
         // The file may be replaced before the nodes know its key. A call that is rejected reports any other failure.
-        let _ = switch_to_new_key(&setup, &cluster).await;
+        let _ = setup.switch_to_new_key(&cluster).await;
     }
 }
 

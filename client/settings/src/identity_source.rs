@@ -5,8 +5,9 @@ use std::fmt;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use symbolon_client::{Error, Identity, IdentityError};
+use symbolon_client::{Client, Error, Identity, IdentityError};
 use zeroize::Zeroizing;
 
 use crate::errors::local;
@@ -14,6 +15,8 @@ use crate::settings::Settings;
 
 /// The length from which base64 text counts as an identity, which has over 500 characters, and not as a path.
 const BASE64_CHARS_MIN: usize = 200;
+/// How often a running program reads its identity file again.
+pub const IDENTITY_INTERVAL: Duration = Duration::from_secs(3);
 /// The name of an [`IdentityText`] in messages.
 pub const TEXT_ORIGIN: &str = "the identity that was given as text";
 
@@ -68,6 +71,20 @@ impl IdentityFile {
     /// Returns the file's absolute path.
     pub fn path(&self) -> &Path {
         &self.0
+    }
+
+    /// Makes `client` use the key in the file, and returns that identity, if the key is new. Fails unless the nodes accept
+    /// it.
+    pub async fn switch(&self, client: &Client) -> Result<Option<Arc<Identity>>, Error> {
+        let Some(identity) = self.successor_of(client.identity())? else {
+            return Ok(None);
+        };
+        let result = client.switch_identity(Arc::clone(&identity)).await;
+        // Another task may have been faster.
+        if client.identity().fingerprint() != identity.fingerprint() {
+            result?;
+        }
+        Ok(Some(identity))
     }
 
     /// Returns the identity in the file if it has another key than `current`. Fails if it has another name, because a

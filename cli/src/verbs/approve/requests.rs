@@ -187,7 +187,9 @@ pub(super) async fn follow(client: &Client, settings: &Settings) -> Result<(), E
         change_watcher.changed(max_interval).await;
         match pending_requests(client).await {
             Ok(latest) => requests = latest,
-            Err(error) if error.is_denial() => return Err(error),
+            Err(error) if error.is_denial() => {
+                symbolon_cli_common::long_running::recover_from_rekey(error, client).await?
+            }
             Err(error) => say(&format!("warning: {}", printable(&error.message))),
         }
     }
