@@ -97,3 +97,33 @@ async fn a_directory_that_cannot_be_written_uses_up_no_certificate() {
     world.expect_output(1, "unshare --map-root-user --mount bash -eu script", "No space left");
     assert!(!world.expect_exit(0, "symbolon cert list").contains("billing-bot"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_limit_or_a_suspension_without_effect_and_an_expiring_permission_are_named() {
+    let world = World::with_ca().await;
+    let allow = "symbolon allow billing-bot --host db --host www";
+    world.expect_output(
+        0,
+        &format!("{allow} --for 1h --expires 5d"),
+        "allows longer certificates for certs/hosts/db",
+    );
+    world.expect_exit(0, &format!("{CERT} --to server --host db --host www"));
+    let status = world.expect_exit(0, "symbolon status || true");
+    assert!(
+        status.contains(" for www expires at") && !status.contains(" for db expires at"),
+        "{status}"
+    );
+    let suspend = "symbolon agent suspend billing-bot certs/hosts";
+    world.expect_output(0, &format!("{suspend}/wwww"), "check its spelling");
+    assert!(!world.expect_exit(0, &format!("{suspend}/www")).contains("spelling"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_revocation_list_is_fetched_again() {
+    let world = World::with_ca().await;
+    let cert = format!("{CERT} --to server --host db");
+    world.expect_exit(
+        0,
+        &format!("{cert}; : >server/ca.crl; {cert}; openssl crl -noout -in server/ca.crl"),
+    );
+}

@@ -294,4 +294,21 @@ async fn the_proxy_uses_mutual_tls_with_a_named_host_and_rejects_its_revoked_cer
         "symbolon cert revoke $(openssl x509 -noout -serial -in server/tls.crt)",
     );
     world.expect_output(0, &run("--cert"), "Revoked");
+
+    // The system's roots know of no revocation. They do not count, even once the run has lost its own certificate.
+    let command = r#"sh -c 'touch started; while [ -e $SYMBOLON_CERT_DIR/tls.crt ]; do sleep 0.1; done; sleep 1; curl -s https://db/'"#;
+    let run_until_denied = run("--cert").replace("curl -s https://db/", command);
+    let suspend = "until [ -e started ]; do sleep 0.1; done; symbolon agent suspend billing-bot certs";
+    world.expect_output(
+        0,
+        &format!("({suspend}) & SSL_CERT_FILE=server/ca.crt {run_until_denied}"),
+        "Revoked",
+    );
+    // Nor do they count for a key that was destroyed, whose list is gone.
+    world.expect_exit(0, "symbolon agent resume billing-bot; symbolon ca rekey --leaked");
+    world.expect_output(
+        0,
+        &format!("SSL_CERT_FILE=server/ca.crt {}", run("--cert")),
+        "UnknownIssuer",
+    );
 }

@@ -19,6 +19,7 @@ use rustix::io::Errno;
 use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_wire::Code;
+use zeroize::Zeroizing;
 
 /// The file with the private key.
 pub const KEY_FILE: &str = "tls.key";
@@ -72,10 +73,13 @@ impl Directory {
             }
             Err(fs::TryLockError::Error(error)) => return Err(file(path, &error)),
         }
-        for name in LINKED_FILES {
-            directory.check_is_own_link(name, &format!("{CURRENT_LINK}/{name}"))?;
+        if let Some(name) = directory.foreign_files()?.first() {
+            let message = format!(
+                "{} exists, and symbolon cert did not write it",
+                path.join(name).display()
+            );
+            return Err(Error::new(Code::Exists, message).next("move it away, or choose another directory"));
         }
-        directory.check_is_own_link(CURRENT_LINK, VERSION_PREFIX)?;
         Ok(directory)
     }
 
@@ -96,17 +100,29 @@ impl Directory {
         Ok(())
     }
 
-    fn check_is_own_link(&self, name: &str, target_prefix: &str) -> Result<(), Error> {
-        match readlinkat(&self.handle, name, Vec::new()) {
-            Err(Errno::NOENT) => Ok(()),
-            Ok(target) if target.as_bytes().starts_with(target_prefix.as_bytes()) => Ok(()),
-            Ok(_) | Err(Errno::INVAL) => {
-                let path = self.path.join(name);
-                let message = format!("{} exists, and symbolon cert did not write it", path.display());
-                Err(Error::new(Code::Exists, message).next("move it away, or choose another directory"))
+    /// Returns the names at which there is something else than the link that belongs there.
+    fn foreign_files(&self) -> Result<Vec<&'static str>, Error> {
+        let links = LINKED_FILES.map(|name| (name, format!("{CURRENT_LINK}/{name}")));
+        let mut names = Vec::new();
+        for (name, target_prefix) in links.into_iter().chain([(CURRENT_LINK, VERSION_PREFIX.to_owned())]) {
+            match readlinkat(&self.handle, name, Vec::new()) {
+                Err(Errno::NOENT) => {}
+                Ok(target) if target.as_bytes().starts_with(target_prefix.as_bytes()) => {}
+                Ok(_) | Err(Errno::INVAL) => names.push(name),
+                Err(error) => return Err(self.error(error.into())),
             }
-            Err(error) => Err(self.error(error.into())),
         }
+        Ok(names)
+    }
+
+    /// Renames the files that have replaced a link, as editors and `sed -i` do, and returns their new paths.
+    pub(crate) fn move_foreign_files_aside(&self) -> Result<Vec<PathBuf>, Error> {
+        let move_aside = |name| {
+            let new_name = format!("{name}.foreign-{:08x}", rand::random::<u32>());
+            renameat(&self.handle, name, &self.handle, &new_name).map_err(|error| self.error(error.into()))?;
+            Ok(self.path.join(new_name))
+        };
+        self.foreign_files()?.into_iter().map(move_aside).collect()
     }
 
     /// Reads one file of the current version. Returns `None` if it does not exist.
@@ -124,12 +140,20 @@ impl Directory {
         }
     }
 
-    /// Returns whether the linked files and `other_files` are in place, and the key has the right owner.
-    pub(crate) fn is_intact(&self, mut other_files: impl Iterator<Item = String>) -> bool {
+    /// Returns whether the links are in place, `files` have these contents, and the key has the right owner.
+    pub(crate) fn is_intact<'a>(&self, mut files: impl Iterator<Item = (String, &'a str)>) -> bool {
         let has_right_owner = |key: fs::Metadata| self.key_owner.is_none_or(|owner| key.uid() == owner.user_id);
-        LINKED_FILES.iter().all(|name| self.path.join(name).exists())
-            && other_files.all(|name| self.open_current(&name).is_ok())
+        self.foreign_files().is_ok_and(|names| names.is_empty())
+            && LINKED_FILES.iter().all(|name| self.path.join(name).exists())
+            && files.all(|(name, content)| self.has_content(&name, content))
             && fs::metadata(self.path.join(KEY_FILE)).is_ok_and(has_right_owner)
+    }
+
+    fn has_content(&self, name: &str, expected: &str) -> bool {
+        let mut content = Zeroizing::new(Vec::with_capacity(expected.len() + 64));
+        // A sandboxed command may have put a huge file there.
+        let read = |file: File| file.take(expected.len() as u64 + 1).read_to_end(&mut content);
+        self.open_current(name).and_then(read).is_ok() && *content == expected.as_bytes()
     }
 
     /// Writes a new version with these files, and switches to it. If that fails, the previous version stays.
@@ -333,6 +357,27 @@ mod tests {
         let other_root = tempfile::tempdir().unwrap();
         fs::write(other_root.path().join(KEY_FILE), "theirs").unwrap();
         assert!(Directory::open(other_root.path(), None).is_err_and(|error| error.code == Code::Exists));
+    }
+
+    #[test]
+    fn a_changed_file_is_noticed_and_one_that_replaced_a_link_is_kept() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = Directory::open(root.path(), None).unwrap();
+        let is_intact = || directory.is_intact([(CRLS_FILE.to_owned(), "list")].into_iter());
+        let path = root.path().join(CRLS_FILE);
+        for is_link in [true, false] {
+            write_all(&directory, "list").unwrap();
+            assert!(is_intact());
+            if !is_link {
+                fs::remove_file(&path).unwrap();
+            }
+            fs::write(&path, if is_link { "" } else { "theirs" }).unwrap();
+            assert!(!is_intact());
+        }
+        let moved = directory.move_foreign_files_aside().unwrap();
+        write_all(&directory, "list").unwrap();
+        assert!(is_intact());
+        assert_eq!(fs::read_to_string(&moved[0]).unwrap(), "theirs");
     }
 
     #[test]

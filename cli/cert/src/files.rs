@@ -159,11 +159,16 @@ impl Files {
             let certificate_pem = to_pem("CERTIFICATE", &certificate_der).ok()?;
             let public_key = key.verifying_key().spki();
             let is_own_certificate = certificate_der.windows(public_key.len()).any(|part| part == public_key);
-            let trust = TrustBundle {
+            let mut trust = TrustBundle {
                 version: state.trust,
                 roots_pem: text(roots)?,
                 crls_pem: text(crls)?,
             };
+            let is_whole = pem_blocks(&trust.crls_pem).len() == trust.version.key_ids.len();
+            if !is_whole || !directory.is_intact(trust.files_by_key()) {
+                // The lists then count as outdated, and are fetched again.
+                trust.version.signed_s = 0;
+            }
             let credential = Credential {
                 description: state.certificate,
                 key,
@@ -204,7 +209,20 @@ impl Files {
 
     /// Returns whether `directory` has all files. Without a certificate, it needs none.
     pub(crate) fn are_in(&self, directory: &Directory) -> bool {
-        self.credential.is_none() || directory.is_intact(self.trust.files_by_key().map(|(name, _)| name))
+        let Some(credential) = &self.credential else {
+            return true;
+        };
+        let (Ok(key), chain) = (credential.key_pem(), self.chain_pem(credential)) else {
+            return false;
+        };
+        let linked = [
+            (KEY_FILE, std::str::from_utf8(key.expose()).unwrap_or_default()),
+            (CERTIFICATE_FILE, chain.as_str()),
+            (ROOTS_FILE, &self.trust.roots_pem),
+            (CRLS_FILE, &self.trust.crls_pem),
+        ];
+        let linked = linked.into_iter().map(|(name, content)| (name.to_owned(), content));
+        directory.is_intact(linked.chain(self.trust.files_by_key()))
     }
 
     /// Passes the names and the contents of all files to `write`.

@@ -131,11 +131,15 @@ pub fn parse_host(text: &str) -> Result<String, String> {
 }
 
 /// Returns whether `path` is that of a permission for certificates, or a folder of them. No secret needs to exist
-/// there. Also returns `false` if the CA's settings cannot be fetched.
+/// there, but a host must have a certificate. Also returns `false` if the nodes cannot be asked.
 pub async fn covers_certificates(client: &Client, path: &str) -> bool {
     let is_certificate_path = match path.split('/').collect::<Vec<_>>()[..] {
         [CERTS_FOLDER] | [CERTS_FOLDER, "hosts"] => true,
-        [CERTS_FOLDER, "hosts", host] => check_host(host).is_ok(),
+        [CERTS_FOLDER, "hosts", host] => {
+            let certificates = while_waiting("fetching certificates", client.certificates(false)).await;
+            let mut hosts = certificates.iter().flatten().flat_map(|certificate| &certificate.hosts);
+            hosts.any(|certified_host| certified_host == host)
+        }
         _ => path == OWN_PATH,
     };
     let settings = while_waiting("fetching the CA", CaSettings::fetch_existing(client));

@@ -103,6 +103,14 @@ impl Renewer {
         self.files.snapshot()
     }
 
+    /// Returns the CA's roots and its revocation lists as DER. They are kept current even without a certificate.
+    pub fn roots_and_crls(&self) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
+        (
+            pem_blocks(&self.files.trust.roots_pem),
+            pem_blocks(&self.files.trust.crls_pem),
+        )
+    }
+
     /// Brings the files up to date. If the nodes deny the certificate, this revokes it and returns their denial.
     pub async fn update(&mut self, purpose: &str) -> Result<Update, Error> {
         let result = self.fetch_changes(purpose).await;
@@ -402,7 +410,14 @@ impl Renewer {
 
     fn write_changes(&mut self) -> Result<Update, Error> {
         if self.unwritten != Update::Nothing || !self.files.are_in(&self.directory) {
+            for path in self.directory.move_foreign_files_aside()? {
+                let path = path.display();
+                (self.print)(&printable(&format!(
+                    "warning: another file had replaced a link, and would have hidden all updates; it is now {path}"
+                )));
+            }
             self.files.store(&self.directory)?;
+            self.unwritten = self.unwritten.max(Update::TrustBundle);
         }
         Ok(std::mem::replace(&mut self.unwritten, Update::Nothing))
     }

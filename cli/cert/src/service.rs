@@ -109,9 +109,10 @@ pub(crate) async fn maintain(service: &Service, settings: &Settings) -> Result<(
         Err(error) => return Err(error.clone()),
     }
     let renewal = server.renewer.start_renewal(permissions, first_result);
-    match server
-        .keep_current(renewal, hangups, &service.purpose, settings)
-        .await? {}
+    tokio::select! {
+        Err(error) = server.keep_current(renewal, hangups, &service.purpose, settings) => Err(error),
+        error = long_running::wait_until_copy_is_rejected(&client, settings) => Err(error),
+    }
 }
 
 /// Connects to the cluster. Without `--once`, this waits for it, because a machine may start during an outage.

@@ -310,7 +310,8 @@ impl Connector {
             return Ok(ApiConnection::without_tls(stream));
         }
 
-        let tls = match self.upstream.mutual_tls.config_for(&target) {
+        let mutual_config = self.upstream.mutual_tls.config_for(&target);
+        let tls = match mutual_config.map_err(|error| unreachable(io::Error::other(error)))? {
             Some(mut config) => {
                 config.alpn_protocols.clone_from(&self.tls.config().alpn_protocols);
                 TlsConnector::from(Arc::new(config))

@@ -17,6 +17,7 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, Rights};
 use symbolon_proxy::mutual_tls::{ClusterCertificate, MutualTls};
+use symbolon_proxy::server_verifier::ClusterTrust;
 use symbolon_wire::rights::RENEWAL_MARK;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Mutex, watch};
@@ -82,23 +83,23 @@ impl Certificate {
         self.current.subscribe()
     }
 
-    /// Passes the certificate to the proxy and the Workload API, unless it is unchanged.
+    /// Passes the certificate to the proxy and the Workload API. The proxy gets the revocation lists even while the nodes
+    /// deny the certificate.
     fn publish(&self) -> Result<(), Error> {
         fn public_parts(snapshot: &Snapshot) -> [&Vec<Vec<u8>>; 3] {
             [&snapshot.chain, &snapshot.roots, &snapshot.crls]
         }
         let snapshot = self.renewer.snapshot()?.map(Arc::new);
-        if self.current.borrow().as_deref().map(public_parts) == snapshot.as_deref().map(public_parts) {
-            return Ok(());
+        if self.current.borrow().as_deref().map(public_parts) != snapshot.as_deref().map(public_parts) {
+            self.current.send_replace(snapshot.clone());
         }
-        self.current.send_replace(snapshot.clone());
+        let Some(proxy) = &self.proxy else { return Ok(()) };
+        let (roots, crls) = self.renewer.roots_and_crls();
         let certificate = snapshot.as_deref().map(|snapshot| ClusterCertificate {
             key: snapshot.key.expose(),
             chain: &snapshot.chain,
-            roots: &snapshot.roots,
-            crls: &snapshot.crls,
         });
-        let result = self.proxy.as_ref().map_or(Ok(()), |proxy| proxy.set(certificate));
+        let result = proxy.set(&ClusterTrust { roots, crls }, certificate);
         result.map_err(|error| local(format!("the proxy cannot use the certificate: {error}")))
     }
 

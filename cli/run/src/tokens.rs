@@ -23,6 +23,7 @@ use symbolon_settings::files::replace_private_file;
 use symbolon_token::TokenSettings;
 use symbolon_token::platforms::{ClientSettings, Platform};
 use symbolon_wire::rights::RENEWAL_MARK;
+use symbolon_wire::signing::TOKEN_LIFETIMES_S;
 use symbolon_wire::signing::check_audience_name;
 
 use crate::Run;
@@ -36,8 +37,8 @@ use crate::files::{TempFiles, is_hidden};
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(180);
 /// How often `run` looks whether a token file still exists.
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The number of earlier tokens of each audience that stay masked. They cover more than the longest lifetime.
-const MASKED_TOKENS_MAX: usize = 32;
+/// The number of earlier tokens of each audience that stay masked even after they have expired.
+const MASKED_TOKENS_MIN: usize = 32;
 
 /// One `--token` option: `AUDIENCE`, or `NAME=AUDIENCE`.
 #[derive(Debug, Clone)]
@@ -250,8 +251,11 @@ impl Tokens {
         let audience = &token_file.first_token.audience.name;
         self.current.lock().insert(audience.clone(), Arc::clone(&token));
         let audience_tokens = recent_tokens.entry(audience.clone()).or_default();
+        // The nodes' time is at least this, whatever this machine's clock says.
+        let now_s = token.expires_s.saturating_sub((*TOKEN_LIFETIMES_S.end()).into());
         audience_tokens.push_front(token);
-        audience_tokens.truncate(MASKED_TOKENS_MAX);
+        let last_valid = audience_tokens.iter().rposition(|token| token.expires_s >= now_s);
+        audience_tokens.truncate(MASKED_TOKENS_MIN.max(last_valid.unwrap_or_default() + 1));
         Ok(())
     }
 

@@ -257,7 +257,8 @@ fn lockout_warning(set: &PolicySet) -> Result<Option<String>, Error> {
 }
 
 /// Fails if a policy refers to something by a name that can never occur in a request. A `forbid` rule with such a name
-/// would protect nothing. The error suggests the nearest valid name.
+/// would protect nothing. The error suggests the nearest valid name. A limit on certificates that nodes would misread
+/// fails too.
 fn check_names_can_match(set: &PolicySet) -> Result<(), Error> {
     let name_errors = set.names().filter_map(|name| {
         let reason = match name.kind {
@@ -281,7 +282,14 @@ fn check_names_can_match(set: &PolicySet) -> Result<(), Error> {
     let region_errors = set.asking_for_region().map(|policy| {
         format!("{policy}: no node knows a sourceRegion, so it would never match; context.sourceAddress.isInRange(ip(\"10.1.0.0/16\")) does")
     });
-    let mut messages = name_errors.chain(region_errors).collect::<Vec<_>>().into_iter();
+    let lifetime_errors = set.with_invalid_certificate_minutes().map(|policy| {
+        format!("{policy}: write the limit on certificates as a number of minutes, such as @certificateMinutes(\"60\")")
+    });
+    let mut messages = name_errors
+        .chain(region_errors)
+        .chain(lifetime_errors)
+        .collect::<Vec<_>>()
+        .into_iter();
     let Some(first) = messages.next() else { return Ok(()) };
     Err(messages.fold(Error::new(Code::BadPolicy, first), |error, other| error.because(other)))
 }
@@ -289,6 +297,24 @@ fn check_names_can_match(set: &PolicySet) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_limit_on_certificates_must_be_spelled_right_and_be_a_number() {
+        for (annotation, is_valid) in [
+            (r#"@certificateMinutes("5")"#, true),
+            (r#"@certifiedBy("ops")"#, true),
+            (r#"@certificateMinutes("5m")"#, false),
+            (r#"@certificateMinutes("0")"#, false),
+            (r#"@certMinutes("5")"#, false),
+        ] {
+            let source = Source {
+                name: "x.cedar".into(),
+                text: format!(r#"{annotation} permit(principal, action == Action::"issue", resource);"#),
+            };
+            let result = check_names_can_match(&compile(&[source]).unwrap());
+            assert_eq!(result.is_ok(), is_valid, "{annotation}");
+        }
+    }
 
     #[test]
     fn names_that_no_request_can_have_are_refused_with_the_nearest_that_one_can() {

@@ -230,6 +230,19 @@ fn a_certificate_expires_with_the_approval_that_it_needed_and_within_an_hour() {
 }
 
 #[test]
+fn an_approval_that_is_not_needed_does_not_lengthen_a_certificate() {
+    let mut fixture = SecretFixture::with_ca();
+    let policies = r#"permit(principal is Person, action == Action::"approve", resource);
+        @certificateMinutes("10") permit(principal, action == Action::"issue", resource);
+        permit(principal, action == Action::"issue", resource) when { context.approvals >= 1 };"#;
+    assert_applied(&fixture.world.set_policies(policies));
+    let until_ms = fixture.world.log_time_ms() + 120_000;
+    approve(&mut fixture, ("lead", 0), ("issue", "certs/own"), until_ms);
+    let terms = fixture.terms(&fixture.request(), &[]).unwrap();
+    assert_eq!(terms.end_s - fixture.now_s(), 600);
+}
+
+#[test]
 fn only_the_ca_key_that_operators_chose_signs_certificates() {
     let mut fixture = SecretFixture::with_ca();
     let first = fixture.ca().signing;

@@ -185,6 +185,21 @@ impl PolicySet {
         Some(minutes.filter(|minutes| *minutes > 0).unwrap_or(60))
     }
 
+    /// Returns the policies with a `@certificateMinutes` that is misspelled, or is not a positive number.
+    pub fn with_invalid_certificate_minutes(&self) -> impl Iterator<Item = &PolicyRef> {
+        let is_invalid = |(name, value): (&str, &str)| match name {
+            "certificateMinutes" => !value.parse::<u32>().is_ok_and(|minutes| minutes > 0),
+            _ => name
+                .to_lowercase()
+                .strip_prefix("cert")
+                .is_some_and(|rest| rest.contains("minute")),
+        };
+        let policies = self.policies.iter();
+        policies
+            .filter(move |checked| checked.policy.annotations().any(is_invalid))
+            .map(|checked| &checked.reference)
+    }
+
     /// Returns whether any policy uses `context.secrets`, the number of different secrets that a client has requested
     /// in this hour.
     #[must_use]

@@ -7,6 +7,7 @@ use symbolon_policy::{Action, Effect, PolicySet, Resource, Rule};
 use symbolon_wire::certificates::{OWN_PATH, SHORT_LIFETIME_S, host_path};
 use symbolon_wire::{LIMITED_PERMITS_LEVEL, v1};
 
+use super::agents::EXPIRES_SOON_MS;
 use super::{Item, Kind};
 use crate::access::{TENANT, applicable_rules, blocking_state};
 use crate::command::Command;
@@ -29,6 +30,7 @@ pub(super) fn items(snapshot: &Snapshot, certificates: &Certificates) -> Vec<Ite
     }
     if let Some(permits) = Permits::of(snapshot).filter(|_| certificates.lifetime_s > 0) {
         items.extend(permits.hosts_without_certificate(certificates));
+        items.extend(permits.expiring_for_hosts(certificates));
         items.extend(permits.unlimited_lifetimes(certificates));
     }
     items
@@ -106,6 +108,47 @@ impl<'a> Permits<'a> {
             Some(item.command(Command::new("cert list")))
         };
         hosts.into_iter().filter_map(to_item).collect()
+    }
+
+    /// Returns an item for each certified host whose holder's permission ends soon, or has just ended. The holder then
+    /// revokes its certificate. Nothing is reported if the registration ends first, because that has its own item.
+    fn expiring_for_hosts(&self, certificates: &Certificates) -> Vec<Item> {
+        let now_ms = self.snapshot.now_ms;
+        let records = certificates.records.iter();
+        let holders_and_hosts: BTreeSet<_> = records
+            .flat_map(|record| record.hosts.iter().map(|host| (&record.holder_name, host)))
+            .collect();
+        let to_item = |(name, host): (&String, &String)| {
+            let holder = self
+                .snapshot
+                .principals
+                .value()?
+                .iter()
+                .find(|holder| holder.name == *name)?;
+            let path = &host_path(host);
+            let resource = Resource::Secret { tenant: TENANT, path };
+            let rules = applicable_rules(self.set, holder, Action::Issue, Some(resource)).ok()?;
+            let permits = rules
+                .iter()
+                .filter(|rule| rule.policy.effect == Effect::Permit && !self.is_for_namesake(rule, holder));
+            let end_ms = permits.map(|permit| permit.expiry_ms.unwrap_or(u64::MAX)).max()?;
+            let is_registered_longer = holder.expires_ms == 0 || holder.expires_ms > end_ms;
+            if end_ms.abs_diff(now_ms) >= EXPIRES_SOON_MS || !is_registered_longer || holder.suspended {
+                return None;
+            }
+            let verb = if end_ms > now_ms { "expires" } else { "expired" };
+            let command = Command::new("allow")
+                .operand(self.snapshot.name_for_commands(name))
+                .option("--host", host)
+                .option("--expires", "365d");
+            let item = Item::new(Kind::Certificate)
+                .text("the permission of ")
+                .principal(name)
+                .report(format!(" for {host} {verb} at {}", format_timestamp(end_ms)))
+                .text(", and its certificate with it; repeat its symbolon allow");
+            Some(item.time(end_ms).command(command))
+        };
+        holders_and_hosts.into_iter().filter_map(to_item).collect()
     }
 
     /// Returns an item that names the policies which do not limit the lifetime of certificates without hosts.

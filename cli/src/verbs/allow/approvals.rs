@@ -1,4 +1,5 @@
-//! Warns when a policy that `allow` generates conflicts with other policies about whether an approval is required.
+//! Warns when a policy that `allow` generates conflicts with other policies about whether an approval is required, or
+//! about the lifetime of certificates.
 
 use std::collections::BTreeSet;
 
@@ -91,6 +92,32 @@ impl ApprovalReview<'_> {
                     warnings.insert(format!("{permit} may let people outside {group} approve it too"));
                 }
             }
+        }
+        Ok(warnings)
+    }
+
+    /// Returns a warning for each other permit that lets certificates for `scopes` last longer than `minutes`. The most
+    /// generous permit counts.
+    pub(super) fn warnings_about_lifetime<'s>(
+        &self,
+        scopes: impl Iterator<Item = &'s Scope>,
+        minutes: u32,
+    ) -> Result<BTreeSet<String>, Error> {
+        let mut warnings = BTreeSet::new();
+        for path in scopes.map(Scope::sample_path) {
+            let mut permits = self.other_policies(self.holder, self.action, &path)?;
+            permits.retain(|policy| policy.effect == Effect::Permit);
+            permits.retain(|permit| {
+                self.policies
+                    .certificate_minutes(permit)
+                    .is_none_or(|other| other > minutes)
+            });
+            warnings.extend(permits.iter().map(|permit| {
+                format!(
+                    "{} allows longer certificates for {path}, so --for has no effect on them",
+                    location(permit)
+                )
+            }));
         }
         Ok(warnings)
     }

@@ -260,10 +260,15 @@ async fn approval_warnings(
         action: allow.action(),
         scopes,
     };
-    match &allow.if_approved_by {
-        Some(group) => review.warnings_with_approval(group, &principals),
-        None => review.warnings_without_approval(),
+    let mut warnings = match &allow.if_approved_by {
+        Some(group) => return review.warnings_with_approval(group, &principals),
+        None => review.warnings_without_approval()?,
+    };
+    if let Some(seconds) = allow.lifetime_s.filter(|_| allow.is_for_certificates()) {
+        let named_scopes = scopes.iter().filter(|scope| !allow.is_implied(scope));
+        warnings.extend(review.warnings_about_lifetime(named_scopes, seconds / 60)?);
     }
+    Ok(warnings)
 }
 
 /// Looks up the registered principal to which `symbolon allow` grants access, and returns it as the subject of the new

@@ -138,33 +138,37 @@ pub(super) fn authorize_issue(
     if !decision.allowed() {
         return Err(denial(context, &access, &decision));
     }
-    let longest_minutes = decision.determining().iter().try_fold(0, |longest, permit| {
+    let unapproved_decision = decision
+        .heeds_approvals()
+        .then(|| decide_without_approvals(context, &access));
+    // A lifetime must come from the permits that apply for as long as it lasts, so an approval that is not needed adds none.
+    let (granting_decision, approvals_end_ms) = match &unapproved_decision {
+        None => (&decision, None),
+        Some(unapproved) if unapproved.allowed() => (unapproved, None),
+        Some(_) => {
+            let approvals = access.tally_approvals(context.policies).approvals;
+            (&decision, approvals.iter().map(|approval| approval.until_ms).min())
+        }
+    };
+    let certificate_minutes = granting_decision.determining().iter().try_fold(0, |longest, permit| {
         Some(context.policies.certificate_minutes(permit)?.max(longest))
     });
     Ok(IssueLimits {
-        approvals_end_ms: end_of_needed_approvals(context, &access, &decision),
-        certificate_minutes: longest_minutes,
+        approvals_end_ms,
+        certificate_minutes,
     })
 }
 
-/// Returns when the first of the caller's approvals ends, if the request would be denied without approvals.
-fn end_of_needed_approvals(context: &DecisionContext<'_>, access: &Access<'_>, decision: &Decision) -> Option<u64> {
-    if !decision.heeds_approvals() {
-        return None;
-    }
-    let unapproved_subject = Subject {
+fn decide_without_approvals(context: &DecisionContext<'_>, access: &Access<'_>) -> Decision {
+    let subject = Subject {
         approvals: Vec::new(),
         ..access.subject.clone()
     };
     let unapproved_access = Access {
-        subject: &unapproved_subject,
+        subject: &subject,
         ..*access
     };
-    if unapproved_access.decide(context.policies).allowed() {
-        return None;
-    }
-    let approvals = access.tally_approvals(context.policies).approvals;
-    approvals.iter().map(|approval| approval.until_ms).min()
+    unapproved_access.decide(context.policies)
 }
 
 /// Returns when the registration of `subject` ends. A job's login lasts only minutes, so it sets no limit.
