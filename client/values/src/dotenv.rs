@@ -70,8 +70,19 @@ pub fn parse(text: &str) -> Result<Vec<Variable>, Error> {
 /// Parses a project's `.env` file, which may have lines `proxy API=PATH`. The variables in `preset` keep their values,
 /// and are omitted from the result.
 pub fn parse_with_preset(text: &str, preset: Vec<Variable>) -> Result<(Vec<Variable>, ProxyLines<'_>), Error> {
-    let preset_count = preset.len();
-    let mut variables = preset;
+    parse_with_defaults(text, Vec::new(), preset)
+}
+
+/// Like [`parse_with_preset`]. The file may also refer to `defaults`, and redefine them, as in `PATH=${PATH}:/opt/bin`.
+pub fn parse_with_defaults(
+    text: &str,
+    defaults: Vec<Variable>,
+    preset: Vec<Variable>,
+) -> Result<(Vec<Variable>, ProxyLines<'_>), Error> {
+    let default_count = defaults.len();
+    let mut variables = defaults;
+    variables.extend(preset);
+    let preset_count = variables.len();
     let mut proxy_lines = Vec::new();
     let (mut rest, mut line) = (text, 1);
     while let Some(next_line) = rest.split_inclusive('\n').next() {
@@ -91,6 +102,7 @@ pub fn parse_with_preset(text: &str, preset: Vec<Variable>) -> Result<(Vec<Varia
             variables
                 .iter()
                 .take(preset_count)
+                .skip(default_count)
                 .all(|preset_variable| preset_variable.name != entry.name)
         }) {
             let offset = text.len() - rest.len();

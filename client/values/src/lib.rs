@@ -2,6 +2,7 @@
 //! and the libraries share this crate.
 #![forbid(unsafe_code)]
 
+mod connection_string;
 pub mod dotenv;
 pub mod folder;
 pub mod names;

@@ -26,7 +26,10 @@ pub fn variable(name: &str) -> String {
 
 /// Returns whether a variable affects how programs are found and started, so that no folder of secrets may set it.
 pub fn is_protected(variable: &str) -> bool {
-    ["PATH", "HOME", "SHELL", "IFS", "PWD", "BASH_ENV"].contains(&variable) || variable.starts_with("LD_")
+    // LaunchDarkly's `LD_SDK_KEY` is no setting of the dynamic loader.
+    let is_credential = ["_KEY", "_TOKEN", "_ID"].iter().any(|end| variable.ends_with(end));
+    ["PATH", "HOME", "SHELL", "IFS", "PWD", "BASH_ENV"].contains(&variable)
+        || variable.starts_with("LD_") && !is_credential
 }
 
 /// Converts the name of an environment variable into a secret's name, such as `DATABASE_URL` into `database_url`.
@@ -62,6 +65,14 @@ mod tests {
         ] {
             assert_eq!(variable(secret), name);
         }
+    }
+
+    #[test]
+    fn settings_of_the_loader_are_protected_but_not_keys_with_their_prefix() {
+        assert_eq!(
+            ["LD_PRELOAD", "LD_AUDIT", "LD_SDK_KEY"].map(is_protected),
+            [true, true, false]
+        );
     }
 
     #[test]

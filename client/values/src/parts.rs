@@ -1,7 +1,10 @@
 //! Extracts one part of a secret. Programs read user and password separately, but rotated credentials
 //! are stored as one secret.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
+use serde_json::value::RawValue;
 use symbolon_client::Error;
 use symbolon_credentials::address::Kind;
 use symbolon_credentials::login::Login;
@@ -11,7 +14,10 @@ use symbolon_wire::path::Path;
 use url::Url;
 use zeroize::Zeroizing;
 
+use crate::connection_string::{self, Pair};
 use crate::dotenv;
+
+const KINDS: [Kind; 3] = [Kind::Postgres, Kind::Mysql, Kind::Redis];
 
 /// For each part of a database address (host, port and database), the suffixes of the field names under which a
 /// secret's value may hold it.
@@ -26,88 +32,64 @@ const NAME_SUFFIXES: [(&str, &[&str]); 3] = [
 pub fn extract_part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes, Error> {
     let text = std::str::from_utf8(value).unwrap_or_default();
     let pairs = parse_pairs(text);
-    let exact = pairs.iter().find(|(key, _)| key == name);
+    // The last definition of a name counts, as in a `.env` file.
+    let exact = pairs.iter().rev().find(|(key, _)| key == name);
     let part = exact
         .map(|(_, value)| value.clone())
         .or_else(|| nested_member(text, name))
         .or_else(|| credentials_part(text, name))
-        .or_else(|| url_part(text, name))
-        .or_else(|| find_by_suffix(&pairs, name));
+        .or_else(|| address_part(text, &pairs, name));
+    // The names in a value are not listed, because they can be secret too, as in a table of API keys.
     let part = part.ok_or_else(|| {
-        // Outside JSON, the text before an equals sign may be a part of the secret, as in padded base64.
-        let has_names = serde_json::from_str::<serde_json::Map<String, Value>>(text).is_ok();
-        let names: Vec<&str> = pairs
-            .iter()
-            .filter(|_| has_names)
-            .map(|(name, _)| name.as_str())
-            .collect();
-        let choices = match names.is_empty() {
-            true => "a variable in its value, or username, password, host, port or database".to_owned(),
-            false => names.join(", "),
-        };
-        local(format!("{path} has no part {}", name.escape_debug())).next(format!("name one of: {choices}"))
+        local(format!("{path} has no part {}", name.escape_debug()))
+            .next("name a JSON member or a variable in its value, or username, password, host, port or database")
     })?;
     Ok(SecretBytes::copy_from(part.as_bytes()))
 }
 
-/// Parses names and values from a JSON object, from lines as in `.env` files, or from a connection string.
-fn parse_pairs(text: &str) -> Vec<(String, Zeroizing<String>)> {
-    if let Ok(members) = serde_json::from_str::<serde_json::Map<String, Value>>(text) {
-        let json_to_text = |(name, value): (String, Value)| Some((name, json_to_text(value)?));
-        return members.into_iter().filter_map(json_to_text).collect();
+/// Parses names and values from a JSON object, from a connection string, or from lines as in `.env` files.
+fn parse_pairs(text: &str) -> Vec<Pair> {
+    if let Ok(members) = serde_json::from_str::<BTreeMap<String, &RawValue>>(text) {
+        let to_pair = |(name, value)| Some((name, json_to_text(value)?));
+        return members.into_iter().filter_map(to_pair).collect();
     }
     let text = text.trim();
-    let is_name = |name: &str| {
-        !name.is_empty()
-            && name
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"_. ".contains(&byte))
-    };
-    let separator = match text.contains(';') {
-        _ if text.contains('\n') || text.matches('=').count() < 2 => None,
-        true => Some(';'),
-        false => Some(' '),
-    };
-    match separator {
-        // Such as `host=db user=shop`.
-        Some(delimiter) => {
-            let fields = text.split(delimiter).filter_map(|pair| pair.trim().split_once('='));
-            let fields = fields.filter(|(name, _)| is_name(name));
-            fields
-                .map(|(name, value)| {
-                    (
-                        name.to_owned(),
-                        Zeroizing::new(value.trim_matches(['\'', '"']).to_owned()),
-                    )
-                })
-                .collect()
-        }
-        None => dotenv::parse(text)
-            .unwrap_or_default()
-            .into_iter()
-            .map(|variable| (variable.name, variable.value))
-            .collect(),
-    }
+    let line = Some(text).filter(|text| !text.contains('\n'));
+    line.and_then(connection_string::parse).unwrap_or_else(|| {
+        let variables = dotenv::parse(text).unwrap_or_default().into_iter();
+        variables.map(|variable| (variable.name, variable.value)).collect()
+    })
 }
 
-fn json_to_text(value: Value) -> Option<Zeroizing<String>> {
-    match value {
-        Value::Null => None,
-        Value::String(text) => Some(Zeroizing::new(text)),
-        other => Some(Zeroizing::new(other.to_string())),
+/// Returns a JSON string's text, or any other value as JSON. That is compact, unless parsing could round its numbers.
+fn json_to_text(json: &RawValue) -> Option<Zeroizing<String>> {
+    fn has_float(value: &Value) -> bool {
+        match value {
+            Value::Array(items) => items.iter().any(has_float),
+            Value::Object(members) => members.values().any(has_float),
+            other => other.is_f64(),
+        }
     }
+    Some(Zeroizing::new(match serde_json::from_str(json.get()) {
+        Ok(Value::Null) => return None,
+        Ok(Value::String(text)) => text,
+        Ok(value) if !has_float(&value) => value.to_string(),
+        _ => json.get().to_owned(),
+    }))
 }
 
 /// Parses `text` as JSON, and returns the nested member at the dotted path `name`, such as `db.password`.
 fn nested_member(text: &str, name: &str) -> Option<Zeroizing<String>> {
-    let whole: Value = serde_json::from_str(text).ok()?;
-    json_to_text(name.split('.').try_fold(&whole, |inner, step| inner.get(step))?.clone())
+    let whole: &RawValue = serde_json::from_str(text).ok()?;
+    let member = name.split('.').try_fold(whole, |inner, step| {
+        let mut members: BTreeMap<String, &RawValue> = serde_json::from_str(inner.get()).ok()?;
+        members.remove(step)
+    });
+    json_to_text(member?)
 }
 
 fn credentials_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
-    let credentials = [Kind::Postgres, Kind::Mysql, Kind::Redis]
-        .into_iter()
-        .find_map(|kind| Login::find(text, kind).ok())?;
+    let credentials = KINDS.into_iter().find_map(|kind| Login::find(text, kind).ok())?;
     match name {
         "username" | "user" => Some(Zeroizing::new(credentials.user)),
         "password" => Some(Zeroizing::new(credentials.password.expose().to_owned())),
@@ -115,17 +97,42 @@ fn credentials_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
     }
 }
 
-/// Returns the `host`, `port` or `database` of the first URL in `text`, as `name` selects.
-fn url_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
-    let colon = text.find("://")?;
-    let before = text.get(..colon)?;
-    let start = before.rfind(|letter: char| !letter.is_ascii_alphanumeric() && !"+-.".contains(letter));
-    let rest = text.get(start.map_or(0, |at| at + 1)..)?;
-    let url = Url::parse(rest.split([' ', '\t', '\r', '\n', '"', '\'']).next()?).ok()?;
+/// Returns the `host`, `port` or `database` that belongs to the credentials in `text`. A URL of some other service must
+/// not stand in for it, or a program would send the password there.
+fn address_part(text: &str, pairs: &[Pair], name: &str) -> Option<Zeroizing<String>> {
+    let password = credentials_part(text, "password");
+    let urls = || {
+        let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+        lines.flat_map(|line| line.match_indices("://").filter_map(|(colon, _)| url_at(line, colon)))
+    };
+    let has_password = |url: &Url| password.is_some() && url.password().and_then(percent_decode) == password;
+    let is_database = |url: &Url| KINDS.iter().any(|kind| kind.matches_scheme(url.scheme()));
+    let has_host_field = find_by_suffix(pairs, "host").is_some();
+    let database_url = || urls().find(is_database).filter(|_| !has_host_field);
+    let own_url = urls().find(has_password).or_else(database_url);
+    own_url
+        .and_then(|url| url_part(&url, name))
+        .or_else(|| find_by_suffix(pairs, name))
+        .or_else(|| url_part(&urls().next().filter(|_| password.is_none())?, name))
+}
+
+/// Parses the URL whose scheme ends at the offset `colon`.
+fn url_at(text: &str, colon: usize) -> Option<Url> {
+    let is_in_scheme = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
+    let rest = text.get(text.get(..colon)?.trim_end_matches(is_in_scheme).len()..)?;
+    Url::parse(rest.split([' ', '\t', '\r', '\n', '"', '\'']).next()?).ok()
+}
+
+fn percent_decode(text: &str) -> Option<Zeroizing<String>> {
+    let decoded = percent_encoding::percent_decode_str(text).decode_utf8().ok()?;
+    Some(Zeroizing::new(decoded.into_owned()))
+}
+
+fn url_part(url: &Url, name: &str) -> Option<Zeroizing<String>> {
     let part = match name {
         "host" => url.host_str()?.to_owned(),
         "port" => url.port()?.to_string(),
-        "database" => url.path().trim_start_matches('/').to_owned(),
+        "database" => percent_decode(url.path().trim_start_matches('/'))?.to_string(),
         _ => return None,
     };
     (!part.is_empty()).then(|| Zeroizing::new(part))
@@ -133,9 +140,9 @@ fn url_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
 
 /// Finds the `host`, `port` or `database` among name-value pairs by the suffix of a name, such as `PGHOST` for `host`.
 /// The match must be unique.
-fn find_by_suffix(pairs: &[(String, Zeroizing<String>)], name: &str) -> Option<Zeroizing<String>> {
+fn find_by_suffix(pairs: &[Pair], name: &str) -> Option<Zeroizing<String>> {
     let (_, suffixes) = NAME_SUFFIXES.iter().find(|(part, _)| *part == name)?;
-    let has_suffix = |pair: &&(String, Zeroizing<String>)| {
+    let has_suffix = |pair: &&Pair| {
         let pair = pair.0.to_ascii_lowercase();
         suffixes.iter().any(|suffix| pair.ends_with(suffix))
     };
@@ -179,6 +186,72 @@ mod tests {
     }
 
     #[test]
+    fn a_part_is_exact_or_missing() {
+        let path = Path::parse("prod/db").unwrap();
+        let other_service = "DOCS=https://docs.example/\nDB_USER=app\nDB_PASSWORD=pw\n";
+        for (text, name, expected) in [
+            ("AUTH=\"Basic dXNlcg==\"\n", "AUTH", Some("Basic dXNlcg==")),
+            ("AUTH=Basic dXNlcg==", "AUTH", Some("Basic dXNlcg==")),
+            (
+                r#"AZURE="Protocol=https;Key=abc==""#,
+                "AZURE",
+                Some("Protocol=https;Key=abc=="),
+            ),
+            (
+                r"host=db user=a password='b\'c d=e' port=1",
+                "password",
+                Some("b'c d=e"),
+            ),
+            (
+                r#"Server=db;User Id=app;Password="a;b=""c""#,
+                "Password",
+                Some("a;b=\"c"),
+            ),
+            (r#"Server=db;User Id=app;Password="ab;cd""#, "password", Some("ab;cd")),
+            ("Data Source=my db;Uid=app;Pwd={a;b=c};", "Pwd", Some("a;b=c")),
+            ("Data Source=my db; Uid=app", "Data Source", Some("my db")),
+            ("host=db user=app password=ab;cd", "host", Some("db")),
+            ("host=db user=app password=ab;cd", "password", Some("ab;cd")),
+            ("host=db password=ab;cd=e", "host", None),
+            ("KEY=old\nKEY=new\n", "KEY", Some("new")),
+            (
+                r#"{"id": 123456789012345678901234}"#,
+                "id",
+                Some("123456789012345678901234"),
+            ),
+            (r#"{"a": {"b": [1.10]}}"#, "a.b", Some("[1.10]")),
+            (r#"{"a": [1, 2]}"#, "a", Some("[1,2]")),
+            (&format!("{other_service}DB_HOST=db"), "host", Some("db")),
+            (other_service, "host", None),
+            (
+                &format!("{other_service}DB_HOST=db\nCACHE=redis://cache:6379/0"),
+                "port",
+                None,
+            ),
+            (&format!("{other_service}# postgres://staging/x"), "host", None),
+            ("server = db; user = app; password = pw", "password", Some("pw")),
+            ("host=db password=pw sslmode=", "password", Some("pw")),
+            (
+                "sqlserver://h:1433;database=db;user=sa;password=x",
+                "database",
+                Some("db"),
+            ),
+            ("pgsql:host=db;dbname=shop;user=a", "dbname", Some("shop")),
+            (
+                "DOCS=https://docs.example/\nURL=postgres://a:b@db/x",
+                "host",
+                Some("db"),
+            ),
+            ("https://api.example/v1", "host", Some("api.example")),
+            ("postgres://a:b@h/my%20db", "database", Some("my db")),
+        ] {
+            let part = extract_part(&path, text.as_bytes(), name).ok();
+            let part = part.map(|part| String::from_utf8_lossy(part.expose()).into_owned());
+            assert_eq!(part.as_deref(), expected, "{text} {name}");
+        }
+    }
+
+    #[test]
     fn a_value_with_an_equals_sign_is_not_listed_as_a_name() {
         let path = Path::parse("prod/key").unwrap();
         for value in [
@@ -188,6 +261,7 @@ mod tests {
             "c2VjcmV0=\nb3RoZXI=",
             "{x} c2VjcmV0=a b=c",
             "{;c2VjcmV0=a;b=c",
+            r#"{"c2VjcmV0": "customer"}"#,
         ] {
             let error = extract_part(&path, value.as_bytes(), "token").unwrap_err().to_string();
             assert!(!error.contains("c2VjcmV0"), "{error}");

@@ -33,7 +33,8 @@ impl Kind {
     }
 
     /// Returns whether a URL scheme refers to this kind of server.
-    pub(crate) fn matches_scheme(self, scheme: &str) -> bool {
+    #[must_use]
+    pub fn matches_scheme(self, scheme: &str) -> bool {
         self.scheme_names().iter().any(|name| scheme.contains(name))
     }
 
