@@ -68,7 +68,7 @@ pub(crate) fn error_from_failures(
     failures: Vec<(u16, Failure)>,
     culprits: Vec<Culprit>,
 ) -> Error {
-    let mut error = match cluster_refusal(summary, &failures) {
+    let mut error = match cluster_refusal(summary, &failures).or_else(|| local_failure(summary, &failures)) {
         Some(error) => error,
         None => too_few_answers_error(summary, &failures, &culprits),
     };
@@ -107,6 +107,16 @@ fn cluster_refusal(summary: &AttemptSummary<'_>, failures: &[(u16, Failure)]) ->
         error.next = None;
     }
     Some(error)
+}
+
+/// Returns the problem of this machine, such as a missing OIDC token, if that alone keeps it from asking t nodes. It is
+/// no outage of the cluster.
+fn local_failure(summary: &AttemptSummary<'_>, failures: &[(u16, Failure)]) -> Option<Error> {
+    let mut errors = failures.iter().filter_map(|(_, failure)| match failure {
+        Failure::NotSent(error) if error.code == Code::Local => Some(error),
+        _ => None,
+    });
+    errors.nth(summary.refusal_threshold.saturating_sub(1)).cloned()
 }
 
 fn too_few_answers_error(summary: &AttemptSummary<'_>, failures: &[(u16, Failure)], culprits: &[Culprit]) -> Error {
@@ -180,6 +190,14 @@ mod tests {
         assert_eq!(error.code, Code::NoQuorum);
         assert_eq!(error.because.len(), 2);
         assert!(error.because[0].starts_with("node 1: SY0403"));
+    }
+
+    #[test]
+    fn a_missing_token_is_no_outage() {
+        let no_token = || Failure::NotSent(Error::new(Code::Local, "no token"));
+        let down = Failure::NotSent(Error::new(Code::Unreachable, "down"));
+        assert!(!error_from_failures(&SUMMARY, vec![(1, no_token()), (2, no_token())], vec![]).is_outage());
+        assert!(error_from_failures(&SUMMARY, vec![(1, no_token()), (2, down)], vec![]).is_outage());
     }
 
     #[test]

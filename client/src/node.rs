@@ -47,6 +47,15 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// Returns the failure for a connection that could not be opened. A node that rejects a job's login has answered,
+    /// and must not count as unreachable.
+    fn of_connecting(error: Error) -> Self {
+        match error.code {
+            Code::UnknownKey | Code::Denied => Self::Refused { error, state_index: 0 },
+            _ => Self::NotSent(error),
+        }
+    }
+
     pub(crate) fn error(&self) -> &Error {
         match self {
             Self::Refused { error, .. } | Self::NotSent(error) | Self::Unanswered(error) | Self::AtFault(error) => {
@@ -186,7 +195,7 @@ impl Node {
         };
         let connection = connect_result.map_err(|error| {
             self.latency.record_failure(self.net.started_at);
-            Failure::NotSent(error)
+            Failure::of_connecting(error)
         })?;
         let timer = RequestTimer::new(self.clone(), connection.clone());
         let outcome = tokio::time::timeout_at(deadline, self.exchange(&connection, request)).await;
@@ -221,7 +230,7 @@ impl Node {
         let deadline = Instant::now() + timeout;
         let connect_timeout = timeout.min(self.net.options.connect_timeout);
         let connection = match tokio::time::timeout(connect_timeout, self.get_or_connect()).await {
-            Ok(connected) => connected.map_err(Failure::NotSent)?,
+            Ok(connected) => connected.map_err(Failure::of_connecting)?,
             Err(_) => return Err(Failure::NotSent(self.connect_timeout_error(connect_timeout))),
         };
         match tokio::time::timeout_at(deadline, self.exchange(&connection, request)).await {

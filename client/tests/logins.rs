@@ -57,3 +57,17 @@ async fn a_platform_that_gives_no_token_is_named_once() {
     let error = cluster.client_of(job_identity(true), options()).await.unwrap_err();
     assert_eq!(error.message, "the platform gives no token");
 }
+
+/// Leases, watches and caches outlast an outage, but must end with the login.
+#[tokio::test]
+async fn a_login_that_is_no_longer_accepted_is_a_denial() {
+    let cluster = Cluster::start(3).await;
+    let client = cluster.client_of(job_identity(false), options()).await.unwrap();
+    let refusal = symbolon_wire::v1::Error {
+        code: Code::UnknownKey as u32,
+        ..Default::default()
+    };
+    cluster.all_behave(|node| node.refuse_logins = Some(refusal.clone()));
+    let error = client.get("prod/key", None, "").await.unwrap_err();
+    assert!(error.is_denial(), "{error}");
+}

@@ -250,3 +250,24 @@ async fn a_watch_ends_once_rights_are_withdrawn() {
         .unwrap_err();
     assert_eq!(watch_error.code, Code::Denied, "{watch_error}");
 }
+
+#[tokio::test]
+async fn a_watch_ends_when_the_cluster_was_restored_but_not_on_the_word_of_one_node() {
+    let cluster = Cluster::start(3).await;
+    let client = cluster.client().await;
+    let mut watch = client.watch("prod/", None).await.unwrap();
+    let restored: ChangeWatchReply = Arc::new(|reply| reply.restored_ms = 1);
+    cluster.behave(1, |node| node.change_watch_reply = Some(restored.clone()));
+    put(&client, "prod/key").await;
+    assert_eq!(next(&mut watch).await.versions, [1]);
+    assert_no_more_changes(&mut watch).await;
+    cluster.all_behave(|node| node.change_watch_reply = Some(restored.clone()));
+    // Requests that were already waiting may still be answered as before.
+    for _ in 0..5 {
+        put(&client, "prod/key").await;
+        if let Err(error) = watch.next().await {
+            return assert_eq!(error.code, Code::TooFarBehind);
+        }
+    }
+    panic!("the watch has continued");
+}

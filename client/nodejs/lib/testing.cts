@@ -24,6 +24,7 @@ export interface RecordedCall {
 /** While it is installed, it answers the calls of all clients in this thread. Those need no settings. */
 export class FakeCluster implements Disposable {
   readonly #fake: Fake = dispatcher().scope.createFake();
+  #isInstalled = false;
 
   constructor(secrets: Record<string, string | Uint8Array | Secret> = {}) {
     for (const [path, value] of Object.entries(secrets)) this.put(path, value);
@@ -32,12 +33,14 @@ export class FakeCluster implements Disposable {
   /** Makes it answer all calls, until `uninstall` or the end of a `using` block. */
   install(): this {
     this.#fake.install();
+    this.#count(true);
     return this;
   }
 
   /** Gives the calls back to the fake that was installed before, or else to the real cluster. */
   uninstall(): void {
     this.#fake.uninstall();
+    this.#count(false);
   }
 
   [Symbol.dispose](): void {
@@ -68,6 +71,14 @@ export class FakeCluster implements Disposable {
   /** The calls so far, including those that have failed. */
   get calls(): RecordedCall[] {
     return this.#control({ command: "calls" });
+  }
+
+  /** Counts the installed fakes in the environment, so that child processes and workers refuse the real cluster. */
+  #count(isInstalled: boolean): void {
+    const count = (Number(process.env.SYMBOLON_FAKE_CLUSTERS) || 0) + Number(isInstalled) - Number(this.#isInstalled);
+    this.#isInstalled = isInstalled;
+    if (count > 0) process.env.SYMBOLON_FAKE_CLUSTERS = String(count);
+    else delete process.env.SYMBOLON_FAKE_CLUSTERS;
   }
 
   #control<T>(command: object, value?: Uint8Array): T {

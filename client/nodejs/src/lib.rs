@@ -8,6 +8,11 @@ use napi::bindgen_prelude::{BufferSlice, Result};
 use napi_derive::napi;
 use symbolon_sdk::{Error, host};
 
+thread_local! {
+    /// Holds the thread's fakes. Jest loads the package again after `resetModules`, and each load has its own scope.
+    static THREAD_SCOPE: host::Scope = host::Scope::default();
+}
+
 /// Converts `error` into an exception whose message is JSON.
 fn failure(error: Error) -> napi::Error {
     napi::Error::from_reason(host::describe_error(&error).to_string())
@@ -93,7 +98,7 @@ impl Scope {
     #[napi(constructor)]
     pub fn new(env: &Env) -> Result<Self> {
         let (queue, socket) = host::Queue::new().map_err(failure)?;
-        let scope = host::Scope::default();
+        let scope = THREAD_SCOPE.with(host::Scope::sharing_fakes);
         scope.listen(&queue);
         env.add_env_cleanup_hook(scope.clone(), |scope| scope.close())?;
         Ok(Self {

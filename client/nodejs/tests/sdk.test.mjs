@@ -279,6 +279,16 @@ test("a test constructs values and errors, and controls a fake cluster", async (
   assert.equal((await symbolon.get("prod/db#username")).expose(), "shop");
 });
 
+test("a fake also answers a second load of the package, and child processes refuse the real cluster", async () => {
+  const { stdout } = await runProgram(`
+    new (require("symbolon/testing").FakeCluster)({ "prod/db": "fake" }).install();
+    for (const name in require.cache) delete require.cache[name];
+    console.log((await require("symbolon").get("prod/db")).expose());
+    const child = require("child_process").spawnSync(process.execPath, ["-e", "require('symbolon').get('prod/db')"]);
+    console.log(String(child.stderr));`);
+  assert.match(stdout, /^fake\n.*FakeCluster/s);
+});
+
 test("references in a file and in the environment are resolved, with an identity in a variable", async () => {
   writeFileSync("references.env", "PASSWORD=symbolon:prod/db#password\nURL=shop:${PASSWORD}@db\nKEPT=file");
   const identity = readFileSync(`${WORK}/example`, "base64");

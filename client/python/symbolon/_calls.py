@@ -60,6 +60,8 @@ def checked(function: Callable[..., T], *arguments: object) -> T:
         return function(*arguments)
     except _native.Failure as failure:
         description = failure.args[0]
+    # Error trackers record the variables of each frame, and these hold values or the whole environment.
+    del arguments
     raise _from_description(json.loads(description))
 
 

@@ -132,7 +132,7 @@ class Client(ClientBase):
         run(self._session, _requests.delete(path, purpose, wait))
 
     def undelete(
-        self, path: str, versions: Iterable[int] = (), *, purpose: str = "", wait: Duration | None = None
+        self, path: str, versions: Iterable[int] | None = None, *, purpose: str = "", wait: Duration | None = None
     ) -> None:
         """Restores these deleted versions of a secret, or by default all."""
         run(self._session, _requests.undelete(path, versions, purpose, wait))

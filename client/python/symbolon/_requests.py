@@ -80,8 +80,8 @@ def open_session(
     config["timeout"] = _seconds("timeout", timeout)
     config["cache"] = _texts("cache", cache)
     config["offline"] = _seconds("offline", offline)
-    config["environment"] = _environment()
-    session = checked(scope.open_session, json.dumps(config))
+    # Error trackers record local variables, so none holds the environment.
+    session = checked(scope.open_session, json.dumps(config | {"environment": _environment()}))
     if config["offline"]:
         log_notices_between_calls()
     return session
@@ -147,10 +147,10 @@ def delete(path: str, purpose: str, wait: Duration | None) -> Call[None]:
     return Call(request("delete", path, purpose, wait), _plain)
 
 
-def undelete(path: str, versions: Iterable[int], purpose: str, wait: Duration | None) -> Call[None]:
-    if not isinstance(versions, Iterable):
+def undelete(path: str, versions: Iterable[int] | None, purpose: str, wait: Duration | None) -> Call[None]:
+    if not isinstance(versions, Iterable | None):
         raise _wrong_type("versions", versions, "a list of int")
-    numbers = [_integer("each item of versions", version) for version in versions]
+    numbers = None if versions is None else [_integer("each item of versions", version) for version in versions]
     return Call(request("undelete", path, purpose, wait) | {"versions": numbers}, _plain)
 
 
@@ -194,10 +194,13 @@ def token(audience: str, purpose: str, wait: Duration | None) -> Call[Token]:
     return Call(request("token", audience, purpose, wait), convert)
 
 
-def resolve(variables: Mapping[str, str], purpose: str, wait: Duration | None) -> Call[dict[str, Secret]]:
-    """Reads the secret for each of the `variables` that is a reference."""
-    references = {name: value for name, value in variables.items() if is_reference(value)}
-    return Call(request("resolve_env", "", purpose, wait) | {"environment": references}, _by_variable)
+def resolve(
+    variables: Mapping[str, str], purpose: str, wait: Duration | None, fills_derived: bool = False
+) -> Call[dict[str, Secret]]:
+    """Reads the secret for each of the `variables` that is a reference, or with `fills_derived`, contains one."""
+    references = {name: value for name, value in variables.items() if "symbolon:" in value and _is_unicode(value)}
+    fields = {"environment": references, "fills_derived": fills_derived}
+    return Call(request("resolve_env", "", purpose, wait) | fields, _by_variable)
 
 
 def read_env_file(

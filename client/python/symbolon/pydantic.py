@@ -1,6 +1,7 @@
 """Fills pydantic settings from the secrets in a folder. It needs the package pydantic-settings."""
 
 import logging
+import os
 from typing import Any, ClassVar
 
 from pydantic.fields import FieldInfo
@@ -13,13 +14,19 @@ from ._calls import run
 from ._client import _default_session
 
 
-def _resolve(values: dict[str, Any], client: symbolon.Client | None) -> dict[str, Any]:
-    """Returns `values`, in which each `symbolon:PATH` is replaced with that secret."""
-    references = {name: value for name, value in values.items() if _requests.is_reference(value)}
-    if not references:
+def _resolve(values: dict[str, Any], references: list[Any], client: symbolon.Client | None) -> dict[str, Any]:
+    """Returns `values`, in which each `symbolon:PATH` is replaced with that secret.
+
+    A value may also contain one of the `references`, because python-dotenv has expanded `${NAME}`.
+    """
+    texts = {name: value for name, value in values.items() if isinstance(value, str) and "symbolon:" in value}
+    derived = [text for text in texts.values() if not _requests.is_reference(text)]
+    used = {reference for reference in references if any(reference in text for text in derived)}
+    if not used and len(derived) == len(texts):
         return values
-    secrets = run(client._session if client else _default_session(), _requests.resolve(references, "", None))
-    return values | {name: secret.expose() for name, secret in secrets.items()}
+    call = _requests.resolve(texts | {reference: reference for reference in used}, "", None, fills_derived=True)
+    secrets = run(client._session if client else _default_session(), call)
+    return values | {name: secret.expose() for name, secret in secrets.items() if name in values}
 
 
 class _References(PydanticBaseSettingsSource):
@@ -39,7 +46,8 @@ class _References(PydanticBaseSettingsSource):
         source, variables = self._source, self._source.env_vars
         names = _missing_names(source, self.current_state)
         needed = {name: value for name, value in variables.items() if _is_needed(source, name, names)}
-        source.env_vars = dict(variables) | _resolve(needed, self._client)
+        references = list(filter(_requests.is_reference, [*variables.values(), *os.environ.values()]))
+        source.env_vars = dict(variables) | _resolve(needed, references, self._client)
         try:
             return source()
         finally:
@@ -119,14 +127,17 @@ class Settings(BaseSettings):
 
     # Otherwise, a validation error would quote the values.
     model_config = SettingsConfigDict(hide_input_in_errors=True)
-    _symbolon_source: ClassVar[tuple[str, symbolon.Client | None] | None] = None
+    _symbolon_folder: ClassVar[str | None] = None
+    _symbolon_client: ClassVar[symbolon.Client | None] = None
 
     def __init_subclass__(
         cls, folder: str | None = None, client: symbolon.Client | None = None, **options: Any
     ) -> None:
         super().__init_subclass__(**options)
         if folder is not None:
-            cls._symbolon_source = (folder, client)
+            cls._symbolon_folder = folder
+        if client is not None:
+            cls._symbolon_client = client
 
     @classmethod
     def settings_customise_sources(
@@ -137,11 +148,16 @@ class Settings(BaseSettings):
         dotenv_settings: PydanticBaseSettingsSource,
         file_secret_settings: PydanticBaseSettingsSource,
     ) -> tuple[PydanticBaseSettingsSource, ...]:
-        if cls._symbolon_source is None:
+        folder, client = cls._symbolon_folder, cls._symbolon_client
+        if folder is None:
             raise symbolon.UsageError(f"{cls.__name__} has no folder", 'add folder="prod/shop" after its base class')
-        folder, client = cls._symbolon_source
         variables = [
             _References(source, client) if isinstance(source, EnvSettingsSource) else source
             for source in (env_settings, dotenv_settings)
         ]
-        return init_settings, *variables, file_secret_settings, Source(cls, folder, client)
+        secrets = Source(cls, folder, client)
+        # Arguments such as `_env_prefix` have reached only pydantic's own sources.
+        for option, value in vars(env_settings).items():
+            if option == "case_sensitive" or option.startswith("env_") and option != "env_vars":
+                setattr(secrets, option, value)
+        return init_settings, *variables, file_secret_settings, secrets

@@ -7,6 +7,7 @@ With pytest, the fixture `fake_symbolon` installs an empty one.
 """
 
 import json
+import os
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -17,6 +18,8 @@ from ._values import Secret
 from .errors import Denied, SymbolonError, UsageError
 
 __all__ = ["FakeCluster", "RecordedCall"]
+
+_COUNT_VARIABLE = "SYMBOLON_FAKE_CLUSTERS"
 
 
 @dataclass(frozen=True)
@@ -35,17 +38,20 @@ class FakeCluster:
 
     def __init__(self, secrets: Mapping[str, str | bytes | Secret] | None = None) -> None:
         self._fake = scope.create_fake()
+        self._is_installed = False
         for path, value in (secrets or {}).items():
             self.put(path, value)
 
     def install(self) -> "FakeCluster":
         """Makes it answer all calls, until `uninstall`. A `with` block does both."""
         self._fake.install()
+        self._count(is_installed=True)
         return self
 
     def uninstall(self) -> None:
         """Gives the calls back to the fake that was installed before, or else to the real cluster."""
         self._fake.uninstall()
+        self._count(is_installed=False)
 
     def __enter__(self) -> "FakeCluster":
         return self.install()
@@ -75,6 +81,13 @@ class FakeCluster:
     def calls(self) -> list[RecordedCall]:
         """The calls so far, including those that have failed."""
         return [RecordedCall(**fields) for fields in self._control("calls")]
+
+    def _count(self, is_installed: bool) -> None:
+        """Counts the installed fakes in the environment, so that child processes refuse the real cluster."""
+        count = int(os.environ.pop(_COUNT_VARIABLE, None) or 0) + is_installed - self._is_installed
+        self._is_installed = is_installed
+        if count > 0:
+            os.environ[_COUNT_VARIABLE] = str(count)
 
     def _control(self, command: str, value: bytes = b"", **fields: str) -> Any:
         return json.loads(checked(self._fake.control, json.dumps({"command": command} | fields), value))

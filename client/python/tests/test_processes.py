@@ -99,6 +99,16 @@ psycopg.connect(db.url().expose()).close()
         users = [user for user in users if "was not revoked at exit" not in user]
         self.assertTrue(users and all(len(user.split()) == 1 and not can_log_in(user) for user in users), users)
 
+    def test_the_librarys_thread_takes_no_signal_that_the_program_blocks(self):
+        program = start("""
+            import os, signal, time
+            symbolon.list()
+            signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+            os.kill(os.getpid(), signal.SIGTERM)
+            time.sleep(0.2)
+            print(signal.sigwait([signal.SIGTERM]).name)""")
+        self.assertIn("SIGTERM", finish(program))
+
     def test_ctrl_c_interrupts_every_wait(self):
         agent = new_agent("--read prod/payroll --if-approved-by leads")
         with socket.socket(type=socket.SOCK_DGRAM) as silent:

@@ -2,6 +2,7 @@
 
 import base64
 import os
+import traceback
 import unittest
 from unittest import mock
 
@@ -55,6 +56,54 @@ class References(unittest.TestCase):
         self.assertEqual({name: os.environ[name] for name in names}, expected | {"URL": "postgres://shop:hunter2@db"})
         self.assertRaises(symbolon.NotFound, symbolon.load_env_file, self.file, override=True)
         self.assertEqual(os.environ["KEPT"], "mine")
+
+    def test_values_that_another_loader_has_built_from_references_get_the_secrets(self):
+        class Shop(Settings, folder="prod/stripe"):
+            password: str
+            url: str
+
+        self.file.write_text("PASSWORD=symbolon:prod/db#password\nURL=shop:${PASSWORD}@db")
+        self.assertEqual(Shop(_env_file=self.file).url, "shop:hunter2@db")
+        for host in ["db", "localhost"]:
+            os.environ.update(PASSWORD="symbolon:prod/db#password", URL=f"shop:symbolon:prod/db#password@{host}")
+            os.environ["SCRIPT"] = script = "PASSWORD=symbolon:prod/db#password python app.py"
+            self.assertRaisesRegex(symbolon.UsageError, "^URL ", symbolon.resolve_env)
+            symbolon.load_env_file(self.file)
+            self.assertEqual((os.environ["URL"], os.environ["SCRIPT"]), (f"shop:hunter2@{host}", script))
+
+    def test_a_reference_in_the_environment_wins_and_an_override_can_extend_a_variable(self):
+        self.file.write_text("KEY=development\nLIST=${LIST}:b\nSYMBOLON_CONTEXT=other\nA=${MISSING}")
+        os.environ.update(KEY="symbolon:prod/stripe/key", LIST="a")
+        with self.assertLogs("symbolon") as logs:
+            symbolon.load_env_file(self.file)
+        self.assertTrue("SYMBOLON_CONTEXT" in str(logs.output) and "MISSING" in str(logs.output), logs.output)
+        self.assertEqual((os.environ["KEY"], os.environ["LIST"]), (KEY, "a"))
+        with self.assertLogs("symbolon"):
+            symbolon.load_env_file(self.file, override=True)
+        self.assertEqual((os.environ["KEY"], os.environ["LIST"]), ("development", "a:b"))
+
+    def test_pydantic_keeps_the_client_of_a_base_class_and_the_prefix_of_a_call(self):
+        class Shop(Settings, folder="prod/stripe"):
+            key: str = "default"
+
+        class Limited(Shop, client=symbolon.Client(identity=WORK / new_agent("--read prod/db"))):
+            pass
+
+        class Moved(Limited, folder="prod/stripe"):
+            pass
+
+        with self.assertLogs("symbolon"):
+            self.assertEqual(Shop(_env_prefix="STAGE_").key, "default")
+        for settings in [Limited, Moved]:
+            self.assertRaises(symbolon.SymbolonError, settings)
+
+    def test_no_frame_of_an_error_holds_the_environment(self):
+        os.environ["STRIPE"] = KEY
+        try:
+            symbolon.Client(context="typo")
+        except symbolon.ConfigurationError as error:
+            frames = [frame.f_locals for frame, _ in traceback.walk_tb(error.__traceback__)]
+        self.assertNotIn(KEY, repr(frames))
 
     def test_references_in_the_environment_are_never_taken_for_values(self):
         os.environ.update(FIRST="symbolon:prod/stripe/key", KEY="symbolon:prod/stripe/key")

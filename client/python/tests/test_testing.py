@@ -30,6 +30,7 @@ class RealCluster(unittest.TestCase):
         self.assertEqual((first.state, first.expires, second.state), ("live", None, "hidden"))
         self.assertAlmostEqual((second.expires - second.created).total_seconds(), 3600, delta=60)
         self.assertTrue(first.author.startswith("spiffe://"))
+        self.assertRaises(symbolon.UsageError, symbolon.undelete, path, [])
         symbolon.undelete(path)
         symbolon.set_metadata(path, {"tier": None})
         self.assertEqual(asyncio.run(symbolon.aio.metadata(path)), symbolon.Metadata(2, {"owner": "ops"}))
@@ -74,6 +75,7 @@ class Fake(RealCluster):
                     os._exit(0)
                 os.wait()
             print(client.get("prod/db#username").expose())"""
+        self.cluster.uninstall()
         self.assertTrue(finish(start(source)).startswith("fake\nshop\n"))
 
     def test_failures_reach_calls_watches_and_leases(self):
@@ -121,3 +123,11 @@ class Mocks(unittest.TestCase):
         command = [sys.executable, "-m", "pytest", *plugin, "test_user.py"]
         result = subprocess.run(command, capture_output=True, text=True, cwd=WORK, env=environment)
         self.assertIn("3 passed", result.stdout, result.stderr)
+
+
+class OtherProcesses(unittest.TestCase):
+    def test_a_program_that_is_started_under_a_fake_refuses_the_real_cluster(self):
+        source = 'print(symbolon.get("prod/db#username").expose())'
+        with FakeCluster(), FakeCluster():
+            self.assertIn("FakeCluster", finish(start(source), code=1))
+        self.assertIn("shop", finish(start(source)))

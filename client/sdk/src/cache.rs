@@ -274,6 +274,16 @@ impl Cache {
         }
     }
 
+    /// Drops the entries for `path` after a fresh read, and keeps earlier reads from being cached. Returns a ticket for
+    /// that read, which is outdated if its own `ticket` was.
+    pub(crate) fn supersede(&self, path: &str, ticket: Option<Ticket>) -> Option<Ticket> {
+        self.invalidate(path);
+        ticket.map(|ticket| Ticket {
+            generation: ticket.generation + 1,
+            ..ticket
+        })
+    }
+
     /// Drops all entries. The watches continue.
     pub(crate) fn clear(&self) {
         self.folders.iter().for_each(|folder| folder.invalidate(None));

@@ -365,9 +365,8 @@ impl Client {
     ) -> Result<Secret, Error> {
         let (path, purpose, cache) = (reference.path.as_str(), &*options.access.purpose, &connection.cache);
         let is_latest = options.version.is_none();
-        if options.fresh {
-            cache.invalidate(path);
-        } else if let Some((version, value)) = cache.get(path, purpose).filter(|_| is_latest) {
+        let may_be_cached = is_latest && !options.fresh;
+        if let Some((version, value)) = cache.get(path, purpose).filter(|_| may_be_cached) {
             return reference.select(version, value);
         }
         let ticket = cache.ticket(path).filter(|_| is_latest);
@@ -388,7 +387,7 @@ impl Client {
             Err(error) if error.is_outage() => {
                 let (version, value) = cache
                     .get_during_outage(path, purpose)
-                    .filter(|_| is_latest)
+                    .filter(|_| may_be_cached)
                     .ok_or(error)?;
                 return reference.select(version, value);
             }
@@ -396,6 +395,11 @@ impl Client {
                 cache.forget(path);
                 return Err(error);
             }
+        };
+        let ticket = if options.fresh {
+            cache.supersede(path, ticket)
+        } else {
+            ticket
         };
         for culprit in &opened.culprits {
             (self.setup().on_notice)(&format!("{culprit}; tell the operators"));

@@ -6,6 +6,7 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use nix::sys::signal::{SigSet, SigmaskHow};
 use symbolon_wire::Code;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
@@ -42,7 +43,15 @@ impl CommandTokens {
             .env_clear()
             .envs(self.environment.0.iter());
         command.env(AUDIENCE_VARIABLE, audience).stdin(Stdio::null());
-        let mut child = KillOnDrop(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?);
+        // The command would inherit this thread's signal mask, and a library's thread blocks all signals.
+        let mask = SigSet::empty().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
+        let child = command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .map(KillOnDrop);
+        mask.thread_set_mask()?;
+        let mut child = child?;
         let (stdout, stderr) = tokio::try_join!(read_all(child.0.stdout.take()), read_all(child.0.stderr.take()))?;
         loop {
             // A program that embeds us may collect the exit codes of all its children. The output then has to suffice.

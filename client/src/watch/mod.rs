@@ -3,8 +3,10 @@
 //! answers.
 
 mod requests;
+mod restores;
 mod tally;
 
+use self::restores::RestoreReports;
 use crate::client::{Client, Inner};
 use crate::error::Error;
 use crate::failure_summary::{AttemptSummary, as_request_rejection, error_from_failures};
@@ -56,6 +58,7 @@ pub struct Watch {
     target: Target,
     operation: String,
     tally: Tally,
+    restores: RestoreReports,
     nodes: Vec<NodeWatchState>,
     polls: JoinSet<WatchResponse>,
     /// Whether the next requests ask for an immediate answer, even without changes.
@@ -103,14 +106,19 @@ impl Client {
         let target = parse_target(path)?;
         let operation = format!("watch {path}");
         // Ask even if `after` is given, so that an unauthorised client is denied immediately.
-        let current_position = self.inner().start_position(&operation, &target).await?;
+        let (current_position, restores) = self.inner().start_position(&operation, &target).await?;
         let position = after.unwrap_or(current_position);
-        Ok(Watch::new(self.inner().clone(), target, operation, position))
+        Ok(Watch::new(
+            self.inner().clone(),
+            target,
+            operation,
+            (position, restores),
+        ))
     }
 }
 
 impl Watch {
-    fn new(inner: Arc<Inner>, target: Target, operation: String, position: u64) -> Self {
+    fn new(inner: Arc<Inner>, target: Target, operation: String, (position, restores): (u64, RestoreReports)) -> Self {
         let now = Instant::now();
         let initial_state = |node: &Arc<Node>| NodeWatchState {
             node: node.clone(),
@@ -122,6 +130,7 @@ impl Watch {
         Self {
             tally: Tally::new(inner.nodes.iter().map(|node| node.index), inner.threshold(), position),
             nodes: inner.nodes.iter().map(initial_state).collect(),
+            restores,
             inner,
             target,
             operation,
@@ -144,8 +153,8 @@ impl Watch {
     /// is dropped.
     ///
     /// # Errors
-    /// [`Code::TooFarBehind`] if t nodes do not reach back to the position: read everything again, and watch from the
-    /// position that the error names. [`Code::Denied`] or [`Code::UnknownKey`] once access is revoked.
+    /// [`Code::TooFarBehind`] if t nodes do not reach back to the position, or were restored: start a new watch, and
+    /// read everything again. [`Code::Denied`] or [`Code::UnknownKey`] once access is revoked.
     /// [`Code::Overloaded`] if too many watches wait. [`Code::NoQuorum`] or [`Code::NotFresh`] if t nodes have not
     /// agreed on anything for [`WATCH_STALLED_AFTER`]; another call continues the watch.
     pub async fn next(&mut self) -> Result<Change, Error> {
@@ -156,6 +165,7 @@ impl Watch {
         loop {
             self.last_waited_at = Instant::now();
             self.follow_roster();
+            self.check_not_restored()?;
             if let Some(change) = self.next_agreed_change() {
                 return Ok(change.into());
             }
@@ -186,7 +196,8 @@ impl Watch {
     fn follow_roster(&mut self) {
         let newest = Arc::clone(self.inner.latest());
         if !Arc::ptr_eq(&newest, &self.inner) {
-            *self = Self::new(newest, self.target.clone(), self.operation.clone(), self.position());
+            let progress = (self.position(), self.restores.clone());
+            *self = Self::new(newest, self.target.clone(), self.operation.clone(), progress);
         }
     }
 
@@ -213,6 +224,16 @@ impl Watch {
             }
         }
         None
+    }
+
+    /// Fails if so many nodes were restored that the position belongs to a lost history.
+    fn check_not_restored(&self) -> Result<(), Error> {
+        let has_stalled = self.advanced_at.elapsed() >= WATCH_STALLED_AFTER;
+        if self.restores.count(has_stalled) < self.inner.refusal_threshold() {
+            return Ok(());
+        }
+        let message = format!("cannot {}: the cluster was restored from backups", self.operation);
+        Err(Error::new(Code::TooFarBehind, message).next("start a new watch, and then read everything again"))
     }
 
     /// Returns an error if the watch cannot continue. That happens if it has stalled, or if too many nodes reject it or
@@ -359,6 +380,7 @@ impl Watch {
         let now = Instant::now();
         let failure = match reply {
             Ok(reply) => {
+                self.restores.record(node, after, &reply);
                 // A node that answers immediately without changes must not be asked in a loop.
                 if was_long_poll && reply.changes.is_empty() && now < since + WATCH_REST {
                     state.paused_until = now + WATCH_REST;

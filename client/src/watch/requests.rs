@@ -1,5 +1,6 @@
 //! Builds the watch request to one node, and finds the position at which a watch begins.
 
+use super::restores::RestoreReports;
 use crate::client::Inner;
 use crate::error::{Error, Misdeed};
 use crate::failure_summary::{AttemptSummary, error_from_failures};
@@ -47,13 +48,21 @@ pub(super) fn encode_watch_request(target: &Target, after: u64, wait: Duration, 
 
 impl Inner {
     /// Returns the log index at which a new watch begins. It is the lowest of the indices that t nodes report, so at
-    /// least one honest node has reached it.
-    pub(super) async fn start_position(self: &Arc<Self>, operation: &str, target: &Target) -> Result<u64, Error> {
+    /// least one honest node has reached it. Also returns what those nodes say about restores.
+    pub(super) async fn start_position(
+        self: &Arc<Self>,
+        operation: &str,
+        target: &Target,
+    ) -> Result<(u64, RestoreReports), Error> {
         self.with_retries(|inner| async move { inner.start_position_once(operation, target).await })
             .await
     }
 
-    async fn start_position_once(self: &Arc<Self>, operation: &str, target: &Target) -> Result<u64, Error> {
+    async fn start_position_once(
+        self: &Arc<Self>,
+        operation: &str,
+        target: &Target,
+    ) -> Result<(u64, RestoreReports), Error> {
         let bytes = encode_watch_request(target, 0, Duration::ZERO, true);
         let timeout = self.net.options.request_timeout;
         let send = |node| ask::<v1::WatchReply>(node, bytes.clone(), timeout);
@@ -63,9 +72,13 @@ impl Inner {
         }
         let mut positions = Vec::new();
         let mut failures = Vec::new();
+        let mut restores = RestoreReports::default();
         loop {
             match round.next().await {
-                Event::Response(_, Ok(reply)) => positions.push(reply.upto),
+                Event::Response(node, Ok(reply)) => {
+                    restores.record_first(node, &reply);
+                    positions.push(reply.upto);
+                }
                 Event::Response(node, Err(failure)) => {
                     failures.push((node, failure));
                     round.ask(send);
@@ -85,7 +98,7 @@ impl Inner {
                 }
             }
             if positions.len() >= self.threshold() {
-                return Ok(positions.into_iter().min().unwrap_or_default());
+                return Ok((positions.into_iter().min().unwrap_or_default(), restores));
             }
         }
     }

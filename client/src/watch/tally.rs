@@ -221,7 +221,16 @@ mod tests {
             .cloned()
             .collect();
         tally
-            .record(node, &root_folder(), after, v1::WatchReply { changes, upto })
+            .record(
+                node,
+                &root_folder(),
+                after,
+                v1::WatchReply {
+                    changes,
+                    upto,
+                    restored_ms: 0,
+                },
+            )
             .unwrap();
     }
 
@@ -314,6 +323,7 @@ mod tests {
                 v1::WatchReply {
                     changes: vec![change(12, 1), change(31, 2)],
                     upto: 31,
+                    restored_ms: 0,
                 },
             )
             .unwrap();
@@ -343,7 +353,16 @@ mod tests {
                 ..change(12, 1)
             }],
         ] {
-            let result = tally().record(1, &folder, 10, v1::WatchReply { changes, upto: 15 });
+            let result = tally().record(
+                1,
+                &folder,
+                10,
+                v1::WatchReply {
+                    changes,
+                    upto: 15,
+                    restored_ms: 0,
+                },
+            );
             assert_eq!(result, Err(Misdeed::NotAnAnswer));
         }
     }

@@ -17,6 +17,8 @@ pub struct Behaviour {
     pub delay: Duration,
     /// The error with which the node responds to every request.
     pub refuse: Option<v1::Error>,
+    /// The error with which the node responds to logins, and to the requests of clients that have logged in before.
+    pub refuse_logins: Option<v1::Error>,
     /// A byte count and an error. Once that many bytes of a request have arrived, the node stops reading and responds
     /// with the error.
     pub refuses_after_bytes: Option<(usize, v1::Error)>,

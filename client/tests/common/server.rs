@@ -323,6 +323,9 @@ impl FakeNode {
             let steps = steps.skip(request.after as usize).take(1).collect();
             return Some((Answer::Rosters(v1::RostersReply { steps, successor: None }), None));
         }
+        if let Some(error) = &behaviour.refuse_logins {
+            return Some((Answer::Error(error.clone()), None));
+        }
         if let Kind::Login(login) = kind {
             self.tokens.lock().unwrap().push(login.token);
             return Some((Answer::Login(behaviour::login()), None));
@@ -412,6 +415,7 @@ impl FakeNode {
         let mut reply = v1::WatchReply {
             changes: if watch.now { Vec::new() } else { changes.collect() },
             upto,
+            restored_ms: 0,
         };
         if let Some(change) = behaviour.change_watch_reply.as_ref().filter(|_| !watch.now) {
             change(&mut reply);

@@ -207,7 +207,7 @@ impl RequestContext<'_> {
         let changes = page.changes.iter().filter(|change| is_visible(&change.path));
         let reply = v1::WatchReply {
             changes: changes.map(|change| v1::Change::clone(change)).collect(),
-            upto: page.upto,
+            ..empty_reply(page.upto)
         };
         Ok((Ok(reply), page.is_truncated))
     }
@@ -228,7 +228,11 @@ impl RequestContext<'_> {
                 }
             }
             if self.member.published.load().decision_revision == evaluation.sensitive {
-                return evaluation.watch_result.map(response::Result::Watch);
+                let restore = self.member.restore.status().filter(|restore| restore.with_cluster);
+                return Ok(response::Result::Watch(v1::WatchReply {
+                    restored_ms: restore.map_or(0, |restore| restore.restored_ms),
+                    ..evaluation.watch_result?
+                }));
             }
             self.wait_until_current(0).await?;
             evaluation = self.evaluate(target, after, now)?;

@@ -6,38 +6,59 @@ use std::path::Path;
 use symbolon_client::Error;
 use symbolon_settings::errors::usage;
 use symbolon_values::dotenv::{self, Variable};
-use symbolon_values::references::{PROXY, path_in, target};
+use symbolon_values::references::{PREFIX, PROXY, path_in, target};
 use zeroize::Zeroizing;
 
 use crate::Secret;
 use crate::secret::Reference;
 
+/// The variables that select a client's cluster and identity.
+const SETTINGS: [&str; 4] = [
+    "SYMBOLON_CONFIG",
+    "SYMBOLON_CONTEXT",
+    "SYMBOLON_ENDPOINT",
+    "SYMBOLON_IDENTITY",
+];
+
 /// The variables to set, before their secrets are read.
+#[derive(Default)]
 pub(super) struct Assignments {
     /// The text of the `.env` file, which is empty if only the environment's references are resolved.
     text: Zeroizing<String>,
     /// The variables of the environment that keep their values.
-    kept: BTreeMap<String, String>,
+    preserved: BTreeMap<String, String>,
+    /// Those that the file replaces.
+    replaced: BTreeMap<String, String>,
+    /// Those that another loader has built from references, as in `URL=postgres://app:${PASSWORD}@db`.
+    derived: BTreeMap<String, String>,
     /// The path for each variable that refers to a secret.
     references: BTreeMap<String, String>,
 }
 
 impl Assignments {
-    /// Finds the references among the variables of the `environment`.
-    pub(super) fn of_environment(environment: &BTreeMap<String, String>) -> Result<Self, Error> {
+    /// Finds the references among the variables of the `environment`. A value that contains one of those is an error,
+    /// unless the caller `fills_derived` values because it has chosen each variable. Any other may be meant for a log.
+    pub(super) fn of_environment(
+        mut environment: BTreeMap<String, String>,
+        fills_derived: bool,
+    ) -> Result<Self, Error> {
         let references = environment
             .iter()
-            .filter_map(|(name, value)| Some((name, path_in(value)?)));
-        Ok(Self {
-            text: Zeroizing::default(),
-            kept: BTreeMap::new(),
-            references: references
-                .map(|(name, path)| check_reference(name, path))
-                .collect::<Result<_, _>>()?,
-        })
+            .filter_map(|(name, value)| Some(check_reference(name, path_in(value)?)))
+            .collect::<Result<BTreeMap<_, _>, _>>()?;
+        environment.retain(|_, value| is_derived(value, &references));
+        match environment.first_key_value() {
+            Some((name, _)) if !fills_derived => Err(unresolvable(name)),
+            _ => Ok(Self {
+                derived: environment,
+                references,
+                ..Self::default()
+            }),
+        }
     }
 
-    /// Reads a `.env` file. Without `overrides`, the `environment` takes precedence, unless it only has a reference.
+    /// Reads a `.env` file. Without `overrides`, the `environment` takes precedence, unless another loader has built its
+    /// value from one of the file's references.
     pub(super) fn of_file(
         path: &Path,
         mut environment: BTreeMap<String, String>,
@@ -53,16 +74,34 @@ impl Assignments {
         }
         // The last definition of a name counts.
         let defined: BTreeMap<&str, &Variable> = defined.iter().map(|variable| (&*variable.name, variable)).collect();
-        environment
-            .retain(|name, value| !defined.contains_key(name.as_str()) || !overrides && path_in(value).is_none());
-        let references = defined
-            .iter()
-            .filter(|(name, _)| !environment.contains_key(**name))
-            .filter_map(|(name, variable)| Some(check_reference(name, target(variable, &text)?)))
-            .collect::<Result<_, _>>()?;
+        let is_replaced = |name: &String, value: &mut String| {
+            let is_unresolved = |own: &Variable| *own.value == *value && value.contains(PREFIX);
+            defined.get(&**name).is_some_and(|own| overrides || is_unresolved(own))
+        };
+        let replaced = environment.extract_if(.., is_replaced).collect();
+        let references = defined.iter().filter_map(|(name, variable)| {
+            let path = match environment.get(*name) {
+                Some(value) => path_in(value),
+                None => target(variable, &text),
+            };
+            Some(check_reference(name, path?))
+        });
+        let mut references = references.collect::<Result<BTreeMap<_, _>, _>>()?;
+        // The file may build a value from a reference that only the environment has.
+        for (name, value) in &environment {
+            if let Some(path) =
+                path_in(value).filter(|_| ["}", ":-"].iter().any(|end| text.contains(&format!("${{{name}{end}"))))
+            {
+                references.extend([check_reference(name, path)?]);
+            }
+        }
+        let mut derived = environment.clone();
+        derived.retain(|name, value| defined.contains_key(&**name) && is_derived(value, &references));
         Ok(Self {
             text,
-            kept: environment,
+            preserved: environment,
+            replaced,
+            derived,
             references,
         })
     }
@@ -72,19 +111,76 @@ impl Assignments {
         self.references.values().cloned().collect()
     }
 
-    /// Returns the variables to set, given the secrets at [`Self::paths`].
-    pub(super) fn fill(self, secrets: &[Secret]) -> Result<BTreeMap<String, Zeroizing<String>>, Error> {
+    /// Returns the variables to set, given the secrets at [`Self::paths`]. `warn` gets each warning.
+    pub(super) fn fill(
+        self,
+        secrets: &[Secret],
+        warn: impl Fn(&str),
+    ) -> Result<BTreeMap<String, Zeroizing<String>>, Error> {
         let mut values = BTreeMap::new();
-        for (name, secret) in self.references.into_keys().zip(secrets) {
-            values.insert(name, Zeroizing::new(secret.expose()?.to_owned()));
+        let mut values_by_path = BTreeMap::new();
+        for ((name, path), secret) in self.references.iter().zip(secrets) {
+            values.insert(name.clone(), Zeroizing::new(secret.expose()?.to_owned()));
+            values_by_path.insert(path.as_str(), secret.expose()?);
         }
         // `${NAME}` stands for the secret's value, so the file is parsed again.
-        let kept = self.kept.iter().map(|(name, value)| Variable::new(name, value));
-        let preset = kept.chain(values.iter().map(|(name, value)| Variable::new(name, value)));
-        let (literals, _) = dotenv::parse_with_preset(&self.text, preset.collect())?;
-        values.extend(literals.into_iter().map(|variable| (variable.name, variable.value)));
+        let defaults = self.replaced.iter().map(|(name, value)| Variable::new(name, value));
+        let preset = self.preserved.iter().map(|(name, value)| Variable::new(name, value));
+        let preset = preset.chain(values.iter().map(|(name, value)| Variable::new(name, value)));
+        let (literals, _) = dotenv::parse_with_defaults(&self.text, defaults.collect(), preset.collect())?;
+        for Variable {
+            name,
+            value,
+            unset_reference,
+            ..
+        } in literals
+        {
+            if let Some(unset) = unset_reference {
+                warn(&format!("{name} refers to {unset}, which is not set"));
+            }
+            if SETTINGS.contains(&&*name) && self.replaced.get(&name) != Some(&*value) {
+                warn(&format!(
+                    "{name} in a .env file applies only to clients that you create afterwards"
+                ));
+            }
+            values.insert(name, value);
+        }
+        for (name, text) in self.derived {
+            let value = replace_references(&text, &values_by_path).ok_or_else(|| unresolvable(&name))?;
+            values.insert(name, value);
+        }
         Ok(values)
     }
+}
+
+/// Returns whether `value` was built from one of the `references`. A command line that sets one was not.
+fn is_derived(value: &str, references: &BTreeMap<String, String>) -> bool {
+    let is_used = |(name, path): (&String, &String)| {
+        value.contains(&format!("{PREFIX}{path}")) && !value.contains(&format!("{name}={PREFIX}{path}"))
+    };
+    path_in(value).is_none() && references.iter().any(is_used)
+}
+
+/// Replaces each of these references in `text` with its value. Returns `None` if it is unclear where one ends.
+fn replace_references(text: &str, values_by_path: &BTreeMap<&str, &str>) -> Option<Zeroizing<String>> {
+    let continues_path = |letter: char| letter.is_ascii_alphanumeric() || "_-./#".contains(letter);
+    let mut pieces = text.split(PREFIX);
+    let mut result = vec![pieces.next()?];
+    for piece in pieces {
+        // Of two paths that match, the longer one comes first.
+        let mut known = values_by_path.iter().rev();
+        match known.find_map(|(path, value)| Some([*value, piece.strip_prefix(path)?])) {
+            Some([_, rest]) if rest.starts_with(continues_path) => return None,
+            replacement => result.extend(replacement.unwrap_or([PREFIX, piece])),
+        }
+    }
+    Some(Zeroizing::new(result.concat()))
+}
+
+fn unresolvable(name: &str) -> Error {
+    usage(format!("{name} contains the text of a reference instead of its secret"))
+        .because("another loader has probably expanded ${NAME} in a .env file")
+        .next("load that file with load_env_file or loadEnvFile first")
 }
 
 /// Returns a variable's name and path. The error does not quote an invalid path, which may be a value.

@@ -91,8 +91,8 @@ pub(super) struct Request {
     recursive: bool,
     #[serde(default)]
     skip_missing: bool,
-    #[serde(default)]
-    versions: Vec<u64>,
+    /// The versions to restore, or `None` for all.
+    versions: Option<Vec<u64>>,
     /// The metadata entries to set, or without a text, to remove.
     #[serde(default)]
     entries: BTreeMap<String, Option<String>>,
@@ -102,6 +102,9 @@ pub(super) struct Request {
     /// Whether a `.env` file replaces those.
     #[serde(default, rename = "override")]
     overrides: bool,
+    /// Whether references inside longer values are resolved too.
+    #[serde(default)]
+    fills_derived: bool,
     cas: Option<u64>,
     ttl: Option<Seconds>,
     /// The id of the call that opened a watch or a lease.
@@ -240,7 +243,7 @@ pub(super) async fn run(
         }
         Operation::ResolveEnv | Operation::LoadEnvFile => {
             let assignments = match request.operation {
-                Operation::ResolveEnv => Assignments::of_environment(&request.environment)?,
+                Operation::ResolveEnv => Assignments::of_environment(request.environment, request.fills_derived)?,
                 _ => Assignments::of_file(target.as_ref(), request.environment, request.overrides)?,
             };
             let options = ReadOptions {
@@ -248,7 +251,7 @@ pub(super) async fn run(
                 ..ReadOptions::default()
             };
             let secrets = client.read_many(&assignments.paths(), &options, false).await?;
-            let variables = assignments.fill(&secrets)?;
+            let variables = assignments.fill(&secrets, |warning| registry.add_notice(warning))?;
             values.extend(
                 variables
                     .values()
@@ -265,7 +268,14 @@ pub(super) async fn run(
             json!(client.put(target, value.expose(), &options).await?)
         }
         Operation::Delete => json!(client.delete(target, &access).await?),
-        Operation::Undelete => json!(client.undelete(target, &request.versions, &access).await?),
+        Operation::Undelete if request.versions.as_ref().is_some_and(Vec::is_empty) => {
+            return Err(usage("the list of versions is empty").next("to restore all versions, leave it out"));
+        }
+        Operation::Undelete => json!(
+            client
+                .undelete(target, &request.versions.unwrap_or_default(), &access)
+                .await?
+        ),
         Operation::Metadata => json!(client.metadata(target).await?),
         Operation::SetMetadata => {
             let mut change = MetadataChange::default();

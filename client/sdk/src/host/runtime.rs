@@ -2,6 +2,7 @@
 
 use std::sync::mpsc;
 
+use nix::sys::signal::{SigSet, SigmaskHow};
 use symbolon_client::Error;
 use symbolon_settings::errors::local;
 use tokio::runtime::{Builder, Handle};
@@ -16,8 +17,11 @@ pub(super) fn runtime() -> Result<Handle, Error> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let thread = std::thread::Builder::new().name("symbolon".to_owned());
-        thread.spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-        Ok(handle)
+        // The thread inherits this mask, so that it takes no signal which the program's own threads block or wait for.
+        let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
+        let started = thread.spawn(move || runtime.block_on(std::future::pending::<()>()));
+        mask.thread_set_mask()?;
+        started.map(|_| handle)
     };
     let handle = RUNTIME.get_or_create(start).map_err(|error: std::io::Error| {
         local(format!("cannot start a thread: {error}")).next("raise the limits on threads and open files")

@@ -12,6 +12,7 @@ use futures::future::join_all;
 use serde_json::json;
 use symbolon_client::{Code, Error};
 use symbolon_crypto::secret::SecretBytes;
+use symbolon_settings::errors::local;
 use tokio::task::AbortHandle;
 
 use super::backend::Backend;
@@ -30,6 +31,9 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of notices that wait for the host.
 const NOTICES_MAX: usize = 100;
 
+/// The variable in which hosts count the installed fakes, so that the programs which a test starts read no real secret.
+const FAKE_VARIABLE: &str = "SYMBOLON_FAKE_CLUSTERS";
+
 /// Ids continue after a fork, so that the id of a parent's watch or lease means nothing in the child.
 static NEXT_ID: AtomicU32 = AtomicU32::new(0);
 
@@ -45,7 +49,7 @@ pub(super) struct Registry {
 }
 
 impl Registry {
-    fn add_notice(&self, notice: &str) {
+    pub(super) fn add_notice(&self, notice: &str) {
         let mut notices = lock(&self.notices);
         if notices.len() < NOTICES_MAX {
             notices.push(notice.to_owned());
@@ -76,6 +80,8 @@ impl Default for Scope {
 /// A client that connects anew in a forked child.
 pub struct Session {
     scope: Scope,
+    /// Whether this process or thread was started by a test that has installed a fake.
+    is_under_foreign_fake: bool,
     config: Config,
     offline_limit: Duration,
     /// The settings, which are not read while a fake is installed.
@@ -87,6 +93,12 @@ impl Session {
     fn backend(&self) -> Result<Backend, Error> {
         if let Some(fake) = self.scope.fakes().last() {
             return Ok(Backend::Fake(fake.clone()));
+        }
+        if self.is_under_foreign_fake {
+            let message = "a test has installed a FakeCluster, which this process or worker thread cannot reach";
+            let next =
+                format!("install another one here; to use the real cluster, remove the variable {FAKE_VARIABLE}");
+            return Err(local(message).next(next));
         }
         let create = || match self.setup.get() {
             Some(setup) => setup.for_child().map(Client::with_setup),
@@ -111,6 +123,15 @@ impl Session {
 }
 
 impl Scope {
+    /// Returns a new scope whose calls are answered by the same fakes as this one's.
+    #[must_use]
+    pub fn sharing_fakes(&self) -> Self {
+        Self {
+            fakes: Arc::clone(&self.fakes),
+            ..Self::default()
+        }
+    }
+
     fn registry(&self) -> Arc<Registry> {
         let Ok(registry) = self.registry.get_or_create(|| Ok::<_, Infallible>(Registry::default()));
         registry
@@ -134,8 +155,13 @@ impl Scope {
     pub fn open_session(&self, config: &str) -> Result<Session, Error> {
         let (config, offline_limit) = parse_config(config, self.notice_handler())?;
         config.check(offline_limit).map_err(explain)?;
+        let fake_count = config
+            .environment
+            .get(FAKE_VARIABLE)
+            .and_then(|count| count.to_str()?.parse().ok());
         let session = Session {
             scope: self.clone(),
+            is_under_foreign_fake: fake_count > Some(self.fakes().len()),
             config,
             offline_limit,
             setup: OnceLock::new(),
