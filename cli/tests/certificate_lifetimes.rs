@@ -113,6 +113,11 @@ async fn a_limit_or_a_suspension_without_effect_and_an_expiring_permission_are_n
         status.contains(" for www expires at") && !status.contains(" for db expires at"),
         "{status}"
     );
+    world.expect_output(
+        0,
+        "symbolon allow billing-bot --host www --expires 5d",
+        "this policy lifts that",
+    );
     let suspend = "symbolon agent suspend billing-bot certs/hosts";
     world.expect_output(0, &format!("{suspend}/wwww"), "check its spelling");
     assert!(!world.expect_exit(0, &format!("{suspend}/www")).contains("spelling"));

@@ -275,17 +275,25 @@ pub async fn publish(publish: &Publish, client: &Client) -> Result<Record, Error
     let settings = while_waiting("fetching the CA", CaSettings::fetch_existing(client)).await?;
     let now_ms = client.certificate_time_s().await? * 1000;
     let path = publish.directory.join(ROOTS_FILE);
-    check_replaceable(&path)?;
-    replace_file(&path, settings.roots_pem(now_ms)?.as_bytes(), Readers::All)?;
+    let (previous_roots, roots_pem) = (read_replaceable_roots(&path)?, settings.roots_pem(now_ms)?);
+    replace_file(&path, roots_pem.as_bytes(), Readers::All)?;
+    let roots = crate::pem_blocks(&roots_pem);
+    for der in previous_roots.iter().filter(|der| !roots.contains(der)) {
+        let name = x509_parser::parse_x509_certificate(der).map(|(_, root)| root.subject().to_string());
+        say(&symbolon_cli_common::output::printable(&format!(
+            "warning: the root {} was removed from the file; if it is another cluster's, add it again",
+            name.unwrap_or_default()
+        )));
+    }
     let keys: Vec<String> = settings.needed_keys(now_ms).map(|key| format_key_id(&key.id)).collect();
     say("note: this copy is not updated, and has no revocation lists. For a server, use symbolon cert --to DIR");
     Ok(Record::new().with("file", path.to_string_lossy()).with("keys", keys))
 }
 
-/// Checks that the file at `path`, if there is one, holds only root certificates of a Symbolon cluster.
-fn check_replaceable(path: &std::path::Path) -> Result<(), Error> {
+/// Returns the certificates in the file at `path`, if there is one. Fails unless all are roots of Symbolon clusters.
+fn read_replaceable_roots(path: &std::path::Path) -> Result<Vec<Vec<u8>>, Error> {
     let text = match std::fs::read_to_string(path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         result => result.map_err(|error| symbolon_cli_common::failure::file(path, &error))?,
     };
     let is_ours = |pem: &str| {
@@ -297,7 +305,7 @@ fn check_replaceable(path: &std::path::Path) -> Result<(), Error> {
         .split_inclusive("-----END CERTIFICATE-----")
         .all(is_ours)
     {
-        return Ok(());
+        return Ok(crate::pem_blocks(&text));
     }
     let message = format!(
         "{} has other contents than Symbolon's roots; nothing was changed",

@@ -156,8 +156,9 @@ impl Directory {
         self.open_current(name).and_then(read).is_ok() && *content == expected.as_bytes()
     }
 
-    /// Writes a new version with these files, and switches to it. If that fails, the previous version stays.
-    pub(crate) fn replace(&self, files: &[(&str, &[u8])]) -> Result<(), Error> {
+    /// Writes a new version with these files, and switches to it. If that fails, the previous version stays. If only an
+    /// older version cannot be deleted, the switch counts, and that error is returned as a warning.
+    pub(crate) fn replace(&self, files: &[(&str, &[u8])]) -> Result<Option<Error>, Error> {
         let previous_version = self.current_version().ok();
         let version = new_version_name();
         let result = self
@@ -166,7 +167,8 @@ impl Directory {
         // A reader may just have followed the link to the previous version, so that one stays until the next switch.
         let kept_versions = [previous_version, self.current_version().ok()];
         let cleanup = self.remove_versions(|name| !kept_versions.iter().flatten().any(|kept| kept == name));
-        result.and(cleanup).map_err(|error| self.error(error))
+        result.map_err(|error| self.error(error))?;
+        Ok(cleanup.err().map(|error| self.error(error)))
     }
 
     /// Checks that a version with such files can be written, and deletes it again.
@@ -238,27 +240,35 @@ impl Directory {
         Ok(symlinkat(version, &self.handle, NEXT_LINK)?)
     }
 
+    /// Deletes the obsolete versions. One that cannot be deleted does not keep the keys in the others.
     fn remove_versions(&self, is_obsolete: impl Fn(&str) -> bool) -> io::Result<()> {
+        let mut result = Ok(());
         for entry in Dir::read_from(&self.handle)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            if !name.starts_with(VERSION_PREFIX) || !is_obsolete(&name) {
-                continue;
+            if name.starts_with(VERSION_PREFIX) && is_obsolete(&name) {
+                result = result.and(self.remove_version(&name));
             }
-            let version = match self.open_version(&name) {
-                // Someone else has put a file or a link there.
-                Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NOTDIR | Errno::LOOP)) => continue,
-                version => version?,
-            };
-            for entry in Dir::read_from(&version)? {
-                let file = entry?.file_name().to_string_lossy().into_owned();
-                if is_own_file(&file) {
-                    tolerate(Errno::NOENT, unlinkat(&version, &file, AtFlags::empty()))?;
-                }
-            }
-            // Files that someone else has put there stay.
-            tolerate(Errno::NOTEMPTY, unlinkat(&self.handle, &name, AtFlags::REMOVEDIR))?;
         }
-        Ok(())
+        result
+    }
+
+    fn remove_version(&self, name: &str) -> io::Result<()> {
+        let version = match self.open_version(name) {
+            // Someone else has put a file or a link there.
+            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NOTDIR | Errno::LOOP)) => return Ok(()),
+            version => version?,
+        };
+        for entry in Dir::read_from(&version)? {
+            let file = entry?.file_name().to_string_lossy().into_owned();
+            if is_own_file(&file) {
+                tolerate(Errno::NOENT, unlinkat(&version, &file, AtFlags::empty()))?;
+            }
+        }
+        // Files that someone else has put there stay.
+        Ok(tolerate(
+            Errno::NOTEMPTY,
+            unlinkat(&self.handle, name, AtFlags::REMOVEDIR),
+        )?)
     }
 
     fn current_version(&self) -> io::Result<String> {
@@ -316,7 +326,7 @@ mod tests {
     use super::*;
     use std::os::unix::fs::symlink;
 
-    fn write_all(directory: &Directory, content: &str) -> Result<(), Error> {
+    fn write_all(directory: &Directory, content: &str) -> Result<Option<Error>, Error> {
         directory.replace(&LINKED_FILES.map(|name| (name, content.as_bytes())))
     }
 

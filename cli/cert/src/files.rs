@@ -183,10 +183,10 @@ impl Files {
         Ok(parse())
     }
 
-    /// Writes all files, if there is a certificate.
-    pub(crate) fn store(&self, directory: &Directory) -> Result<(), Error> {
+    /// Writes all files, if there is a certificate. Returns the warning of [`Directory::replace`].
+    pub(crate) fn store(&self, directory: &Directory) -> Result<Option<Error>, Error> {
         let Some(credential) = &self.credential else {
-            return Ok(());
+            return Ok(None);
         };
         let state = serde_json::to_vec(&State {
             certificate: credential.description.clone(),
@@ -226,11 +226,11 @@ impl Files {
     }
 
     /// Passes the names and the contents of all files to `write`.
-    fn with_trust_files(
+    fn with_trust_files<T>(
         &self,
         [key, certificate, state]: [&[u8]; 3],
-        write: impl FnOnce(&[(&str, &[u8])]) -> Result<(), Error>,
-    ) -> Result<(), Error> {
+        write: impl FnOnce(&[(&str, &[u8])]) -> T,
+    ) -> T {
         let by_key: Vec<(String, &str)> = self.trust.files_by_key().collect();
         let mut files = vec![
             (KEY_FILE, key),

@@ -86,7 +86,7 @@ pub fn overdue_renewals(certificates: &[v1::CertificateRecord], now_s: u64) -> V
     for certificate in certificates.iter().filter(|certificate| certificate.revoked_ms == 0) {
         for host in &certificate.hosts {
             let known = newest.entry((&certificate.holder_name, host)).or_insert(certificate);
-            if known.end_s < certificate.end_s {
+            if (known.start_s, known.end_s) < (certificate.start_s, certificate.end_s) {
                 *known = certificate;
             }
         }
@@ -126,5 +126,10 @@ mod tests {
         assert_eq!(count(&[certificate(0, 0)], 901), 1);
         assert_eq!(count(&[certificate(800, 0), certificate(0, 0)], 901), 0);
         assert_eq!(count(&[certificate(800, 1), certificate(0, 0)], 901), 1);
+        let replaced_long_one = v1::CertificateRecord {
+            end_s: 90_000,
+            ..certificate(0, 0)
+        };
+        assert_eq!(count(&[replaced_long_one, certificate(800, 0)], 1_701), 1);
     }
 }

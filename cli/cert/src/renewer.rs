@@ -416,7 +416,12 @@ impl Renewer {
                     "warning: another file had replaced a link, and would have hidden all updates; it is now {path}"
                 )));
             }
-            self.files.store(&self.directory)?;
+            if let Some(warning) = self.files.store(&self.directory)? {
+                let reason = warning.in_one_line();
+                (self.print)(&printable(&format!(
+                    "warning: an old version was not deleted: {reason}"
+                )));
+            }
             self.unwritten = self.unwritten.max(Update::TrustBundle);
         }
         Ok(std::mem::replace(&mut self.unwritten, Update::Nothing))

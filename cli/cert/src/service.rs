@@ -1,11 +1,14 @@
 //! `symbolon cert --to DIR`: keeps a server's certificate files renewed, and makes the server load them.
 
 use std::convert::Infallible;
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
 use clap::Args;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
 use nix::unistd::{Uid, User};
 use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::long_running::{self, Hangups};
@@ -223,11 +226,24 @@ async fn run_reload(command: &str) -> Result<(), Error> {
         .args(["-c", command])
         .stdin(Stdio::null())
         .stdout(std::io::stderr());
-    let reason = match tokio::time::timeout(RELOAD_TIMEOUT, shell.kill_on_drop(true).status()).await {
-        Ok(Ok(status)) if status.success() => return Ok(()),
-        Ok(Ok(status)) => status.to_string(),
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("it did not finish within {} s", RELOAD_TIMEOUT.as_secs()),
+    // On a terminal, the command stays in the foreground, where sudo can ask for a password.
+    if !std::io::stderr().is_terminal() {
+        shell.process_group(0);
+    }
+    let reason = match shell.kill_on_drop(true).spawn() {
+        Err(error) => error.to_string(),
+        Ok(mut child) => match tokio::time::timeout(RELOAD_TIMEOUT, child.wait()).await {
+            Ok(Ok(status)) if status.success() => return Ok(()),
+            Ok(Ok(status)) => status.to_string(),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => {
+                if let Some(id) = child.id().and_then(|id| i32::try_from(id).ok()) {
+                    // This fails if the shell has no group of its own. It is then killed when it is dropped.
+                    let _ = killpg(Pid::from_raw(id), Signal::SIGKILL);
+                }
+                format!("it did not finish within {} s", RELOAD_TIMEOUT.as_secs())
+            }
+        },
     };
     Err(local(format!(
         "the files are written, but the reload command failed: {reason}"

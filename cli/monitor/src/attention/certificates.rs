@@ -137,16 +137,12 @@ impl<'a> Permits<'a> {
                 return None;
             }
             let verb = if end_ms > now_ms { "expires" } else { "expired" };
-            let command = Command::new("allow")
-                .operand(self.snapshot.name_for_commands(name))
-                .option("--host", host)
-                .option("--expires", "365d");
             let item = Item::new(Kind::Certificate)
                 .text("the permission of ")
                 .principal(name)
                 .report(format!(" for {host} {verb} at {}", format_timestamp(end_ms)))
-                .text(", and its certificate with it; repeat its symbolon allow");
-            Some(item.time(end_ms).command(command))
+                .text("; a running symbolon cert then revokes its certificate. Repeat the symbolon allow in the first line of its policy");
+            Some(item.time(end_ms).command(Command::new("policy show --text")))
         };
         holders_and_hosts.into_iter().filter_map(to_item).collect()
     }

@@ -9,6 +9,8 @@ use symbolon_policy::{Action, Effect, PolicyRef, PolicySet, Resource};
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1;
 
+use super::Allow;
+use super::certificates::Lifetimes;
 use super::scope::Scope;
 
 /// A comparison of a new policy with the active policies. It finds conflicts over whether access to a secret needs
@@ -96,28 +98,31 @@ impl ApprovalReview<'_> {
         Ok(warnings)
     }
 
-    /// Returns a warning for each other permit that lets certificates for `scopes` last longer than `minutes`. The most
-    /// generous permit counts.
-    pub(super) fn warnings_about_lifetime<'s>(
+    /// Returns a warning for each other permit whose limit on certificates the new policy lifts, or that makes the limit
+    /// of `--for` useless. The most generous permit counts.
+    pub(super) fn warnings_about_lifetime(
         &self,
-        scopes: impl Iterator<Item = &'s Scope>,
-        minutes: u32,
+        allow: &Allow,
+        lifetimes: &Lifetimes,
     ) -> Result<BTreeSet<String>, Error> {
         let mut warnings = BTreeSet::new();
-        for path in scopes.map(Scope::sample_path) {
-            let mut permits = self.other_policies(self.holder, self.action, &path)?;
-            permits.retain(|policy| policy.effect == Effect::Permit);
-            permits.retain(|permit| {
-                self.policies
-                    .certificate_minutes(permit)
-                    .is_none_or(|other| other > minutes)
-            });
-            warnings.extend(permits.iter().map(|permit| {
-                format!(
-                    "{} allows longer certificates for {path}, so --for has no effect on them",
-                    location(permit)
-                )
-            }));
+        for scope in self.scopes {
+            let (path, minutes) = (scope.sample_path(), lifetimes.minutes(scope).unwrap_or(u64::MAX));
+            let is_chosen = allow.lifetime_s.is_some() && !allow.is_implied(scope);
+            let policies = self.other_policies(self.holder, self.action, &path)?;
+            for permit in policies.iter().filter(|policy| policy.effect == Effect::Permit) {
+                let other_minutes = self.policies.certificate_minutes(permit).map_or(u64::MAX, u64::from);
+                let place = location(permit);
+                if other_minutes < minutes {
+                    warnings.insert(format!(
+                        "{place} limits certificates for {path} to {other_minutes} minutes, and this policy lifts that; add --for to keep it"
+                    ));
+                } else if other_minutes > minutes && is_chosen {
+                    warnings.insert(format!(
+                        "{place} allows longer certificates for {path}, so --for has no effect on them"
+                    ));
+                }
+            }
         }
         Ok(warnings)
     }

@@ -18,6 +18,7 @@ use crate::upgrade::explain_outdated_nodes;
 const ANNOTATION: &str = "@certificateMinutes";
 
 /// The longest lifetimes in minutes that a policy allows for certificates.
+#[derive(Clone, Copy)]
 pub(super) struct Lifetimes {
     without_hosts: Option<u64>,
     with_hosts: Option<u64>,
@@ -41,12 +42,17 @@ impl Lifetimes {
         }
     }
 
-    /// Returns the annotation for the permit on `resource`, with a leading space, or an empty string.
-    pub(super) fn annotation(&self, resource: &Scope) -> String {
-        let minutes = match resource.sample_path() == OWN_PATH {
+    /// Returns the limit of the permit on `resource`, if it has one.
+    pub(super) fn minutes(&self, resource: &Scope) -> Option<u64> {
+        match resource.sample_path() == OWN_PATH {
             true => self.without_hosts,
             false => self.with_hosts,
-        };
+        }
+    }
+
+    /// Returns the annotation for the permit on `resource`, with a leading space, or an empty string.
+    pub(super) fn annotation(&self, resource: &Scope) -> String {
+        let minutes = self.minutes(resource);
         minutes.map_or_else(String::new, |minutes| format!(r#" {ANNOTATION}("{minutes}")"#))
     }
 

@@ -165,18 +165,19 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     }
     let needs_level = allow.is_for_certificates() || allow.if_approved_by.is_some() || allow.for_people.is_some();
     let is_outdated = needs_level && active_level(&client).await < LIMITED_PERMITS_LEVEL;
+    let lifetimes = Lifetimes::choose(allow, previous);
     let policy_file = PolicyFile {
         name: &name,
         subject: &subject,
         resources: &scopes,
         expires_ms,
-        lifetimes: Lifetimes::choose(allow, previous),
+        lifetimes,
         holder_id: subject.agent_id.as_deref().filter(|_| !is_outdated),
     };
     let text = policy_file.text(allow)?;
 
     scopes.retain(|scope| allow.if_approved_by.is_none() || !allow.is_implied(scope));
-    let mut warnings = approval_warnings(allow, &client, &subject, (&current, &name), &scopes).await?;
+    let mut warnings = approval_warnings(allow, &client, &subject, (&current, &name), (&scopes, &lifetimes)).await?;
     warnings.extend(Lifetimes::warning(allow, &subject, previous, is_outdated));
     if is_outdated && allow.for_people.is_some() {
         warnings.insert(format!(
@@ -242,7 +243,7 @@ async fn approval_warnings(
     client: &Client,
     subject: &Subject,
     (current, file): (&v1::PoliciesReply, &str),
-    scopes: &[Scope],
+    (scopes, lifetimes): (&[Scope], &Lifetimes),
 ) -> Result<BTreeSet<String>, Error> {
     let principals = while_waiting("fetching principals", client.principals()).await?;
     let principals = principals.principals;
@@ -264,9 +265,8 @@ async fn approval_warnings(
         Some(group) => return review.warnings_with_approval(group, &principals),
         None => review.warnings_without_approval()?,
     };
-    if let Some(seconds) = allow.lifetime_s.filter(|_| allow.is_for_certificates()) {
-        let named_scopes = scopes.iter().filter(|scope| !allow.is_implied(scope));
-        warnings.extend(review.warnings_about_lifetime(named_scopes, seconds / 60)?);
+    if allow.is_for_certificates() {
+        warnings.extend(review.warnings_about_lifetime(allow, lifetimes)?);
     }
     Ok(warnings)
 }
