@@ -176,8 +176,8 @@ export class Client {
   async loadEnv(folder: string, options: LoadEnvOptions = {}): Promise<string[]> {
     const { override = true, ...access } = checkOptions(options, [...ACCESS, "override"]);
     const [paths] = await this.#call<Record<string, string>>("settable_variables", folder, { signal: access.signal });
-    const isWanted = (name: string) => override || process.env[name] === undefined || isReference(process.env[name]);
-    const wanted = Object.entries(paths).filter(([name]) => isWanted(name));
+    const isWanted = (name: string, path: string) => [undefined, `symbolon:${path}`].includes(process.env[name]);
+    const wanted = Object.entries(paths).filter(([name, path]) => override || isWanted(name, path));
     const names = new Map(wanted.map(([name, path]) => [path, name]));
     const secrets = await this.#read([...names.keys()], { ...access, skipMissing: true });
     return setVariables(secrets.map((secret) => [names.get(secret.path)!, secret]));
@@ -239,11 +239,6 @@ export class Client {
     const request = { ...fields, operation, target: text("the first argument", target) };
     return dispatcher().call<T>(this.#session, request, signal, value);
   }
-}
-
-/** Returns whether `value` is like `symbolon:prod/key`. `symbolon://` begins the address of a cluster. */
-function isReference(value: string | undefined): boolean {
-  return value !== undefined && value.startsWith("symbolon:") && !value.startsWith("symbolon://");
 }
 
 /** Sets all variables, or none if one of the values cannot be in the environment. Returns their names. */

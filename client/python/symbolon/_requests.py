@@ -3,6 +3,7 @@
 import json
 import math
 import os
+import sys
 from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta, timezone
 from typing import Any
@@ -14,6 +15,9 @@ from .errors import UsageError
 
 #: A time, as a number of seconds or as a `timedelta`.
 Duration = float | timedelta
+
+#: The variable that counts the installed fake clusters.
+FAKE_COUNT_VARIABLE = "SYMBOLON_FAKE_CLUSTERS"
 
 
 def _wrong_type(name: str, value: object, expected: str) -> UsageError:
@@ -56,6 +60,13 @@ def _environment() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if _is_unicode(name + value)}
 
 
+def _inherited_fakes() -> dict[str, str]:
+    """Returns the count of the parent's fakes. A child of multiprocessing's fork server has an older environment."""
+    module = sys.modules.get("multiprocessing.process")
+    count = module.current_process()._config.get(FAKE_COUNT_VARIABLE) if module else None
+    return {FAKE_COUNT_VARIABLE: str(count)} if count else {}
+
+
 def _time(milliseconds: int) -> datetime:
     latest = datetime.max.replace(microsecond=0, tzinfo=timezone.utc)
     return datetime.fromtimestamp(min(milliseconds / 1000, latest.timestamp()), timezone.utc)
@@ -81,7 +92,7 @@ def open_session(
     config["cache"] = _texts("cache", cache)
     config["offline"] = _seconds("offline", offline)
     # Error trackers record local variables, so none holds the environment.
-    session = checked(scope.open_session, json.dumps(config | {"environment": _environment()}))
+    session = checked(scope.open_session, json.dumps(config | {"environment": _environment() | _inherited_fakes()}))
     if config["offline"]:
         log_notices_between_calls()
     return session
@@ -217,8 +228,9 @@ def _by_variable(names: list[str], values: list[_native.Value]) -> dict[str, Sec
 
 def missing_variables(paths: dict[str, str], override: bool) -> dict[str, str]:
     """Returns the entries of `paths` whose variables `load_env` should set."""
-    kept = set() if override else {name for name, value in os.environ.items() if not is_reference(value)}
-    return {name: path for name, path in paths.items() if name not in kept}
+    if override:
+        return paths
+    return {name: path for name, path in paths.items() if os.environ.get(name) in (None, f"symbolon:{path}")}
 
 
 def set_folder_variables(paths: Mapping[str, str], secrets: Mapping[str, Secret]) -> list[str]:

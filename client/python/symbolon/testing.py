@@ -7,19 +7,18 @@ With pytest, the fixture `fake_symbolon` installs an empty one.
 """
 
 import json
+import multiprocessing
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
 from ._calls import checked, scope
-from ._requests import text, value_bytes
+from ._requests import FAKE_COUNT_VARIABLE, text, value_bytes
 from ._values import Secret
 from .errors import Denied, SymbolonError, UsageError
 
 __all__ = ["FakeCluster", "RecordedCall"]
-
-_COUNT_VARIABLE = "SYMBOLON_FAKE_CLUSTERS"
 
 
 @dataclass(frozen=True)
@@ -84,10 +83,12 @@ class FakeCluster:
 
     def _count(self, is_installed: bool) -> None:
         """Counts the installed fakes in the environment, so that child processes refuse the real cluster."""
-        count = int(os.environ.pop(_COUNT_VARIABLE, None) or 0) + is_installed - self._is_installed
+        count = int(os.environ.pop(FAKE_COUNT_VARIABLE, None) or 0) + is_installed - self._is_installed
         self._is_installed = is_installed
+        # Each new process of multiprocessing gets a copy of this dictionary.
+        vars(multiprocessing.current_process())["_config"][FAKE_COUNT_VARIABLE] = max(count, 0)
         if count > 0:
-            os.environ[_COUNT_VARIABLE] = str(count)
+            os.environ[FAKE_COUNT_VARIABLE] = str(count)
 
     def _control(self, command: str, value: bytes = b"", **fields: str) -> Any:
         return json.loads(checked(self._fake.control, json.dumps({"command": command} | fields), value))

@@ -71,6 +71,14 @@ class References(unittest.TestCase):
             symbolon.load_env_file(self.file)
             self.assertEqual((os.environ["URL"], os.environ["SCRIPT"]), (f"shop:hunter2@{host}", script))
 
+    def test_a_path_depends_on_the_environment_and_a_part_survives_another_loader(self):
+        self.file.write_text("STAGE=missing\nKEY=symbolon:${STAGE}/stripe/key\nNAME=symbolon:prod/db#username")
+        os.environ.update(STAGE="prod", NAME="symbolon:prod/db")
+        symbolon.load_env_file(self.file)
+        self.assertEqual((os.environ["KEY"], os.environ["NAME"]), (KEY, "shop"))
+        os.environ["KEY"] = "symbolon:staging/key"
+        self.assertEqual(symbolon.load_env("prod/stripe", override=False), [])
+
     def test_a_reference_in_the_environment_wins_and_an_override_can_extend_a_variable(self):
         self.file.write_text("KEY=development\nLIST=${LIST}:b\nSYMBOLON_CONTEXT=other\nA=${MISSING}")
         os.environ.update(KEY="symbolon:prod/stripe/key", LIST="a")

@@ -131,3 +131,15 @@ class OtherProcesses(unittest.TestCase):
         with FakeCluster(), FakeCluster():
             self.assertIn("FakeCluster", finish(start(source), code=1))
         self.assertIn("shop", finish(start(source)))
+
+    def test_a_child_of_an_older_fork_server_refuses_it_too(self):
+        source = """
+            import multiprocessing, symbolon.testing
+            def list_in_child():
+                with multiprocessing.get_context("forkserver").Pool(1) as pool:
+                    return pool.apply(eval, ["__import__('symbolon').list()"])
+            print(list_in_child())
+            with symbolon.testing.FakeCluster():
+                list_in_child()"""
+        output = finish(start(source), code=1)
+        self.assertTrue("prod/" in output and "FakeCluster, which" in output, output)

@@ -74,15 +74,24 @@ impl Assignments {
         }
         // The last definition of a name counts.
         let defined: BTreeMap<&str, &Variable> = defined.iter().map(|variable| (&*variable.name, variable)).collect();
+        // Node.js takes the `#` of a reference for a comment, which would leave a reference to the whole secret.
+        let without_parts = |value: &str| {
+            let paths = defined.values().filter_map(|variable| target(variable, &text));
+            let parts = paths.filter_map(|path| Some((path, path.split_once('#')?.0)));
+            parts.fold(value.to_owned(), |value, (part, whole)| value.replace(part, whole))
+        };
         let is_replaced = |name: &String, value: &mut String| {
-            let is_unresolved = |own: &Variable| *own.value == *value && value.contains(PREFIX);
+            let is_own = |own: &str| own == value || without_parts(own) == *value;
+            let is_unresolved = |own: &Variable| value.contains(PREFIX) && is_own(&own.value);
             defined.get(&**name).is_some_and(|own| overrides || is_unresolved(own))
         };
         let replaced = environment.extract_if(.., is_replaced).collect();
-        let references = defined.iter().filter_map(|(name, variable)| {
+        // A path may depend on the environment, as in `symbolon:${STAGE}/key`.
+        let (expanded, _) = dotenv::parse_with_defaults(&text, to_variables(&replaced), to_variables(&environment))?;
+        let references = defined.keys().filter_map(|name| {
             let path = match environment.get(*name) {
                 Some(value) => path_in(value),
-                None => target(variable, &text),
+                None => target(expanded.iter().rfind(|variable| variable.name == *name)?, &text),
             };
             Some(check_reference(name, path?))
         });
@@ -124,10 +133,9 @@ impl Assignments {
             values_by_path.insert(path.as_str(), secret.expose()?);
         }
         // `${NAME}` stands for the secret's value, so the file is parsed again.
-        let defaults = self.replaced.iter().map(|(name, value)| Variable::new(name, value));
-        let preset = self.preserved.iter().map(|(name, value)| Variable::new(name, value));
-        let preset = preset.chain(values.iter().map(|(name, value)| Variable::new(name, value)));
-        let (literals, _) = dotenv::parse_with_defaults(&self.text, defaults.collect(), preset.collect())?;
+        let mut preset = to_variables(&self.preserved);
+        preset.extend(values.iter().map(|(name, value)| Variable::new(name, value)));
+        let (literals, _) = dotenv::parse_with_defaults(&self.text, to_variables(&self.replaced), preset)?;
         for Variable {
             name,
             value,
@@ -137,6 +145,9 @@ impl Assignments {
         {
             if let Some(unset) = unset_reference {
                 warn(&format!("{name} refers to {unset}, which is not set"));
+            }
+            if path_in(&value).is_some() {
+                warn(&format!("{name} only expands to a reference, so it is not resolved"));
             }
             if SETTINGS.contains(&&*name) && self.replaced.get(&name) != Some(&*value) {
                 warn(&format!(
@@ -151,6 +162,10 @@ impl Assignments {
         }
         Ok(values)
     }
+}
+
+fn to_variables(values: &BTreeMap<String, String>) -> Vec<Variable> {
+    values.iter().map(|(name, value)| Variable::new(name, value)).collect()
 }
 
 /// Returns whether `value` was built from one of the `references`. A command line that sets one was not.

@@ -244,7 +244,13 @@ pub(super) async fn run(
         Operation::ResolveEnv | Operation::LoadEnvFile => {
             let assignments = match request.operation {
                 Operation::ResolveEnv => Assignments::of_environment(request.environment, request.fills_derived)?,
-                _ => Assignments::of_file(target.as_ref(), request.environment, request.overrides)?,
+                // The file may be a pipe without a writer, and all other calls share this thread.
+                _ => {
+                    let path = PathBuf::from(target);
+                    let read = move || Assignments::of_file(&path, request.environment, request.overrides);
+                    let result = tokio::task::spawn_blocking(read).await;
+                    result.map_err(|error| Error::new(Code::Internal, error.to_string()))??
+                }
             };
             let options = ReadOptions {
                 access,
