@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::os::unix::process::CommandExt;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, pending};
@@ -18,6 +19,7 @@ use symbolon_client::renewal::{DENIED_PAUSE, RETRY_PAUSE};
 use symbolon_client::{Change, ChangeKind, Client, Watch};
 use symbolon_leases::roles::LEASES;
 use symbolon_wire::Code;
+use tokio::sync::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
@@ -48,7 +50,7 @@ pub(super) struct Watches {
     max_delay: Duration,
     /// The `--purpose` of the run, which policies may require for reads.
     purpose: String,
-    restarts: (UnboundedSender<String>, UnboundedReceiver<String>),
+    restarts: (UnboundedSender<String>, Arc<Mutex<UnboundedReceiver<String>>>),
 }
 
 impl Watches {
@@ -66,12 +68,13 @@ impl Watches {
             path_watches.push((path, watch));
         }
         let client = client.clone();
+        let (sender, receiver) = unbounded_channel();
         Ok(Self {
             client,
             path_watches,
             max_delay,
             purpose: purpose.to_owned(),
-            restarts: unbounded_channel(),
+            restarts: (sender, Arc::new(Mutex::new(receiver))),
         })
     }
 
@@ -87,9 +90,10 @@ impl Watches {
         let path_watches = std::mem::take(&mut self.path_watches);
         let wait_for_new_value = |(path, watch)| wait_for_new_value(&self.client, &self.purpose, path, watch);
         let mut path_watches: FuturesUnordered<_> = path_watches.into_iter().map(wait_for_new_value).collect();
+        let mut restarts = self.restarts.1.lock().await;
         tokio::select! {
             Some(path) = path_watches.next() => path,
-            path = self.restarts.1.recv() => path.unwrap_or_default(),
+            path = restarts.recv() => path.unwrap_or_default(),
         }
     }
 }
@@ -196,6 +200,7 @@ pub(super) async fn run_until_change(
     let client = watches.client.clone();
     let max_delay = watches.max_delay;
     let purpose = watches.purpose.clone();
+    let restarts = Arc::clone(&watches.restarts.1);
     let mut change = pin!(watches.wait_for_change());
 
     let mut changed_path = None;
@@ -211,7 +216,8 @@ pub(super) async fn run_until_change(
             () = async {
                 let is_urgent = path == CERTIFICATE || path.split('/').next() == Some(LEASES) || follows_a_leak(&client, &path).await;
                 if !is_urgent {
-                    tokio::time::sleep(max_delay.mul_f64(rand::random())).await;
+                    // A new certificate or a lost lease ends the delay.
+                    let _ = timeout(max_delay.mul_f64(rand::random()), restarts.lock().await.recv()).await;
                 }
                 wait_until_readable(&client, &path, &purpose).await;
             } => {

@@ -125,6 +125,16 @@ class Mocks(unittest.TestCase):
         self.assertIn("3 passed", result.stdout, result.stderr)
 
 
+class Parts(unittest.TestCase):
+    def test_the_parts_of_one_call_come_from_one_version(self):
+        writer = start("for n in range(60): symbolon.put('py/pair', f'a={n} b={n}'); print()")
+        writer.stdout.readline()
+        while writer.poll() is None:
+            first, second = symbolon.get_many(["py/pair#a", "py/pair#b"]).values()
+            self.assertEqual(first.expose(), second.expose())
+        finish(writer)
+
+
 class OtherProcesses(unittest.TestCase):
     def test_a_program_that_is_started_under_a_fake_refuses_the_real_cluster(self):
         source = 'print(symbolon.get("prod/db#username").expose())'

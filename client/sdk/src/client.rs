@@ -12,8 +12,10 @@ use symbolon_leases::roles::RoleName;
 use symbolon_settings::errors::usage;
 use symbolon_settings::session::retry_while_unreachable;
 use symbolon_values::{folder, names};
+use tokio::sync::OnceCell;
 
 use crate::advice::explain;
+use crate::cache::VersionedValue;
 use crate::config::{Config, NoticeHandler, Setup};
 use crate::connection::{Connection, Connector};
 use crate::secret::{Reference, parse_folder, parse_path};
@@ -72,7 +74,7 @@ pub struct Client {
 
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "<Client {}>", self.connector.setup.endpoint)
+        write!(f, "<Client {}>", self.connector.setup.endpoint())
     }
 }
 
@@ -152,9 +154,18 @@ impl Client {
         let references: Result<Vec<_>, _> = paths.iter().map(|path| Reference::parse(path)).collect();
         let references = &references.map_err(explain)?;
         self.call(&options.access, move |connection| async move {
+            // Each secret is read once, so that a user name and its password come from the same version.
+            let paths = references.iter().map(|reference| reference.path.as_str());
+            let values: BTreeMap<&str, _> = paths.map(|path| (path, OnceCell::new())).collect();
+            let (connection, values) = (&connection, &values);
             let reads: Vec<_> = references
                 .iter()
-                .map(|reference| self.read(&connection, reference, options))
+                .filter_map(|reference| Some((reference, values.get(reference.path.as_str())?)))
+                .map(|(reference, cell)| async move {
+                    let read = || self.read_value(connection, reference.path.as_str(), options);
+                    let (version, value) = cell.get_or_init(read).await.clone()?;
+                    reference.select(version, value)
+                })
                 .collect();
             let mut results = stream::iter(reads).buffered(BATCH_IN_FLIGHT);
             let (mut secrets, mut missing_approval) = (Vec::new(), None);
@@ -363,11 +374,21 @@ impl Client {
         reference: &Reference<'_>,
         options: &ReadOptions,
     ) -> Result<Secret, Error> {
-        let (path, purpose, cache) = (reference.path.as_str(), &*options.access.purpose, &connection.cache);
+        let (version, value) = self.read_value(connection, reference.path.as_str(), options).await?;
+        reference.select(version, value)
+    }
+
+    async fn read_value(
+        &self,
+        connection: &Connection,
+        path: &str,
+        options: &ReadOptions,
+    ) -> Result<VersionedValue, Error> {
+        let (purpose, cache) = (&*options.access.purpose, &connection.cache);
         let is_latest = options.version.is_none();
         let may_be_cached = is_latest && !options.fresh;
-        if let Some((version, value)) = cache.get(path, purpose).filter(|_| may_be_cached) {
-            return reference.select(version, value);
+        if let Some(cached) = cache.get(path, purpose).filter(|_| may_be_cached) {
+            return Ok(cached);
         }
         let ticket = cache.ticket(path).filter(|_| is_latest);
         let limit = self.setup().settings.timeout;
@@ -385,11 +406,10 @@ impl Client {
         let opened = match result.unwrap_or_else(timed_out) {
             Ok(opened) => opened,
             Err(error) if error.is_outage() => {
-                let (version, value) = cache
+                return cache
                     .get_during_outage(path, purpose)
                     .filter(|_| may_be_cached)
-                    .ok_or(error)?;
-                return reference.select(version, value);
+                    .ok_or(error);
             }
             Err(error) => {
                 cache.forget(path);
@@ -417,7 +437,7 @@ impl Client {
         {
             (self.setup().on_notice)(&format!("{path} is not cached: {}", error.message));
         }
-        reference.select(opened.version, value)
+        Ok((opened.version, value))
     }
 }
 

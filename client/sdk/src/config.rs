@@ -78,7 +78,9 @@ impl Config {
 #[derive(Clone)]
 pub(crate) struct Setup {
     pub(crate) settings: Settings,
-    pub(crate) endpoint: Endpoint,
+    endpoint: Endpoint,
+    /// The addresses of the nodes when the client was last connected. A container cannot cache them in a file.
+    node_addresses: Arc<Mutex<Vec<String>>>,
     /// The identity with the newest key that the nodes have accepted.
     identity: Arc<Mutex<Arc<Identity>>>,
     identity_file: Option<IdentityFile>,
@@ -107,6 +109,7 @@ impl Setup {
         let (settings, _) = Settings::resolve::<IgnoredAny, IgnoredAny>(overrides, &variables, &paths)?;
         Ok(Self {
             endpoint: session::endpoint(&settings)?,
+            node_addresses: Arc::default(),
             identity: Arc::new(Mutex::new(load_identity(&settings, &config.environment)?)),
             identity_file: IdentityFile::of(&settings),
             offline_limit,
@@ -126,8 +129,23 @@ impl Setup {
         };
         Ok(Self {
             identity: Arc::new(Mutex::new(identity)),
+            node_addresses: Arc::new(Mutex::new(lock(&self.node_addresses).clone())),
             ..self.clone()
         })
+    }
+
+    /// Returns the cluster's address, with the nodes that have joined since it was written.
+    pub(crate) fn endpoint(&self) -> Endpoint {
+        let mut hosts = self.endpoint.hosts().to_vec();
+        let mut new_hosts = lock(&self.node_addresses).clone();
+        new_hosts.retain(|host| !hosts.contains(host));
+        hosts.extend(new_hosts);
+        Endpoint::new(hosts, *self.endpoint.genesis())
+    }
+
+    /// Lets later connections reach the current nodes of `cluster`.
+    pub(crate) fn remember_nodes(&self, cluster: &symbolon_client::Client) {
+        *lock(&self.node_addresses) = cluster.endpoint().hosts().to_vec();
     }
 
     pub(crate) fn identity(&self) -> Arc<Identity> {

@@ -125,7 +125,7 @@ impl Connector {
     }
 
     async fn connect_as(&self, identity: &Arc<Identity>) -> Result<symbolon_client::Client, Error> {
-        let Setup { settings, endpoint, .. } = &self.setup;
+        let (settings, endpoint) = (&self.setup.settings, self.setup.endpoint());
         let connect = || session::connect(settings, endpoint.clone(), Arc::clone(identity), None);
         let opened = session::retry_while_unreachable(settings.timeout, connect).await?;
         // The only warning is that the roster cannot be cached. That is normal in a container, and costs a round trip.
@@ -159,18 +159,19 @@ impl Connector {
             Arc::downgrade(&connection),
             may_idle_out,
         ));
-        tokio::spawn(follow_identity_file(setup.clone(), Arc::downgrade(&connection)));
+        tokio::spawn(follow_changes(setup.clone(), Arc::downgrade(&connection)));
         Ok(connection)
     }
 }
 
-/// Keeps the watches, leases and caches of `connection` on the newest key.
-async fn follow_identity_file(setup: Setup, connection: Weak<Connection>) {
+/// Keeps the watches, leases and caches of `connection` on the newest key, and later connections on the newest nodes.
+async fn follow_changes(setup: Setup, connection: Weak<Connection>) {
     loop {
         tokio::time::sleep(IDENTITY_INTERVAL).await;
         let Some(cluster) = connection.upgrade().map(|connection| connection.cluster.clone()) else {
             return;
         };
+        setup.remember_nodes(&cluster);
         // The file may be replaced before the nodes know its key. A call that is rejected reports any other failure.
         let _ = setup.switch_to_new_key(&cluster).await;
     }

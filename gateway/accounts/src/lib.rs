@@ -15,6 +15,7 @@ pub mod records;
 mod redis;
 pub mod rotation;
 pub mod server;
+mod tls;
 
 pub use mysql::{Grant, UnknownSyntax, parse_grant};
 use symbolon_credentials::InvalidInput;

@@ -56,8 +56,8 @@ impl Postgres {
             match address.tls {
                 true => {
                     config.ssl_mode(SslMode::Require);
-                    let tls = symbolon_http::tls_client_config()
-                        .map_err(|reason| AccountError::new(reason, "see the message"))?;
+                    let tls =
+                        crate::tls::client_config().map_err(|reason| AccountError::new(reason, "see the message"))?;
                     Ok::<_, AccountError>(open(&config, MakeRustlsConnect::new(tls)).await)
                 }
                 false => {

@@ -68,7 +68,7 @@ impl Redis {
                     .await
                     .map_err(|error| to_account_error(address, user, &error));
             }
-            let tls = symbolon_http::tls_client_config().map_err(&unreachable)?;
+            let tls = crate::tls::client_config().map_err(&unreachable)?;
             let name = ServerName::try_from(address.host.clone()).map_err(|error| unreachable(error.to_string()))?;
             let stream = TlsConnector::from(std::sync::Arc::new(tls)).connect(name, stream).await;
             let stream = stream.map_err(|error| unreachable(error.to_string()))?;
