@@ -1,7 +1,6 @@
 //! `symbolon cert --to DIR`: keeps a server's certificate files renewed, and makes the server load them.
 
 use std::convert::Infallible;
-use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -227,7 +226,7 @@ async fn run_reload(command: &str) -> Result<(), Error> {
         .stdin(Stdio::null())
         .stdout(std::io::stderr());
     // On a terminal, the command stays in the foreground, where sudo can ask for a password.
-    if !std::io::stderr().is_terminal() {
+    if std::fs::File::open("/dev/tty").is_err() {
         shell.process_group(0);
     }
     let reason = match shell.kill_on_drop(true).spawn() {

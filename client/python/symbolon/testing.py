@@ -83,10 +83,11 @@ class FakeCluster:
 
     def _count(self, is_installed: bool) -> None:
         """Counts the installed fakes in the environment, so that child processes refuse the real cluster."""
-        count = int(os.environ.pop(FAKE_COUNT_VARIABLE, None) or 0) + is_installed - self._is_installed
-        self._is_installed = is_installed
         # Each new process of multiprocessing gets a copy of this dictionary.
-        vars(multiprocessing.current_process())["_config"][FAKE_COUNT_VARIABLE] = max(count, 0)
+        inherited = vars(multiprocessing.current_process())["_config"]
+        count = max(int(os.environ.pop(FAKE_COUNT_VARIABLE, None) or 0), inherited.get(FAKE_COUNT_VARIABLE, 0))
+        count = inherited[FAKE_COUNT_VARIABLE] = max(count + is_installed - self._is_installed, 0)
+        self._is_installed = is_installed
         if count > 0:
             os.environ[FAKE_COUNT_VARIABLE] = str(count)
 

@@ -79,6 +79,13 @@ class References(unittest.TestCase):
         os.environ["KEY"] = "symbolon:staging/key"
         self.assertEqual(symbolon.load_env("prod/stripe", override=False), [])
 
+    def test_each_part_that_another_loader_has_cut_off_is_restored(self):
+        self.file.write_text("A=symbolon:${STAGE}/db#user\nB=symbolon:${STAGE}/db#username\nURL=${B}@${HOST}")
+        os.environ.update(STAGE="prod", HOST="db", A="symbolon:prod/db", B="symbolon:prod/db")
+        os.environ["URL"] = "symbolon:prod/db@db"
+        symbolon.load_env_file(self.file)
+        self.assertEqual([os.environ[name] for name in ["A", "B", "URL"]], ["shop", "shop", "shop@db"])
+
     def test_a_reference_in_the_environment_wins_and_an_override_can_extend_a_variable(self):
         self.file.write_text("KEY=development\nLIST=${LIST}:b\nSYMBOLON_CONTEXT=other\nA=${MISSING}")
         os.environ.update(KEY="symbolon:prod/stripe/key", LIST="a")

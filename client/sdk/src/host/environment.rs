@@ -74,16 +74,23 @@ impl Assignments {
         }
         // The last definition of a name counts.
         let defined: BTreeMap<&str, &Variable> = defined.iter().map(|variable| (&*variable.name, variable)).collect();
+        // This is how another loader has expanded the file, if it ran first.
+        let mut outside = to_variables(&environment);
+        outside.retain(|variable| !defined.contains_key(&*variable.name) || !variable.value.contains(PREFIX));
+        let (loaded, _) = dotenv::parse_with_preset(&text, outside)?;
         // Node.js takes the `#` of a reference for a comment, which would leave a reference to the whole secret.
+        let paths = loaded.iter().filter_map(|variable| target(variable, &text));
+        let parts: BTreeMap<_, _> = paths.filter_map(|path| Some((path, path.split_once('#')?.0))).collect();
+        // In this order, `#key_id` comes before `#key`.
         let without_parts = |value: &str| {
-            let paths = defined.values().filter_map(|variable| target(variable, &text));
-            let parts = paths.filter_map(|path| Some((path, path.split_once('#')?.0)));
-            parts.fold(value.to_owned(), |value, (part, whole)| value.replace(part, whole))
+            parts
+                .iter()
+                .rfold(value.to_owned(), |value, (part, whole)| value.replace(part, whole))
         };
         let is_replaced = |name: &String, value: &mut String| {
-            let is_own = |own: &str| own == value || without_parts(own) == *value;
-            let is_unresolved = |own: &Variable| value.contains(PREFIX) && is_own(&own.value);
-            defined.get(&**name).is_some_and(|own| overrides || is_unresolved(own))
+            let is_own = |own: &Variable| *own.value == *value || without_parts(&own.value) == *value;
+            let is_unresolved = loaded.iter().rfind(|own| own.name == *name).is_some_and(is_own);
+            defined.contains_key(&**name) && overrides || is_unresolved
         };
         let replaced = environment.extract_if(.., is_replaced).collect();
         // A path may depend on the environment, as in `symbolon:${STAGE}/key`.

@@ -81,7 +81,7 @@ async fn probe_auth_method(address: &Address, account: &str) -> io::Result<u32> 
     if stream.read_u8().await? != b'S' {
         return Err(io::Error::other("the server does not encrypt"));
     }
-    let tls = TlsConnector::from(Arc::new(symbolon_http::tls_client_config().map_err(io::Error::other)?));
+    let tls = TlsConnector::from(Arc::new(crate::tls::client_config().map_err(io::Error::other)?));
     let host = address.host.clone().try_into().map_err(io::Error::other)?;
     read_auth_request(tls.connect(host, stream).await?, address, account).await
 }
