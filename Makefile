@@ -107,6 +107,7 @@ test-verifiers: setup build
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/certificates/lint
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/certificates/suspensions
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/certificates/chains
+	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/certificates/databases
 
 # Every long-running command and both libraries, after a suspension, a new key, a full disk, an outage and other events.
 test-recovery: sabotaged

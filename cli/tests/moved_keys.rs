@@ -302,3 +302,20 @@ async fn a_reference_for_the_proxy_is_valid_for_shells_and_consent_holds_for_one
         "OPENAI_API_KEY=canary-of-the-shop",
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_path_of_a_reference_gets_the_same_variables_as_the_command() {
+    let world = World::with_a_bot().await;
+    fs::write(world.path(".env"), "STAGE=prod\nKEY=symbolon:${STAGE}/key\n").unwrap();
+    fs::write(world.path(".env.local"), "STAGE=local\n").unwrap();
+    // The refusal of a reference that nobody has confirmed names its path.
+    for (run, path) in [
+        (RUN.to_owned(), "KEY=prod/key"),
+        (format!("STAGE=staging {RUN}"), "KEY=staging/key"),
+        (format!("{RUN} --env-file .env.local"), "KEY=local/key"),
+    ] {
+        world.expect_output(2, &format!("{run} -- true"), path);
+    }
+    fs::write(world.path(".env"), "A=symbolon:prod/a\nKEY=${KEY:-symbolon:prod/key}\n").unwrap();
+    world.expect_output(2, &format!("{RUN} -- true"), "KEY has a reference as its default");
+}

@@ -1,5 +1,7 @@
 //! Lists all secrets in or below a folder, as far as the caller may list them.
 
+use std::collections::BTreeSet;
+
 use symbolon_wire::limits::LIST_MAX;
 use symbolon_wire::path::Path;
 use symbolon_wire::{Code, v1};
@@ -13,14 +15,24 @@ impl Client {
     /// # Errors
     /// As [`Client::list`].
     pub async fn list_all(&self, folder: &str) -> Result<Vec<v1::ListEntry>, Error> {
+        Ok(self.list_with_withheld(folder).await?.0)
+    }
+
+    /// Like [`Self::list_all`], but also returns the names of the secrets that a suspension hides from the caller.
+    ///
+    /// # Errors
+    /// As [`Client::list`].
+    pub async fn list_with_withheld(&self, folder: &str) -> Result<(Vec<v1::ListEntry>, BTreeSet<String>), Error> {
         let mut entries: Vec<v1::ListEntry> = Vec::new();
+        let mut withheld = BTreeSet::new();
         loop {
             let after = entries.last().map_or("", |last| &last.name);
             let page = self.list(folder, after, LIST_MAX).await?;
             let is_last = !page.more || page.entries.is_empty();
             entries.extend(page.entries);
+            withheld.extend(page.withheld);
             if is_last {
-                return Ok(entries);
+                return Ok((entries, withheld));
             }
         }
     }

@@ -9,6 +9,7 @@ use symbolon_cli_common::times::{format_timestamp, timestamp_json};
 use symbolon_client::renewal::{Outcome, RETRY_PAUSE, Renewal, Schedule, backoff};
 use symbolon_client::{CertificateRequest, Client, Rights};
 use symbolon_crypto::sign::SigningKey;
+use symbolon_http::server_verifier::ClusterTrust;
 use symbolon_token::faulty_node_warnings;
 use symbolon_wire::Code;
 use symbolon_wire::certificates::SHORT_LIFETIME_S;
@@ -70,6 +71,8 @@ pub struct Renewer {
     failed_renewals: u32,
     /// Whether the nodes denied the last update.
     is_denied: bool,
+    /// The X.509 names of the CA's destroyed keys.
+    destroyed_issuers: Vec<Vec<u8>>,
     print: fn(&str),
 }
 
@@ -89,6 +92,7 @@ impl Renewer {
             now_s: 0,
             failed_renewals: 0,
             is_denied: false,
+            destroyed_issuers: Vec::new(),
             print,
         })
     }
@@ -103,12 +107,13 @@ impl Renewer {
         self.files.snapshot()
     }
 
-    /// Returns the CA's roots and its revocation lists as DER. They are kept current even without a certificate.
-    pub fn roots_and_crls(&self) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
-        (
-            pem_blocks(&self.files.trust.roots_pem),
-            pem_blocks(&self.files.trust.crls_pem),
-        )
+    /// Returns what verifies the CA's certificates. It is kept current even without a certificate.
+    pub fn trust(&self) -> ClusterTrust {
+        ClusterTrust {
+            roots: pem_blocks(&self.files.trust.roots_pem),
+            crls: pem_blocks(&self.files.trust.crls_pem),
+            destroyed_issuers: self.destroyed_issuers.clone(),
+        }
     }
 
     /// Brings the files up to date. If the nodes deny the certificate, this revokes it and returns their denial.
@@ -372,6 +377,12 @@ impl Renewer {
     /// list, because servers would reject all of its certificates.
     async fn fetch_trust_bundle(&mut self) -> Result<(), Error> {
         let ca = CaSettings::fetch_existing(&self.client).await?;
+        self.destroyed_issuers = ca
+            .authority
+            .destroyed_issuers
+            .iter()
+            .map(|name| name.to_vec())
+            .collect();
         let roots_pem = ca.roots_pem(self.now_s * 1000)?;
         if self.has_current_trust_bundle(&ca) && roots_pem == self.files.trust.roots_pem {
             return Ok(());

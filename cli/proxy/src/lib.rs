@@ -39,7 +39,6 @@ mod request;
 mod response_body;
 pub mod roots;
 pub mod rules;
-pub mod server_verifier;
 pub mod token_service;
 mod tunnel;
 pub mod upstream;

@@ -6,9 +6,9 @@ use arc_swap::ArcSwapOption;
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, RootCertStore};
+use symbolon_http::server_verifier::{ClusterTrust, ServerVerifier};
 
 use crate::host::{ReachRule, Target};
-use crate::server_verifier::{ClusterTrust, ServerVerifier};
 
 /// A certificate from the cluster's CA, as DER.
 pub struct ClusterCertificate<'a> {

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path as FilePath;
 use std::str::FromStr;
 
+use symbolon_cli_common::dotenv::Variable;
 use symbolon_cli_common::failure::{Error, local};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::references::{MARK, PROXY, has_references, target};
+use symbolon_cli_common::references::{MARK, PROXY, expanded_target, has_references};
 use symbolon_cli_common::session::secret_path;
 use symbolon_client::Client;
 use symbolon_crypto::secret::SecretBytes;
@@ -104,9 +105,13 @@ pub struct EnvFileBindings {
 /// The file is parsed as a `.env` file with literal values instead if it has a reference such as
 /// `KEY=symbolon:prod/key`, or the line `# symbolon: keys are references`.
 pub fn from_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
-    let text = dotenv::read(path)?;
-    if has_references(&text) {
-        return from_dotenv_text(&text, path);
+    from_text(&dotenv::read(path)?, path)
+}
+
+/// Like [`from_file`], for the file's `text`.
+pub(super) fn from_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, Error> {
+    if has_references(text) {
+        return from_dotenv_text(text, path, &[]);
     }
     let lines = (1..).zip(text.lines());
     let mut bindings = EnvFileBindings::default();
@@ -143,8 +148,9 @@ pub fn from_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
     Ok(bindings)
 }
 
-/// Parses the text of a `.env` file in which values such as `symbolon:prod/key` refer to secrets.
-pub fn from_dotenv_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, Error> {
+/// Parses the text of a `.env` file in which values such as `symbolon:prod/key` refer to secrets. In their paths,
+/// `${NAME}` expands to the last such variable in `outside`, or else to the file's own.
+pub fn from_dotenv_text(text: &str, path: &FilePath, outside: &[Variable]) -> Result<EnvFileBindings, Error> {
     let file_error = |reason: String| {
         local(format!("{}: {reason}", path.display()))
             .next("write NAME=value, NAME=symbolon:path/of/secret, or NAME=symbolon:proxy:API=path/of/secret")
@@ -162,17 +168,20 @@ pub fn from_dotenv_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, 
         );
     }
 
+    let final_values = variables.iter().chain(outside);
+    let final_values = Vec::from_iter(final_values.map(|variable| Variable::new(&variable.name, &variable.value)));
     for variable in &variables {
         let name = variable.name.clone();
+        let target = expanded_target(variable, text, &final_values).map_err(&file_error)?;
         bindings.variables.retain(|earlier| earlier.name != name);
-        if let Some(api) = target(variable, text).and_then(|target| target.strip_prefix(PROXY)) {
+        if let Some(api) = target.as_ref().and_then(|target| target.strip_prefix(PROXY)) {
             let api: ProxySpec = api.parse().map_err(|reason| file_error(format!("{name}: {reason}")))?;
             let (path, part) = (api.path.clone(), None);
             bindings.proxied.push(Binding { name, path, part });
             bindings.apis.push(api);
             continue;
         }
-        match target(variable, text).map(|path| format!("_={path}").parse()) {
+        match target.map(|path| format!("_={}", *path).parse()) {
             Some(Ok(binding)) => bindings.variables.push(Binding { name, ..binding }),
             Some(Err(_)) => return Err(file_error(format!("{name} does not refer to a valid path"))),
             None => bindings.literal_names.push(name),
@@ -209,7 +218,8 @@ pub(super) fn may_set_from_folder((name, path): &(String, Path)) -> bool {
 /// Lists the secrets in a folder, keyed by the name of the environment variable that each one sets.
 pub async fn from_folder(client: &Client, folder: &str) -> Result<BTreeMap<String, Path>, Error> {
     let folder = secret_path(folder.trim_end_matches('/'))?;
-    while_waiting("listing", symbolon_values::folder::variables(client, &folder)).await
+    let warn = |warning: &str| say(&format!("warning: {warning}"));
+    while_waiting("listing", symbolon_values::folder::variables(client, &folder, warn)).await
 }
 
 #[cfg(test)]

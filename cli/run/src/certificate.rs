@@ -17,7 +17,6 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, Rights};
 use symbolon_proxy::mutual_tls::{ClusterCertificate, MutualTls};
-use symbolon_proxy::server_verifier::ClusterTrust;
 use symbolon_wire::rights::RENEWAL_MARK;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Mutex, watch};
@@ -94,12 +93,11 @@ impl Certificate {
             self.current.send_replace(snapshot.clone());
         }
         let Some(proxy) = &self.proxy else { return Ok(()) };
-        let (roots, crls) = self.renewer.roots_and_crls();
         let certificate = snapshot.as_deref().map(|snapshot| ClusterCertificate {
             key: snapshot.key.expose(),
             chain: &snapshot.chain,
         });
-        let result = proxy.set(&ClusterTrust { roots, crls }, certificate);
+        let result = proxy.set(&self.renewer.trust(), certificate);
         result.map_err(|error| local(format!("the proxy cannot use the certificate: {error}")))
     }
 

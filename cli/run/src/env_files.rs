@@ -8,7 +8,7 @@ use std::process::Command;
 use symbolon_cli_common::dotenv::{self, Variable};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::say;
-use symbolon_cli_common::references::{ConfirmedReferences, PREFIX};
+use symbolon_cli_common::references::{ConfirmedReferences, PREFIX, has_references};
 use symbolon_cli_common::settings::Settings;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
@@ -33,18 +33,22 @@ impl EnvFiles {
     pub(super) fn read(run: &Run, settings: &Settings) -> Result<Self, Error> {
         let mut loaded: Vec<(EnvFileBindings, ConfirmedReferences)> = Vec::new();
         let files = &run.given.env_file;
-        let results: Vec<Result<EnvFileBindings, Error>> = files.iter().map(|file| bindings::from_file(file)).collect();
-        let has_references = results
+        let texts = files
             .iter()
-            .flatten()
-            .any(|file_bindings| file_bindings.text.is_some());
-        for (file, file_bindings) in files.iter().zip(results) {
-            let mut file_bindings = match file_bindings {
-                // If one file has references, the project's other files need no marker line.
-                Err(_) if has_references && has_dotenv_name(file) => {
-                    bindings::from_dotenv_text(&symbolon_values::dotenv::read(file)?, file)?
-                }
-                file_bindings => file_bindings?,
+            .map(|file| dotenv::read(file))
+            .collect::<Result<Vec<_>, _>>()?;
+        // If one file has references, the project's other files need no marker line.
+        let any_has_references = texts.iter().any(|text| has_references(text));
+        let has_values = |file: &FilePath, text: &str| {
+            has_references(text)
+                || any_has_references && has_dotenv_name(file) && bindings::from_text(text, file).is_err()
+        };
+        let with_values = files.iter().zip(&texts).filter(|(file, text)| has_values(file, text));
+        let outside = final_values(with_values.map(|(_, text)| text.clone()).collect());
+        for (file, text) in files.iter().zip(&texts) {
+            let mut file_bindings = match has_values(file, text) {
+                true => bindings::from_dotenv_text(text, file, &outside)?,
+                false => bindings::from_text(text, file)?,
             };
             if files.len() == 1 {
                 warn_about_local_file(file, &file_bindings);
@@ -130,6 +134,19 @@ impl EnvFiles {
         }
         Ok((merged, plain))
     }
+}
+
+/// Returns the variables of the environment and of these `.env` files, as the command gets them but without secrets.
+fn final_values(texts: Vec<Zeroizing<String>>) -> Vec<Variable> {
+    let inherited = || {
+        let variables = std::env::vars_os().filter(|(_, value)| has_no_reference(value));
+        Vec::from_iter(variables.map(|(name, value)| Variable::new(&name.to_string_lossy(), &value.to_string_lossy())))
+    };
+    let files = PlainVariables {
+        texts,
+        ..PlainVariables::default()
+    };
+    files.variables(inherited).into_iter().chain(inherited()).collect()
 }
 
 /// Returns whether the file has a name that dotenv loaders expect: `.env`, `.env.local` and so on.

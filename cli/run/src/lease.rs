@@ -143,7 +143,7 @@ impl Leases {
         files: &mut TempFiles,
         certificate: Option<&Certificate>,
     ) -> Result<(), Error> {
-        let lease = while_waiting("requesting an account", Lease::acquire(client, &request.role, purpose)).await?;
+        let mut lease = while_waiting("requesting an account", Lease::acquire(client, &request.role, purpose)).await?;
         let tls_warning = unverified_warning(&request.role, lease.record());
         for warning in lease.warnings().iter().chain(&tls_warning) {
             say(&format!("warning: {}", printable(warning)));
@@ -156,10 +156,8 @@ impl Leases {
             ));
         }
         let postgres_roots = certificate.and_then(Certificate::postgres_roots);
-        let ca_file = match (
-            postgres_roots.filter(|_| role.address.kind == Kind::Postgres),
-            &role.verification,
-        ) {
+        let postgres_roots = postgres_roots.filter(|_| role.address.kind == Kind::Postgres);
+        let ca_file = match (postgres_roots, &role.verification) {
             (Some(roots), Some(_)) => Ok(Some(roots)),
             (Some(_), None) => Err(usage(format!(
                 "--cert=mutual needs verified TLS, which {} does not use",
@@ -168,6 +166,7 @@ impl Leases {
             .next("an operator can add its database with ?sslmode=verify-full, and then add the role again")),
             (None, Some(verification)) => certificates_for(verification)
                 .and_then(|pem| files.write(&format!("{}-ca.pem", request.name), pem.as_bytes()))
+                .inspect(|path| lease.maintain_ca_file(path.clone()))
                 .map(Some),
             (None, None) => Ok(None),
         };

@@ -1,6 +1,6 @@
 //! The client side of a lease: how a program obtains, renews and revokes it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -19,6 +19,7 @@ use crate::limits::{DEPENDENCY_TIMEOUT, TTL_S_MAX};
 use crate::messages::{AccountName, LeaseId, LeaseRequest, LeaseResponse, RENEW_PATH, REVOKE_PATH};
 use crate::request::Request;
 use crate::roles::{Role, RoleName, parse_record};
+use crate::tls::{CaFile, follow_cluster_ca};
 
 /// The delay before the first renewal. A program that exits sooner needs no renewal at all.
 const FIRST_RENEWAL_DELAY: Duration = Duration::from_secs(1);
@@ -42,6 +43,7 @@ pub struct Lease {
     user: String,
     password: Password,
     warnings: Vec<String>,
+    ca_file: Option<CaFile>,
 }
 
 impl Lease {
@@ -64,6 +66,7 @@ impl Lease {
             user: String::new(),
             password: Password::random(),
             warnings: Vec::new(),
+            ca_file: None,
         };
 
         let mut pauses = RETRY_DELAYS_MS.into_iter().map(Duration::from_millis);
@@ -126,19 +129,38 @@ impl Lease {
         self.role.url(&self.user, &self.password, ca_file)
     }
 
+    /// Makes [`Self::keep_renewed`] maintain the file at `path`, to which the caller has just written the role's CA
+    /// certificates.
+    pub fn maintain_ca_file(&mut self, path: PathBuf) {
+        self.ca_file = self.role.verification.clone().map(|written| CaFile { path, written });
+    }
+
+    fn update_ca_file(&mut self) -> Result<(), Error> {
+        let file = self.ca_file.as_mut().zip(self.role.verification.as_ref());
+        file.map_or(Ok(()), |(file, verification)| file.update(verification))
+    }
+
     /// Keeps the lease alive by renewing it after half of each TTL, and checks with the nodes at least every
     /// `check_interval` that access is still allowed. Returns only when the lease cannot continue, with the reason. The
     /// caller must then revoke it.
     pub async fn keep_renewed(&mut self, rights: Rights, check_interval: Duration, log: impl Fn(&str)) -> Error {
         let mut checks = Renewal::new(rights, Schedule::every(check_interval));
         let (mut last_attempt, mut delay) = (Moment::now(), FIRST_RENEWAL_DELAY);
-        let mut has_failed = false;
+        let (mut last_renewal, mut ttl) = (last_attempt, Duration::from_secs(self.role.for_s));
+        let (mut has_failed, mut has_stale_file) = (false, false);
         loop {
             checks.set_pause(with_jitter(check_interval).min(delay.saturating_sub(last_attempt.age())));
-            // After any other failure, the gateway decides how long the previous voucher counts.
-            if let Outcome::Denied(denial) = checks.next(self.refresh_voucher()).await {
-                return denial;
+            let has_new_voucher = match checks.next(self.refresh_voucher()).await {
+                Outcome::Renewed(()) => true,
+                Outcome::Denied(denial) => return denial,
+                // The gateway decides how long the previous voucher counts.
+                Outcome::Failed(_) | Outcome::Lapsed(_) => false,
+            };
+            let file_result = self.update_ca_file();
+            if let (Err(error), false) = (&file_result, has_stale_file) {
+                log(&format!("warning: {}", error_line(error)));
             }
+            has_stale_file = file_result.is_err();
             if last_attempt.age() < delay {
                 continue;
             }
@@ -146,6 +168,11 @@ impl Lease {
             let role = self.role();
             match &result {
                 Err(error) if error.code == Code::LeaseOver => return error.clone(),
+                // A gateway rejects an old voucher before it looks at the account, which it has locked by now.
+                Err(error) if !has_new_voucher && error.code != Code::NoGateway && last_renewal.age() > ttl => {
+                    let expiry = Error::new(Code::LeaseOver, "the lease could not be renewed within its TTL");
+                    return expiry.because(error_line(error)).next("get a new one");
+                }
                 Err(error) if !has_failed => log(&format!(
                     "warning: cannot renew the lease of {role} yet: {}",
                     error_line(error)
@@ -155,6 +182,9 @@ impl Lease {
             }
             has_failed = result.is_err();
             last_attempt = Moment::now();
+            if let Ok(new_ttl) = result {
+                (last_renewal, ttl) = (last_attempt, new_ttl);
+            }
             delay = with_jitter(RETRY_PAUSE.max(result.unwrap_or_default() / 2));
         }
     }
@@ -225,7 +255,11 @@ async fn read_role_with_voucher(client: &Client, lease_id: &LeaseId, purpose: &s
             )),
             _ => error,
         })?;
-    Ok((parse_record(&path, &opened)?, voucher))
+    let mut record: Role = parse_record(&path, &opened)?;
+    if let Some(verification) = &mut record.verification {
+        follow_cluster_ca(client, verification).await?;
+    }
+    Ok((record, voucher))
 }
 
 /// Shortens a duration by a random amount, so that programs that started together drift apart.

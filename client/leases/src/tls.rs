@@ -1,6 +1,17 @@
 //! The CA certificates with which a program verifies the database of its lease.
 
-use symbolon_client::{Code, Error};
+use std::fs::{File, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use symbolon_client::{Client, Code, Error};
+use symbolon_http::server_verifier::ClusterIssuer;
+use symbolon_wire::x509::Issuer;
+use tempfile::NamedTempFile;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
 use crate::roles::{Role, RoleName, Verification};
 
@@ -28,6 +39,69 @@ pub fn certificates_for(verification: &Verification) -> Result<String, Error> {
     Ok(pem)
 }
 
+/// Replaces the roots of the cluster's own CA in `verification` with those that it has now. A role stores the roots from
+/// the day on which it was added, and their keys may have been replaced or leaked since.
+pub(crate) async fn follow_cluster_ca(client: &Client, verification: &mut Verification) -> Result<(), Error> {
+    let pem = verification.ca.as_deref().unwrap_or_default();
+    let stored = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let mut stored = stored.map_err(|error| Error::new(Code::Local, format!("a role's CA is damaged: {error}")))?;
+    if stored.iter().all(|root| ClusterIssuer::of(root).is_none()) {
+        return Ok(());
+    }
+    let authority = client.ca().await?.authority.unwrap_or_default();
+    let published = authority.keys.iter().filter(|key| key.published_ms != 0);
+    let current: Vec<Issuer<'_>> = published.filter_map(Issuer::of).collect();
+    let is_own = |issuer: ClusterIssuer| {
+        current.iter().any(|key| key.name() == issuer.name)
+            || authority.destroyed_issuers.iter().any(|name| *name == issuer.name)
+    };
+    let stored_count = stored.len();
+    stored.retain(|root| !ClusterIssuer::of(root).is_some_and(is_own));
+    if stored.len() < stored_count {
+        stored.extend(current.iter().map(|key| key.root_certificate().into()));
+        verification.ca = Some(to_pem(stored.iter().map(AsRef::as_ref))?);
+    }
+    Ok(())
+}
+
+/// Creates a temporary file with these certificates in `directory`.
+pub fn write_temporary(directory: &Path, pem: &str) -> io::Result<NamedTempFile> {
+    // The certificates are public, and a forked worker may run as another user.
+    let mut file = tempfile::Builder::new()
+        .prefix("symbolon-ca-")
+        .suffix(".pem")
+        .permissions(Permissions::from_mode(0o644))
+        .tempfile_in(directory)?;
+    file.write_all(pem.as_bytes()).map(|()| file)
+}
+
+/// The file from which a program reads the CA certificates of its lease.
+#[derive(Debug)]
+pub(crate) struct CaFile {
+    pub(crate) path: PathBuf,
+    /// The settings from which it was last written.
+    pub(crate) written: Verification,
+}
+
+impl CaFile {
+    /// Writes the file again if `verification` has changed or the file is gone. Otherwise it only gets a new date, so
+    /// that the cleaning of old temporary files spares it.
+    pub(crate) fn update(&mut self, verification: &Verification) -> Result<(), Error> {
+        let touch = || File::open(&self.path)?.set_modified(SystemTime::now());
+        if self.written == *verification && touch().is_ok() {
+            return Ok(());
+        }
+        let file = write_temporary(
+            self.path.parent().unwrap_or(&self.path),
+            &certificates_for(verification)?,
+        );
+        file.and_then(|file| Ok(file.persist(&self.path)?))
+            .map_err(|error| Error::new(Code::Local, format!("cannot write {}: {error}", self.path.display())))?;
+        self.written = verification.clone();
+        Ok(())
+    }
+}
+
 /// Returns a warning if programs that lease this database role will not verify the database's TLS certificate. That is
 /// the case for roles that an earlier version of Symbolon added.
 pub fn unverified_warning(name: &RoleName, role: &Role) -> Option<String> {
@@ -38,4 +112,27 @@ pub fn unverified_warning(name: &RoleName, role: &Role) -> Option<String> {
             role.like, role.for_s
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ca_file_follows_its_role_and_returns_after_it_was_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let trusting = |pem: &str| Verification {
+            only_ca: true,
+            ca: Some(pem.to_owned()),
+        };
+        let mut file = CaFile {
+            path: directory.path().join("ca.pem"),
+            written: trusting("first"),
+        };
+        for pem in ["first", "second"] {
+            file.update(&trusting(pem)).unwrap();
+            assert_eq!(std::fs::read_to_string(&file.path).unwrap(), pem);
+        }
+        assert_eq!(directory.path().read_dir().unwrap().count(), 1);
+    }
 }

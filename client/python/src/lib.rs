@@ -25,6 +25,10 @@ impl Value {
         self.0.expose()
     }
 
+    fn with_redis_query(&self, query: &str) -> Self {
+        Self(self.0.with_redis_query(query))
+    }
+
     fn with_scheme(&self, scheme: &str) -> PyResult<Self> {
         self.0.with_scheme(scheme).map(Self).map_err(failure)
     }

@@ -5,6 +5,7 @@ import logging
 import os
 import weakref
 from typing import Any
+from urllib.parse import urlencode
 
 from . import _native
 from ._calls import Call, checked, inherited, log_notices_between_calls, run, run_async, scope
@@ -96,6 +97,10 @@ class _LeaseBase:
     def url(self, scheme: str | None = None) -> Secret:
         """Returns the credentials and the address as a URL. SQLAlchemy needs a scheme such as `postgresql+psycopg`."""
         value = self._url if scheme is None else checked(self._url.with_scheme, text("scheme", scheme))
+        if self.ca_file is not None:
+            # Only Python's clients for Redis know these parameters. Without them, Celery verifies nothing.
+            options = {"ssl_cert_reqs": "required", "ssl_check_hostname": "true", "ssl_ca_certs": self.ca_file}
+            value = value.with_redis_query(urlencode(options))
         return Secret(f"leases/{self.role}#url", None, value)
 
     @property

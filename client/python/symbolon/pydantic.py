@@ -2,10 +2,17 @@
 
 import logging
 import os
+import re
 from typing import Any, ClassVar
 
 from pydantic.fields import FieldInfo
-from pydantic_settings import BaseSettings, EnvSettingsSource, PydanticBaseSettingsSource, SettingsConfigDict
+from pydantic_settings import (
+    BaseSettings,
+    DotEnvSettingsSource,
+    EnvSettingsSource,
+    PydanticBaseSettingsSource,
+    SettingsConfigDict,
+)
 
 import symbolon
 
@@ -14,15 +21,29 @@ from ._calls import run
 from ._client import _default_session
 
 
+def _is_whole_reference(value: object) -> bool:
+    """Returns whether `value` is a reference with nothing after it, unlike what `${KEY}:` expands to."""
+    return isinstance(value, str) and re.fullmatch(r"symbolon:(?!//)[\w./-]+(#.+)?", value) is not None
+
+
+def _content(secret: symbolon.Secret) -> Any:
+    """Returns a secret's text, or its bytes if it is binary. pydantic then decides whether the field takes those."""
+    value = secret.expose_bytes()
+    try:
+        return value.decode()
+    except UnicodeDecodeError:
+        return value
+
+
 def _resolve(values: dict[str, Any], references: list[Any], client: symbolon.Client | None) -> dict[str, Any]:
     """Returns `values`, in which each `symbolon:PATH` is replaced with that secret.
 
     A value may also contain one of the `references`, because python-dotenv has expanded `${NAME}`.
     """
     texts = {name: value for name, value in values.items() if isinstance(value, str) and "symbolon:" in value}
-    derived = [text for text in texts.values() if not _requests.is_reference(text)]
+    derived = [text for text in texts.values() if not _is_whole_reference(text)]
     used = {reference for reference in references if any(reference in text for text in derived)}
-    if not used and len(derived) == len(texts):
+    if not used and not any(map(_requests.is_reference, texts.values())):
         return values
     call = _requests.resolve(texts | {reference: reference for reference in used}, "", None, fills_derived=True)
     secrets = run(client._session if client else _default_session(), call)
@@ -45,8 +66,10 @@ class _References(PydanticBaseSettingsSource):
     def __call__(self) -> dict[str, Any]:
         source, variables = self._source, self._source.env_vars
         names = _missing_names(source, self.current_state)
-        needed = {name: value for name, value in variables.items() if _is_needed(source, name, names)}
-        references = list(filter(_requests.is_reference, [*variables.values(), *os.environ.values()]))
+        # With this option, every variable of a .env file becomes a field.
+        takes_all = isinstance(source, DotEnvSettingsSource) and self.config.get("extra") == "allow"
+        needed = {name: value for name, value in variables.items() if takes_all or _is_needed(source, name, names)}
+        references = list(filter(_is_whole_reference, [*variables.values(), *os.environ.values()]))
         source.env_vars = dict(variables) | _resolve(needed, references, self._client)
         try:
             return source()
@@ -91,7 +114,7 @@ class Source(EnvSettingsSource):
         self._warn_about_similar_names(names, paths)
         paths = {name: path for name, path in paths.items() if _is_needed(self, name, names)}
         secrets = client.get_many(paths.values(), skip_missing=True)
-        self.env_vars = {name: secrets[path].expose() for name, path in paths.items() if path in secrets}
+        self.env_vars = {name: _content(secrets[path]) for name, path in paths.items() if path in secrets}
         try:
             return super().__call__()
         finally:

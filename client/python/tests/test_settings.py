@@ -1,6 +1,7 @@
 """Identities that change or come as text, and variables that refer to secrets."""
 
 import base64
+import itertools
 import os
 import traceback
 import unittest
@@ -143,3 +144,36 @@ class References(unittest.TestCase):
 
         with self.assertLogs("symbolon"):
             self.assertEqual(Shop().model_dump(), {"api_key": KEY, "password": "hunter2", "removed": "default"})
+
+    def test_pydantic_resolves_extra_fields_and_built_values_and_takes_binary_secrets(self):
+        symbolon.put("py/binary/blob", b"\xff\x01")
+        self.file.write_text("OTHER=symbolon:prod/stripe/key\nLOGIN=${OTHER}:")
+
+        class Shop(Settings, folder="py/binary", env_file=self.file, extra="allow"):
+            blob: bytes
+            login: str
+
+        self.assertEqual(Shop().model_dump(), {"blob": b"\xff\x01", "login": f"{KEY}:", "other": KEY})
+
+    def test_a_reference_as_a_default_is_not_taken_for_a_value(self):
+        self.file.write_text("UNSET=${UNSET:-symbolon:prod/stripe/key}")
+        self.assertRaises(symbolon.UsageError, symbolon.load_env_file, self.file)
+
+
+class Suspensions(unittest.TestCase):
+    def test_a_secret_that_a_suspension_hides_in_a_folder_is_not_missed_silently(self):
+        agent = new_agent("--read py/hidden/")
+        client = symbolon.Client(identity=WORK / agent)
+        symbolon.put("py/hidden/a", "1")
+        with client.watch("py/hidden/") as changes:
+            shell(f"symbolon agent suspend {agent} py/hidden/a")
+            symbolon.put("py/hidden/a", "2")
+            symbolon.put("py/hidden/b", "2")
+            self.assertEqual(next(changes).path, "py/hidden/b")
+            with self.assertLogs("symbolon") as logs:
+                self.assertEqual(client.variables("py/hidden"), {"B": "py/hidden/b"})
+            self.assertIn("py/hidden/a", str(logs.output))
+            shell(f"symbolon agent resume {agent}")
+            symbolon.put("py/hidden/b", "3")
+            with self.assertRaisesRegex(symbolon.Conflict, "suspended"):
+                list(itertools.islice(changes, 2))

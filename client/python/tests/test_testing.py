@@ -56,6 +56,10 @@ class RealCluster(unittest.TestCase):
         self.assertRaises(symbolon.NotFound, symbolon.set_metadata, "py/contract/missing", {"a": "b"})
         self.assertRaises(symbolon.NotFound, symbolon.lease, "main/missing")
         self.assertRaises(symbolon.UsageError, symbolon.put, "py/contract/large", bytes(2**20 + 1))
+        self.assertRaises(symbolon.UsageError, symbolon.put, "py/contract/eternal", "value", ttl=1e15)
+        self.assertRaises(symbolon.UsageError, symbolon.get, "py/contract/missing", purpose="x" * 300)
+        self.assertRaises(symbolon.UsageError, symbolon.get, "py/contract/missing", version=0)
+        self.assertRaises(symbolon.UsageError, symbolon.watch, "")
 
 
 class Fake(RealCluster):

@@ -188,7 +188,9 @@ impl Client {
     /// Returns the path of each secret in `folder`, by the name that `symbolon run --env-from` gives its variable.
     pub async fn variables(&self, folder: &str) -> Result<BTreeMap<String, String>, Error> {
         let folder = &parse_path(folder.trim_end_matches('/')).map_err(explain)?;
-        let list = |connection: Arc<Connection>| async move { folder::variables(&connection.cluster, folder).await };
+        let list = |connection: Arc<Connection>| async move {
+            folder::variables(&connection.cluster, folder, |warning| (self.setup().on_notice)(warning)).await
+        };
         let variables = self.call(&Access::default(), list).await?;
         Ok(variables
             .into_iter()

@@ -1,8 +1,5 @@
 //! A temporary database account that renews itself in the background.
 
-use std::fs::Permissions;
-use std::io::Write as _;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +7,7 @@ use std::time::Duration;
 use symbolon_client::{Code, Error, Rights};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_leases::roles::{Role, RoleName};
-use symbolon_leases::tls::{certificates_for, unverified_warning};
+use symbolon_leases::tls::{certificates_for, unverified_warning, write_temporary};
 use symbolon_settings::errors::local;
 use symbolon_values::parts::extract_part;
 use tempfile::NamedTempFile;
@@ -61,7 +58,7 @@ impl Lease {
         on_notice: NoticeHandler,
     ) -> Result<Self, Error> {
         let rights = connection.cluster.rights().await;
-        let account = symbolon_leases::lease::Lease::acquire(&connection.cluster, role, purpose).await?;
+        let mut account = symbolon_leases::lease::Lease::acquire(&connection.cluster, role, purpose).await?;
         let record = account.record();
         for warning in account.warnings().iter().chain(&unverified_warning(role, record)) {
             on_notice(warning);
@@ -88,6 +85,9 @@ impl Lease {
             stop,
             ending,
         };
+        if let Some(path) = lease.ca_file() {
+            account.maintain_ca_file(path.to_owned());
+        }
         tokio::spawn(async move {
             maintain(account, rights, stopped, report, on_notice).await;
             drop(connection);
@@ -166,14 +166,7 @@ fn write_ca_file(role: &Role) -> Result<Option<Arc<NamedTempFile>>, Error> {
     let Some(verification) = &role.verification else {
         return Ok(None);
     };
-    let pem = certificates_for(verification)?;
-    // The certificates are public, and a forked worker may run as another user.
-    let file = tempfile::Builder::new()
-        .prefix("symbolon-ca-")
-        .suffix(".pem")
-        .permissions(Permissions::from_mode(0o644))
-        .tempfile();
-    let file = file.and_then(|mut file| file.write_all(pem.as_bytes()).map(|()| file));
+    let file = write_temporary(&std::env::temp_dir(), &certificates_for(verification)?);
     let file = file.map_err(|error| {
         local(format!("cannot write the database's CA certificates: {error}"))
             .next("set TMPDIR to a writable directory")
@@ -224,9 +217,18 @@ pub(crate) fn with_scheme(url: &SecretBytes, scheme: &str) -> Result<SecretBytes
         return Err(Error::new(Code::Usage, "that is not the scheme of a URL").next("write it like postgresql+psycopg"));
     };
     let (address, query) = rest.split_at(rest.find('?').unwrap_or(rest.len()));
-    let query = match scheme.rsplit('+').next() {
+    let parameter = |name: &str| {
+        query
+            .split('&')
+            .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+    };
+    let query = match (scheme.rsplit('+').next(), parameter("ssl-ca")) {
         // SQLAlchemy passes parameters to asyncpg as keywords, and asyncpg has none for a CA file.
-        Some("asyncpg") => query.split('&').next().unwrap_or_default().replace("sslmode=", "ssl="),
+        (Some("asyncpg"), _) => query.split('&').next().unwrap_or_default().replace("sslmode=", "ssl="),
+        // PyMySQL verifies the certificate and the host as soon as it has a CA file.
+        (Some("pymysql"), Some(file)) => format!("?ssl_ca={file}"),
+        (Some("mysqldb"), Some(file)) => format!("?ssl_ca={file}&ssl_mode=VERIFY_IDENTITY"),
+        (Some("mysqlconnector"), Some(file)) => format!("?ssl_ca={file}&ssl_verify_cert=true&ssl_verify_identity=true"),
         _ => query.to_owned(),
     };
     Ok(SecretBytes::from_vec(
@@ -252,5 +254,12 @@ mod tests {
                 .ends_with("?sslmode=verify-full&sslrootcert=/ca.pem")
         );
         assert_eq!(convert("http://other.example/?").unwrap_err().code, Code::Usage);
+
+        let url =
+            SecretBytes::copy_from(b"mysql://u:p@db:3306/shop?ssl-mode=VERIFY_IDENTITY&ssl-ca=/ca.pem&ssl=%7B%7D");
+        assert_eq!(
+            with_scheme(&url, "mysql+pymysql").unwrap().expose(),
+            b"mysql+pymysql://u:p@db:3306/shop?ssl_ca=/ca.pem"
+        );
     }
 }

@@ -4,9 +4,11 @@
 
 mod requests;
 mod restores;
+mod suspensions;
 mod tally;
 
 use self::restores::RestoreReports;
+use self::suspensions::WithheldReports;
 use crate::client::{Client, Inner};
 use crate::error::Error;
 use crate::failure_summary::{AttemptSummary, as_request_rejection, error_from_failures};
@@ -59,6 +61,7 @@ pub struct Watch {
     operation: String,
     tally: Tally,
     restores: RestoreReports,
+    withheld: WithheldReports,
     nodes: Vec<NodeWatchState>,
     polls: JoinSet<WatchResponse>,
     /// Whether the next requests ask for an immediate answer, even without changes.
@@ -131,6 +134,7 @@ impl Watch {
             tally: Tally::new(inner.nodes.iter().map(|node| node.index), inner.threshold(), position),
             nodes: inner.nodes.iter().map(initial_state).collect(),
             restores,
+            withheld: WithheldReports::default(),
             inner,
             target,
             operation,
@@ -153,8 +157,9 @@ impl Watch {
     /// is dropped.
     ///
     /// # Errors
-    /// [`Code::TooFarBehind`] if t nodes do not reach back to the position, or were restored: start a new watch, and
-    /// read everything again. [`Code::Denied`] or [`Code::UnknownKey`] once access is revoked.
+    /// [`Code::TooFarBehind`] if t nodes do not reach back to the position or were restored, or after a suspension
+    /// that has hidden changes: start a new watch, and read everything again.
+    /// [`Code::Denied`] or [`Code::UnknownKey`] once access is revoked.
     /// [`Code::Overloaded`] if too many watches wait. [`Code::NoQuorum`] or [`Code::NotFresh`] if t nodes have not
     /// agreed on anything for [`WATCH_STALLED_AFTER`]; another call continues the watch.
     pub async fn next(&mut self) -> Result<Change, Error> {
@@ -165,7 +170,7 @@ impl Watch {
         loop {
             self.last_waited_at = Instant::now();
             self.follow_roster();
-            self.check_not_restored()?;
+            self.check_no_gap()?;
             if let Some(change) = self.next_agreed_change() {
                 return Ok(change.into());
             }
@@ -197,7 +202,10 @@ impl Watch {
         let newest = Arc::clone(self.inner.latest());
         if !Arc::ptr_eq(&newest, &self.inner) {
             let progress = (self.position(), self.restores.clone());
-            *self = Self::new(newest, self.target.clone(), self.operation.clone(), progress);
+            *self = Self {
+                withheld: self.withheld.clone(),
+                ..Self::new(newest, self.target.clone(), self.operation.clone(), progress)
+            };
         }
     }
 
@@ -226,13 +234,17 @@ impl Watch {
         None
     }
 
-    /// Fails if so many nodes were restored that the position belongs to a lost history.
-    fn check_not_restored(&self) -> Result<(), Error> {
+    /// Fails if the position belongs to a history that a restore has lost, or if a suspension has hidden changes.
+    fn check_no_gap(&self) -> Result<(), Error> {
         let has_stalled = self.advanced_at.elapsed() >= WATCH_STALLED_AFTER;
-        if self.restores.count(has_stalled) < self.inner.refusal_threshold() {
+        let reason = if self.restores.count(has_stalled) >= self.inner.refusal_threshold() {
+            "the cluster was restored from backups"
+        } else if self.withheld.count() >= self.inner.refusal_threshold() {
+            "secrets have changed while you were suspended from them"
+        } else {
             return Ok(());
-        }
-        let message = format!("cannot {}: the cluster was restored from backups", self.operation);
+        };
+        let message = format!("cannot {}: {reason}", self.operation);
         Err(Error::new(Code::TooFarBehind, message).next("start a new watch, and then read everything again"))
     }
 
@@ -381,6 +393,7 @@ impl Watch {
         let failure = match reply {
             Ok(reply) => {
                 self.restores.record(node, after, &reply);
+                self.withheld.record(node, &reply);
                 // A node that answers immediately without changes must not be asked in a loop.
                 if was_long_poll && reply.changes.is_empty() && now < since + WATCH_REST {
                     state.paused_until = now + WATCH_REST;

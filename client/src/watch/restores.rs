@@ -61,9 +61,9 @@ mod tests {
             (3, 30, 900, [2, 2]),
         ] {
             let reply = v1::WatchReply {
-                changes: Vec::new(),
                 upto,
                 restored_ms,
+                ..v1::WatchReply::default()
             };
             reports.record(node, 10, &reply);
             assert_eq!([reports.count(false), reports.count(true)], counts);

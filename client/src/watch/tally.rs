@@ -228,7 +228,7 @@ mod tests {
                 v1::WatchReply {
                     changes,
                     upto,
-                    restored_ms: 0,
+                    ..v1::WatchReply::default()
                 },
             )
             .unwrap();
@@ -323,7 +323,7 @@ mod tests {
                 v1::WatchReply {
                     changes: vec![change(12, 1), change(31, 2)],
                     upto: 31,
-                    restored_ms: 0,
+                    ..v1::WatchReply::default()
                 },
             )
             .unwrap();
@@ -360,7 +360,7 @@ mod tests {
                 v1::WatchReply {
                     changes,
                     upto: 15,
-                    restored_ms: 0,
+                    ..v1::WatchReply::default()
                 },
             );
             assert_eq!(result, Err(Misdeed::NotAnAnswer));

@@ -415,7 +415,7 @@ impl FakeNode {
         let mut reply = v1::WatchReply {
             changes: if watch.now { Vec::new() } else { changes.collect() },
             upto,
-            restored_ms: 0,
+            ..v1::WatchReply::default()
         };
         if let Some(change) = behaviour.change_watch_reply.as_ref().filter(|_| !watch.now) {
             change(&mut reply);
@@ -497,6 +497,7 @@ impl FakeNode {
                     .map(|name| v1::ListEntry { name, folder: false })
                     .collect();
                 Answer::List(v1::ListReply {
+                    withheld: Vec::new(),
                     entries,
                     more: false,
                     state_index: upto,

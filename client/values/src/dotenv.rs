@@ -253,7 +253,7 @@ fn parse_quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizin
 
 /// Returns `text` with each `${NAME}` replaced by that variable's value. `above` holds the variables from the earlier
 /// lines of the file.
-fn expand_references(text: &str, above: &[Variable]) -> Zeroizing<String> {
+pub(crate) fn expand_references(text: &str, above: &[Variable]) -> Zeroizing<String> {
     let mut value = Zeroizing::new(String::with_capacity(expanded_length_max(text, above)));
     let mut rest = text;
     while let Some((before, from)) = rest.find('$').and_then(|at| rest.split_at_checked(at)) {

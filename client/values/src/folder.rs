@@ -8,9 +8,15 @@ use symbolon_wire::path::Path;
 
 use crate::names::variable;
 
-/// Lists the secrets in a folder, keyed by the name of the environment variable that each one sets.
-pub async fn variables(client: &Client, folder: &Path) -> Result<BTreeMap<String, Path>, Error> {
-    let entries = client.list_all(folder.as_str()).await?;
+/// Lists the secrets in a folder, keyed by the name of the environment variable that each one sets. `warn` gets a
+/// message for each secret that a suspension hides.
+pub async fn variables(client: &Client, folder: &Path, warn: impl Fn(&str)) -> Result<BTreeMap<String, Path>, Error> {
+    let (entries, withheld) = client.list_with_withheld(folder.as_str()).await?;
+    for name in withheld {
+        warn(&format!(
+            "{folder}/{name} is skipped, because you are suspended from it"
+        ));
+    }
     let names = entries
         .iter()
         .filter(|entry| !entry.folder)

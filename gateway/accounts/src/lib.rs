@@ -133,6 +133,10 @@ impl AccountError {
                 format!("the certificate of {address} is for a different host name"),
                 "give the server one with this name (openssl req -addext subjectAltName=DNS:HOST), or use its own name in the address",
             ),
+            false if reason.to_lowercase().contains("revoked") => (
+                format!("the certificate of {address} is revoked"),
+                "find out why (symbolon cert list), and give the server a new one",
+            ),
             false => (
                 format!("the certificate of {address} is not trusted here"),
                 "set SSL_CERT_FILE to the file of its certificate authority",

@@ -1,53 +1,51 @@
-//! The TLS settings with which PostgreSQL and Redis servers are verified.
+//! The TLS settings with which database servers are verified.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
-use tokio_rustls::rustls::client::WebPkiServerVerifier;
-use tokio_rustls::rustls::pki_types::CertificateRevocationListDer;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use symbolon_http::maintained_directory;
+use symbolon_http::server_verifier::{ClusterTrust, ServerVerifier};
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-/// Returns settings that trust this machine's CAs. If `SSL_CERT_FILE` names a file that `symbolon cert` maintains, they
-/// also check the revocation lists beside it.
+/// Returns settings that trust this machine's CAs, and check revocations if [`revocation_config`] can.
 pub(crate) fn client_config() -> Result<ClientConfig, String> {
-    let mut config = symbolon_http::tls_client_config()?;
-    let Some(path) = std::env::var_os("SSL_CERT_FILE").and_then(|roots| crls_beside(roots.as_ref())) else {
-        return Ok(config);
+    revocation_config()?.map_or_else(symbolon_http::tls_client_config, Ok)
+}
+
+/// Returns settings that check revocation lists, if `SSL_CERT_FILE` names a file that `symbolon cert` maintains.
+pub(crate) fn revocation_config() -> Result<Option<ClientConfig>, String> {
+    let directory = std::env::var_os("SSL_CERT_FILE").and_then(|roots| maintained_directory(roots.as_ref()));
+    directory
+        .map(|directory| config_from(&directory.join("current")))
+        .transpose()
+}
+
+fn config_from(files: &Path) -> Result<ClientConfig, String> {
+    // The link is resolved once, so that the roots and the lists belong together.
+    let files = files
+        .canonicalize()
+        .map_err(|error| format!("{}: {error}", files.display()))?;
+    let trust = ClusterTrust {
+        roots: read_all::<CertificateDer<'_>>(&files.join("ca.crt"))?,
+        crls: read_all::<CertificateRevocationListDer<'_>>(&files.join("ca.crl"))?,
+        destroyed_issuers: Vec::new(),
     };
-    let crls = CertificateRevocationListDer::pem_file_iter(&path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let crls = crls.ok().filter(|crls| !crls.is_empty());
-    let crls = crls.ok_or_else(|| format!("{} has no readable revocation list", path.display()))?;
+    let mut config = symbolon_http::tls_client_config()?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(symbolon_http::trusted_certificates());
-    // There are lists only for the cluster's CA.
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(config.crypto_provider()))
-        .with_crls(crls)
-        .allow_unknown_revocation_status()
-        .build()
-        .map_err(|error| format!("{}: {error}", path.display()))?;
-    config.dangerous().set_certificate_verifier(verifier);
+    let verifier = ServerVerifier::new(&trust, roots, config.crypto_provider());
+    let verifier = verifier.map_err(|error| format!("{}: {error}", files.display()))?;
+    config.dangerous().set_certificate_verifier(Arc::new(verifier));
     Ok(config)
 }
 
-/// Returns the file with the revocation lists for `roots`, if `symbolon cert` wrote those.
-fn crls_beside(roots: &Path) -> Option<PathBuf> {
-    let roots = roots.canonicalize().ok()?;
-    let is_maintained = roots.ends_with("ca.crt") && roots.with_file_name("state.json").exists();
-    is_maintained.then(|| roots.with_file_name("ca.crl"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_roots_that_symbolon_cert_wrote_have_lists() {
-        let directory = tempfile::tempdir().unwrap();
-        let roots = directory.path().join("ca.crt");
-        std::fs::write(&roots, "").unwrap();
-        assert_eq!(crls_beside(&roots), None);
-        std::fs::write(roots.with_file_name("state.json"), "").unwrap();
-        assert!(crls_beside(&roots).unwrap().ends_with("ca.crl"));
+/// Returns the DER of each block in a PEM file, which must have at least one.
+fn read_all<T: PemObject + AsRef<[u8]>>(path: &Path) -> Result<Vec<Vec<u8>>, String> {
+    let blocks = T::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<T>, _>>);
+    match blocks.map_err(|error| format!("{}: {error}", path.display()))? {
+        blocks if blocks.is_empty() => Err(format!("{} is empty or damaged", path.display())),
+        blocks => Ok(blocks.iter().map(|block| block.as_ref().to_vec()).collect()),
     }
 }

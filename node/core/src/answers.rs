@@ -146,17 +146,25 @@ impl RequestContext<'_> {
         let access = (Action::List, Some(request.path.as_str()), true);
         let listing = self.answer_if_still_allowed(access, |context, caller| {
             let mut after = request.after.clone();
-            let mut entries = Vec::new();
+            let (mut entries, mut withheld) = (Vec::new(), Vec::new());
+            let names_withheld = query::feature_level(context.view)? >= levels::WITHHELD_SECRETS;
+            let requester = self.asker();
             // Reads pages of existing children and filters them by permission, until the answer is full.
             loop {
                 let children = query::children(context.view, caller.subject.tenant, &request.path, &after, limit + 1)?;
                 let last = children.page.last().map(|child| child.name.clone());
-                for child in children.page {
-                    if self.is_visible(context, caller, &request.path, &child) {
-                        entries.push(v1::ListEntry {
-                            name: child.name,
-                            folder: child.folder,
-                        });
+                for Child { name, folder, .. } in children.page {
+                    let path = match request.path.as_str() {
+                        "" => name.clone(),
+                        parent => format!("{parent}/{name}"),
+                    };
+                    if gate::is_allowed_at(context, &requester, caller, Action::List, &path, folder) {
+                        entries.push(v1::ListEntry { name, folder });
+                    } else if names_withheld
+                        && !folder
+                        && gate::is_withheld_at(context, &requester, caller, Action::List, &path)
+                    {
+                        withheld.push(name);
                     }
                 }
                 match last {
@@ -164,25 +172,14 @@ impl RequestContext<'_> {
                     _ => break,
                 }
             }
-            let more = truncate_listing(&mut entries, limit);
-            Ok((entries, more, context.state_index))
+            Ok(v1::ListReply {
+                more: truncate_listing(&mut entries, limit),
+                entries,
+                state_index: context.state_index,
+                withheld,
+            })
         });
-        let (entries, more, state_index) = listing.await?;
-        Ok(response::Result::List(v1::ListReply {
-            entries,
-            more,
-            state_index,
-        }))
-    }
-
-    /// Returns whether the caller may see `child` in a listing of `folder`.
-    fn is_visible(&self, context: &DecisionContext<'_>, caller: &Caller, folder: &str, child: &Child) -> bool {
-        let path = if folder.is_empty() {
-            child.name.clone()
-        } else {
-            format!("{folder}/{}", child.name)
-        };
-        gate::is_allowed_at(context, &self.asker(), caller, Action::List, &path, child.folder)
+        Ok(response::Result::List(listing.await?))
     }
 
     /// Returns a secret's versions and metadata.

@@ -63,17 +63,19 @@ struct WatchEvaluation {
 }
 
 impl WatchEvaluation {
-    /// Returns whether there is a reason to respond immediately: a denial, an error or a change.
+    /// Returns whether there is a reason to respond immediately: a denial, an error or a change. A withheld change is
+    /// none unless it fills the page, so that a suspended client does not learn when it happened.
     fn should_respond(&self) -> bool {
         self.ruling.is_refusal()
-            || self
-                .watch_result
-                .as_ref()
-                .map_or(true, |reply| !reply.changes.is_empty())
+            || self.watch_result.as_ref().map_or(true, |reply| {
+                !reply.changes.is_empty() || reply.withheld && self.truncated
+            })
     }
 
+    /// Returns the log index up to which the response has nothing to say.
     fn upto(&self) -> Option<u64> {
-        self.watch_result.as_ref().ok().map(|reply| reply.upto)
+        let reply = self.watch_result.as_ref().ok();
+        reply.filter(|reply| !reply.withheld).map(|reply| reply.upto)
     }
 }
 
@@ -152,9 +154,18 @@ impl RequestContext<'_> {
                 true => (Ok(empty_reply(context.state_index)), false),
                 false => self.visible_changes(context, ruling.allowed_caller(), target, after)?,
             };
+            let suspensions = ruling
+                .allowed_caller()
+                .map_or(&[][..], |caller| &caller.subject.suspensions);
+            let partly_suspended = suspensions
+                .iter()
+                .any(|suspension| suspension.lasts(context.log_time_ms) && target.covers(&suspension.path));
             Ok(WatchEvaluation {
                 ruling,
-                watch_result,
+                watch_result: watch_result.map(|reply| v1::WatchReply {
+                    partly_suspended,
+                    ..reply
+                }),
                 truncated,
                 sensitive,
             })
@@ -204,9 +215,11 @@ impl RequestContext<'_> {
         let requester = self.asker();
         let is_visible =
             |path: &str| gate::is_allowed_at(context, &requester, caller, Action::ReadMetadata, path, false);
+        let is_withheld = |path: &str| gate::is_withheld_at(context, &requester, caller, Action::ReadMetadata, path);
         let changes = page.changes.iter().filter(|change| is_visible(&change.path));
         let reply = v1::WatchReply {
             changes: changes.map(|change| v1::Change::clone(change)).collect(),
+            withheld: page.changes.iter().any(|change| is_withheld(&change.path)),
             ..empty_reply(page.upto)
         };
         Ok((Ok(reply), page.is_truncated))

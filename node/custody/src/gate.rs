@@ -449,6 +449,21 @@ pub fn is_allowed_at(
         .allowed()
 }
 
+/// Returns whether only a suspension keeps `caller` from doing `action` on the secret at `path`.
+pub fn is_withheld_at(
+    context: &DecisionContext<'_>,
+    requester: &Requester<'_>,
+    caller: &Caller,
+    action: Action,
+    path: &str,
+) -> bool {
+    caller.subject.suspension(path, context.log_time_ms).is_some() && {
+        let mut resumed = caller.clone();
+        resumed.subject.suspensions.clear();
+        is_allowed_at(context, requester, &resumed, action, path, false)
+    }
+}
+
 /// Describes how far this node's clock (`clock_ms`) is from the time on which t nodes agree (`clocks_ms`). Returns
 /// `None` unless the skew is so large that the node refuses to release fragments.
 pub fn describe_clock_skew(clock_ms: u64, clocks_ms: u64) -> Option<String> {

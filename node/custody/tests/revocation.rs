@@ -7,7 +7,7 @@ use symbolon_state::testing::Author;
 use symbolon_state::{certificates, keys};
 use symbolon_wire::Code;
 use symbolon_wire::v1::{self, command_body::Payload};
-use symbolon_wire::x509::is_listed;
+use symbolon_wire::x509::{Issuer, is_listed};
 
 fn spki(author: &Author) -> Bytes {
     Bytes::copy_from_slice(author.key.verifying_key().spki())
@@ -161,13 +161,38 @@ fn a_list_is_signed_only_with_a_published_key_for_now_and_for_an_active_principa
 }
 
 #[test]
-fn a_revoked_certificate_stays_listed_until_five_minutes_after_its_end() {
+fn a_revoked_certificate_stays_listed_for_an_hour_after_its_end() {
     let mut fixture = SecretFixture::with_ca();
     let proposal = fixture.recorded_proposal(&[]);
     assert_applied(&fixture.world.submit_as_operators(revocation(&fixture, &proposal)));
-    fixture.advance_to(proposal.end_s + 299);
-    assert!(fixture.is_revoked(&proposal));
-    fixture.advance_to(proposal.end_s + 300);
+    for seconds in [300, 3_899] {
+        fixture.advance_to(proposal.end_s + seconds);
+        assert!(fixture.is_revoked(&proposal));
+    }
+    fixture.advance_to(proposal.end_s + 3_900);
     assert!(!fixture.world.has_kind(keys::REVOCATION) && !fixture.world.has_kind(keys::CERTIFICATE));
     assert_eq!(certificates::crl_revision(&fixture.world.records), Ok(2));
+}
+
+#[test]
+fn the_list_of_a_new_key_has_the_revocations_of_the_old_one_whose_name_outlasts_it() {
+    let mut fixture = SecretFixture::with_ca();
+    let proposal = fixture.recorded_proposal(&[]);
+    assert_applied(&fixture.world.submit_as_operators(revocation(&fixture, &proposal)));
+    let old_ca = fixture.ca();
+    let new_key = fixture.deal_confirmed_ca_key(1, &old_ca.trust_domain);
+    assert_applied(&fixture.set_ca_keys(&[&old_ca.signing, &new_key], &new_key));
+    let request = v1::SignCrlRequest {
+        key_id: new_key.clone(),
+        ..fixture.crl_request()
+    };
+    let crl = fixture.crl(&fixture.request(), &request).unwrap();
+    assert!(is_listed(&crl, &proposal.serial(fixture.agent.id)));
+    assert!(fixture.ca().destroyed_issuers.is_empty());
+
+    assert_applied(&fixture.set_ca_keys(&[&new_key], &new_key));
+    assert_eq!(
+        fixture.ca().destroyed_issuers,
+        [Issuer::of(&old_ca.keys[0]).unwrap().name()]
+    );
 }

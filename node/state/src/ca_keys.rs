@@ -3,12 +3,12 @@
 
 use crate::access::Subject;
 use crate::commands::{ApplyError, LogPosition, Refusal, Success};
-use crate::keys;
 use crate::machine::Machine;
 use crate::signing_keys::{KeyChoice, store_dealt_key, threshold_key};
 use crate::view::{Fault, Records, View, load};
+use crate::{keys, levels, query};
 use symbolon_wire::certificates::{
-    BadCertificate, CA_MODULUS_BYTES, LIFETIMES_S, USAGE_CERTIFICATES, check_trust_domain,
+    BadCertificate, CA_MODULUS_BYTES, DESTROYED_ISSUERS_MAX, LIFETIMES_S, USAGE_CERTIFICATES, check_trust_domain,
 };
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::x509::Issuer;
@@ -94,7 +94,18 @@ pub(crate) fn set(records: &mut dyn Records, now_ms: u64, set: &v1::SetCaKeys) -
     if let Some(chain) = &set.chain {
         set_chain(&mut authority, chain)?;
     }
+    if query::feature_level(records)? >= levels::LASTING_REVOCATIONS {
+        remember_destroyed_keys(&mut authority, &choice);
+    }
     choice.apply(records, now_ms, authority)
+}
+
+/// Records the names of the keys that `choice` destroys, so that clients can tell them from the keys of other clusters.
+fn remember_destroyed_keys(authority: &mut v1::Authority, choice: &KeyChoice<'_>) {
+    let destroyed = authority.keys.iter().filter(|key| choice.destroys(key));
+    let names = &mut authority.destroyed_issuers;
+    names.extend(destroyed.filter_map(Issuer::of).map(|issuer| issuer.name().into()));
+    names.drain(..names.len().saturating_sub(DESTROYED_ISSUERS_MAX));
 }
 
 /// Stores the certificates that holders send after their own. Nodes do not parse them: a wrong chain cannot make a

@@ -9,12 +9,12 @@ use crate::commands::{ApplyError, Refusal, Success};
 use crate::machine::Effect;
 use crate::records::{CertificateCounters, RevocationRecord};
 use crate::view::{Fault, Records, View, decode, load, store};
-use crate::{keys, query};
+use crate::{keys, levels, query};
 use bytes::Bytes;
 use symbolon_crypto::sign::VerifyingKey;
 use symbolon_policy::PrincipalKind;
 use symbolon_wire::certificates::{
-    CERTIFICATES_MAX, CERTIFICATES_PER_HOLDER_MAX, EXPIRY_TOLERANCE_S, Serial, paths_for,
+    CERTIFICATES_MAX, CERTIFICATES_PER_HOLDER_MAX, EXPIRY_TOLERANCE_S, LISTED_AFTER_END_S, Serial, paths_for,
 };
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::ids::PrincipalId;
@@ -49,8 +49,12 @@ pub fn list(
 }
 
 /// Returns the entries of the revocation list of a CA key, ascending by serial number.
+///
+/// They include those of the other keys, because some verifiers read only one list, and compare only serial numbers.
 pub fn revocations(view: &(impl View + ?Sized), key_id: &[u8]) -> Result<Vec<Revocation>, Fault> {
-    let entries = view.scan(&keys::revocation(key_id, &[]), None, CERTIFICATES_MAX as usize)?;
+    let covers_all_keys = query::feature_level(view)? >= levels::LASTING_REVOCATIONS;
+    let prefix = keys::revocation(if covers_all_keys { &[] } else { key_id }, &[]);
+    let entries = view.scan(&prefix, None, CERTIFICATES_MAX as usize)?;
     let to_revocation = |(key, record): (Vec<u8>, Bytes)| {
         let serial: &Serial = key.last_chunk().ok_or(Fault::Corrupt { kind: keys::REVOCATION })?;
         Ok(Revocation {
@@ -58,7 +62,12 @@ pub fn revocations(view: &(impl View + ?Sized), key_id: &[u8]) -> Result<Vec<Rev
             time_s: decode::<RevocationRecord>(&key, record)?.revoked_ms / 1000,
         })
     };
-    entries.into_iter().map(to_revocation).collect()
+    let mut revocations = entries
+        .into_iter()
+        .map(to_revocation)
+        .collect::<Result<Vec<_>, Fault>>()?;
+    revocations.sort_by_key(|revocation| revocation.serial);
+    Ok(revocations)
 }
 
 /// Returns a number that grows with each change to a revocation list.
@@ -245,13 +254,19 @@ fn mark_revoked(records: &mut dyn Records, now_ms: u64, mut certificate: v1::Cer
     update_counters(records, holder, |counters| counters.revision += 1)
 }
 
-/// Removes the expired certificate whose record has this key, also from its revocation list.
-pub(crate) fn drop_expired(records: &mut dyn Records, record_key: &[u8]) -> Result<(), Fault> {
+/// Removes the expired certificate whose record has this key, also from the revocation lists. A revoked one waits
+/// until [`LISTED_AFTER_END_S`].
+pub(crate) fn drop_expired(records: &mut dyn Records, now_ms: u64, record_key: &[u8]) -> Result<(), Fault> {
     let certificate: v1::CertificateRecord = load(records, record_key)?.ok_or(Fault::InvariantViolated {
         rule: "a certificate is recorded until it expires",
     })?;
-    records.delete(record_key.to_vec());
     let is_revoked = certificate.revoked_ms != 0;
+    let unlist_ms = (certificate.end_s + LISTED_AFTER_END_S) * 1000;
+    if is_revoked && now_ms < unlist_ms && query::feature_level(records)? >= levels::LASTING_REVOCATIONS {
+        records.put(keys::expiry(unlist_ms, record_key), Bytes::new());
+        return Ok(());
+    }
+    records.delete(record_key.to_vec());
     if is_revoked {
         records.delete(keys::revocation(&certificate.key_id, &certificate.serial));
     }

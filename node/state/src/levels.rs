@@ -88,6 +88,13 @@ pub const SECOND_X509_PROFILE: u32 = 15;
 /// approvals for it.
 pub const AUDIENCE_BOUND_APPROVALS: u32 = 15;
 
+/// The feature level from which each revocation list has the entries of all CA keys, entries stay for an hour after
+/// their certificate's end, and the CA remembers its destroyed keys.
+pub const LASTING_REVOCATIONS: u32 = 16;
+
+/// The feature level from which a listing names the secrets that a suspension hides.
+pub const WITHHELD_SECRETS: u32 = 16;
+
 /// The feature level of a simulated future build, for tests of rolling upgrades. From this level on, a secret without
 /// its own limit keeps only its newest [`NEXT_VERSIONS_KEPT`] versions, and each write destroys the version that falls
 /// outside them.

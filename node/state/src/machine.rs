@@ -511,7 +511,7 @@ fn drop_record(records: &mut dyn Records, now_ms: u64, record: &[u8]) -> Result<
             let id = Hash::try_from(id).map_err(|_| Fault::Corrupt { kind: keys::EXPIRY })?;
             sealing_sessions::drop_session(records, now_ms, &id)
         }
-        Some((&keys::CERTIFICATE, _)) => certificates::drop_expired(records, record),
+        Some((&keys::CERTIFICATE, _)) => certificates::drop_expired(records, now_ms, record),
         _ => Err(Fault::Corrupt { kind: keys::EXPIRY }),
     }
 }

@@ -20,13 +20,10 @@ use symbolon_policy::Action;
 use symbolon_wire::change::ChangeKind;
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::ids::{SecretId, TenantId};
-use symbolon_wire::limits::VERSIONS_MAX;
+use symbolon_wire::limits::{TTL_MS_MAX, VERSIONS_MAX};
 use symbolon_wire::path::Path;
 use symbolon_wire::rights::ALERT;
 use symbolon_wire::{Code, v1};
-
-/// Longest time to live: 100 years, so that no sum of times can overflow.
-const TTL_MS_MAX: u64 = 100 * 366 * 24 * 60 * 60 * 1000;
 
 /// The hashes that identify a new secret version: one of the parameters to which its fragments are bound, one of its
 /// dealing, and one of its record. The node computes them itself, and never takes them from the write command.

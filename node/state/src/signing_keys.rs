@@ -183,8 +183,7 @@ impl KeyChoice<'_> {
         mut authority: v1::Authority,
     ) -> Result<Success, ApplyError> {
         let mut effects = vec![Effect::Authorities];
-        let is_dropped = |key: &mut v1::AuthorityKey| key.published_ms != 0 && !self.published.contains(&key.id);
-        for dropped in authority.keys.extract_if(.., is_dropped) {
+        for dropped in authority.keys.extract_if(.., |key| self.destroys(key)) {
             effects.extend(carriers::destroy(records, now_ms, &dropped.carrier)?);
         }
         for key in authority.keys.iter_mut().filter(|key| self.published.contains(&key.id)) {
@@ -205,6 +204,11 @@ impl KeyChoice<'_> {
             effects,
             ..Success::default()
         })
+    }
+
+    /// Returns whether `key` is published now, and would not be afterwards.
+    pub(crate) fn destroys(&self, key: &v1::AuthorityKey) -> bool {
+        key.published_ms != 0 && !self.published.contains(&key.id)
     }
 }
 

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod address;
+pub mod server_verifier;
 pub mod slots;
 
 use std::net::{IpAddr, SocketAddr};
@@ -337,6 +338,14 @@ async fn dial(addresses: &[SocketAddr]) -> Result<TcpStream, String> {
 #[must_use]
 pub fn trusted_certificates() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
+}
+
+/// Returns the directory in which `symbolon cert` maintains the file `roots`, if it does. `roots` may be a link to it.
+#[must_use]
+pub fn maintained_directory(roots: &std::path::Path) -> Option<std::path::PathBuf> {
+    let roots = roots.canonicalize().ok()?;
+    let is_maintained = roots.ends_with("ca.crt") && roots.with_file_name("state.json").exists();
+    Some(roots.parent()?.parent().filter(|_| is_maintained)?.to_owned())
 }
 
 /// Returns the certificates in the operating system's own bundle, whatever `SSL_CERT_FILE` and `SSL_CERT_DIR` say.

@@ -24,8 +24,13 @@ pub const LIFETIMES_S: RangeInclusive<u32> = 60..=30 * 86_400;
 pub const SHORT_LIFETIME_S: u64 = 3_600;
 /// The lifetime in seconds of a root certificate, which is ten years.
 pub const ROOT_LIFETIME_S: u64 = 3_652 * 86_400;
-/// How many seconds after its end a certificate stays recorded and revoked, for verifiers whose clocks are behind.
+/// How many seconds after its end a certificate stays recorded, and so can be revoked.
 pub const EXPIRY_TOLERANCE_S: u64 = 300;
+/// How many seconds after its end a revoked certificate stays listed. Certificates work for verifiers whose clocks are
+/// up to an hour behind, and those must not accept it again.
+pub const LISTED_AFTER_END_S: u64 = 3_600 + EXPIRY_TOLERANCE_S;
+/// The maximum number of destroyed keys whose names the CA remembers.
+pub const DESTROYED_ISSUERS_MAX: usize = 100;
 /// The maximum number of hosts in one certificate.
 pub const HOSTS_MAX: usize = 16;
 /// The maximum number of one principal's unexpired certificates, including revoked ones.

@@ -51,6 +51,8 @@ pub const SEGMENT_BYTES_MAX: usize = 64;
 pub const PATH_SEGMENTS_MAX: usize = 16;
 /// Maximum length of free text such as an owner or a purpose, in bytes.
 pub const TEXT_BYTES_MAX: usize = 256;
+/// Longest time to live: 100 years, so that no sum of times can overflow.
+pub const TTL_MS_MAX: u64 = 100 * 366 * 24 * 60 * 60 * 1000;
 /// Maximum total size of all policies, in bytes.
 pub const POLICY_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of source files in one policy set.

@@ -136,7 +136,7 @@ impl Sandbox {
         let certificates = CERTIFICATE_VARIABLES
             .into_iter()
             .filter_map(std::env::var_os)
-            .map(PathBuf::from);
+            .map(|roots| path_to_mount(roots.as_ref()));
         for path in self
             .programs
             .iter()
@@ -154,6 +154,12 @@ impl Sandbox {
         }
         Ok(lines)
     }
+}
+
+/// Returns what a service must see to use these root certificates. If `symbolon cert` maintains them, that is its whole
+/// directory, which has the revocation lists. A single file would also stay as it was when the service started.
+fn path_to_mount(roots: &Path) -> PathBuf {
+    symbolon_http::maintained_directory(roots).unwrap_or_else(|| roots.to_owned())
 }
 
 fn mode(path: &Path) -> u32 {
@@ -185,6 +191,18 @@ mod tests {
             return println!("skipped: there is no systemd-analyze");
         };
         assert!(output.status.success(), "{output:?}");
+    }
+
+    #[test]
+    fn a_service_sees_the_whole_directory_that_symbolon_cert_maintains() {
+        let directory = tempfile::tempdir().unwrap();
+        let (roots, files) = (directory.path().join("ca.crt"), directory.path().join("files"));
+        std::fs::create_dir(&files).unwrap();
+        std::fs::write(files.join("ca.crt"), "").unwrap();
+        std::os::unix::fs::symlink("files/ca.crt", &roots).unwrap();
+        assert_eq!(path_to_mount(&roots), roots);
+        std::fs::write(files.join("state.json"), "").unwrap();
+        assert_eq!(path_to_mount(&roots), directory.path().canonicalize().unwrap());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::path::Path;
 use symbolon_client::Error;
 use symbolon_settings::errors::usage;
 use symbolon_values::dotenv::{self, Variable};
-use symbolon_values::references::{PREFIX, PROXY, path_in, target};
+use symbolon_values::references::{PREFIX, PROXY, expanded_target, path_in, target};
 use zeroize::Zeroizing;
 
 use crate::Secret;
@@ -42,11 +42,22 @@ impl Assignments {
         mut environment: BTreeMap<String, String>,
         fills_derived: bool,
     ) -> Result<Self, Error> {
-        let references = environment
+        let mut references = BTreeMap::new();
+        let mut invalid = BTreeMap::new();
+        for (name, path) in environment
             .iter()
-            .filter_map(|(name, value)| Some(check_reference(name, path_in(value)?)))
-            .collect::<Result<BTreeMap<_, _>, _>>()?;
-        environment.retain(|_, value| is_derived(value, &references));
+            .filter_map(|(name, value)| Some((name, path_in(value)?)))
+        {
+            match check_reference(name, path) {
+                Ok(reference) => references.extend([reference]),
+                Err(error) => invalid.extend([(name.clone(), error)]),
+            }
+        }
+        environment.retain(|name, value| !references.contains_key(name) && contains_reference(value, &references));
+        // A derived value may begin with its reference, as after `LOGIN=${KEY}:`.
+        if let Some((_, error)) = invalid.into_iter().find(|(name, _)| !environment.contains_key(name)) {
+            return Err(error);
+        }
         match environment.first_key_value() {
             Some((name, _)) if !fills_derived => Err(unresolvable(name)),
             _ => Ok(Self {
@@ -94,15 +105,17 @@ impl Assignments {
         };
         let replaced = environment.extract_if(.., is_replaced).collect();
         // A path may depend on the environment, as in `symbolon:${STAGE}/key`.
-        let (expanded, _) = dotenv::parse_with_defaults(&text, to_variables(&replaced), to_variables(&environment))?;
-        let references = defined.keys().filter_map(|name| {
+        let (literals, _) = dotenv::parse_with_defaults(&text, to_variables(&replaced), to_variables(&environment))?;
+        let mut final_values = to_variables(&replaced);
+        final_values.extend(to_variables(&environment).into_iter().chain(literals));
+        let mut references = BTreeMap::new();
+        for (name, variable) in &defined {
             let path = match environment.get(*name) {
-                Some(value) => path_in(value),
-                None => target(expanded.iter().rfind(|variable| variable.name == *name)?, &text),
+                Some(value) => path_in(value).map(|path| Zeroizing::new(path.to_owned())),
+                None => expanded_target(variable, &text, &final_values).map_err(|reason| name_file(usage(reason)))?,
             };
-            Some(check_reference(name, path?))
-        });
-        let mut references = references.collect::<Result<BTreeMap<_, _>, _>>()?;
+            references.extend(path.map(|path| check_reference(name, &path)).transpose()?);
+        }
         // The file may build a value from a reference that only the environment has.
         for (name, value) in &environment {
             if let Some(path) =
@@ -112,7 +125,9 @@ impl Assignments {
             }
         }
         let mut derived = environment.clone();
-        derived.retain(|name, value| defined.contains_key(&**name) && is_derived(value, &references));
+        derived.retain(|name, value| {
+            defined.contains_key(&**name) && path_in(value).is_none() && contains_reference(value, &references)
+        });
         Ok(Self {
             text,
             preserved: environment,
@@ -176,11 +191,11 @@ fn to_variables(values: &BTreeMap<String, String>) -> Vec<Variable> {
 }
 
 /// Returns whether `value` was built from one of the `references`. A command line that sets one was not.
-fn is_derived(value: &str, references: &BTreeMap<String, String>) -> bool {
+fn contains_reference(value: &str, references: &BTreeMap<String, String>) -> bool {
     let is_used = |(name, path): (&String, &String)| {
         value.contains(&format!("{PREFIX}{path}")) && !value.contains(&format!("{name}={PREFIX}{path}"))
     };
-    path_in(value).is_none() && references.iter().any(is_used)
+    references.iter().any(is_used)
 }
 
 /// Replaces each of these references in `text` with its value. Returns `None` if it is unclear where one ends.

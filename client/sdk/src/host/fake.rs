@@ -14,6 +14,7 @@ use symbolon_leases::roles::RoleName;
 use symbolon_settings::errors::usage;
 use symbolon_values::folder::variables_for;
 use symbolon_values::versions::version_state;
+use symbolon_wire::limits::{TEXT_BYTES_MAX, TTL_MS_MAX};
 use symbolon_wire::v1;
 use tokio::sync::watch;
 
@@ -77,6 +78,9 @@ impl State {
     }
 
     fn read(&mut self, reference: &Reference<'_>, version: Option<u64>) -> Result<Secret, Error> {
+        if version == Some(0) {
+            return Err(Error::new(Code::Malformed, "versions begin at 1"));
+        }
         let path = reference.path.as_str();
         let mut versions = self.secret_mut(path)?.versions.iter();
         let found = versions.rfind(|(info, _)| version.is_none_or(|version| version == info.version));
@@ -92,6 +96,12 @@ impl State {
             return Err(Error::new(
                 Code::TooLarge,
                 format!("a value has at most {VALUE_BYTES_MAX} bytes"),
+            ));
+        }
+        if ttl_ms > TTL_MS_MAX {
+            return Err(Error::new(
+                Code::Malformed,
+                format!("a time to live is at most {TTL_MS_MAX} ms"),
             ));
         }
         let latest = self
@@ -208,6 +218,12 @@ impl FakeCluster {
             state
                 .calls
                 .push(json!({"operation": operation, "path": path, "purpose": purpose}));
+            if purpose.len() > TEXT_BYTES_MAX {
+                return Err(Error::new(
+                    Code::TooLarge,
+                    format!("a purpose has at most {TEXT_BYTES_MAX} bytes"),
+                ));
+            }
             state.check(path)?;
             run(state)
         })
@@ -322,7 +338,9 @@ impl FakeCluster {
     }
 
     pub(super) fn watch(&self, target: &str) -> Result<FakeWatch, Error> {
-        parse_folder(target).map_err(explain)?;
+        if target != "/" {
+            parse_path(target.strip_suffix('/').unwrap_or(target)).map_err(explain)?;
+        }
         let position = self.call(("watch", target, ""), |state| Ok(state.changes.len()))?;
         Ok(FakeWatch {
             state: self.state.subscribe(),

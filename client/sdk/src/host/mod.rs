@@ -42,4 +42,15 @@ impl Value {
     pub fn with_scheme(&self, scheme: &str) -> Result<Self, Error> {
         crate::lease::with_scheme(&self.0, scheme).map(|url| Self(Arc::new(url)))
     }
+
+    /// Returns this value, a lease's URL, with `query` at its end if it is that of a Redis server with TLS.
+    #[must_use]
+    pub fn with_redis_query(&self, query: &str) -> Self {
+        match self.expose().starts_with(b"rediss://") {
+            true => Self(Arc::new(SecretBytes::from_vec(
+                [self.expose(), b"?", query.as_bytes()].concat(),
+            ))),
+            false => Self(Arc::clone(&self.0)),
+        }
+    }
 }

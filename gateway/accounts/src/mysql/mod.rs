@@ -6,6 +6,7 @@ mod grants;
 mod hashes;
 mod leases;
 mod limits;
+mod revocation;
 mod show_grants;
 
 use std::time::Duration;
@@ -50,6 +51,9 @@ pub(crate) struct Mysql {
 
 impl Mysql {
     pub(crate) async fn log_in(address: &Address, user: &str, password: &Password) -> Result<Self, AccountError> {
+        if address.tls {
+            revocation::check(address).await?;
+        }
         let mode = match address.tls {
             true => MySqlSslMode::VerifyIdentity,
             // MySQL accepts passwords only over encrypted connections, for which it generates its own certificate.

@@ -11,6 +11,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use x509_parser::parse_x509_certificate;
+use x509_parser::x509::X509Name;
 
 /// The beginning of the common name of each key of a cluster's CA.
 const CA_NAME_PREFIX: &str = "Symbolon CA ";
@@ -22,18 +23,25 @@ pub struct ClusterTrust {
     pub roots: Vec<Vec<u8>>,
     /// One revocation list for each root.
     pub crls: Vec<Vec<u8>>,
+    /// The X.509 names of the CA's destroyed keys, which may have had another trust domain.
+    pub destroyed_issuers: Vec<Vec<u8>>,
 }
 
 /// A verifier that chooses between the cluster's roots and the system's by a certificate's issuer.
 #[derive(Debug)]
-pub(crate) struct ServerVerifier {
+pub struct ServerVerifier {
     trust_domain: Option<String>,
+    destroyed_issuers: Vec<Vec<u8>>,
     for_cluster: Arc<WebPkiServerVerifier>,
     for_others: Arc<WebPkiServerVerifier>,
 }
 
 impl ServerVerifier {
-    pub(crate) fn new(
+    /// Creates a verifier that trusts the cluster's CA and `system_roots`.
+    ///
+    /// # Errors
+    /// A root or a revocation list is not valid.
+    pub fn new(
         trust: &ClusterTrust,
         system_roots: RootCertStore,
         provider: &Arc<CryptoProvider>,
@@ -56,23 +64,42 @@ impl ServerVerifier {
             trust_domain: trust
                 .roots
                 .first()
-                .map(|root| issuing_domain(root))
-                .transpose()?
-                .flatten(),
+                .and_then(|root| ClusterIssuer::of(root))
+                .map(|issuer| issuer.trust_domain),
+            destroyed_issuers: trust.destroyed_issuers.clone(),
             for_cluster,
             for_others,
         })
     }
+
+    fn is_own(&self, issuer: &ClusterIssuer) -> bool {
+        self.trust_domain.as_ref() == Some(&issuer.trust_domain) || self.destroyed_issuers.contains(&issuer.name)
+    }
 }
 
-/// Returns the trust domain of the CA that has issued `certificate`, if that is the CA of a cluster.
-fn issuing_domain(certificate: &[u8]) -> Result<Option<String>, Error> {
-    let (_, certificate) = parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
-    let issuer = certificate.issuer();
-    let mut names = issuer.iter_common_name().filter_map(|name| name.as_str().ok());
-    let domain = issuer.iter_organization().find_map(|name| name.as_str().ok());
-    let is_cluster = names.any(|name| name.starts_with(CA_NAME_PREFIX));
-    Ok(domain.filter(|_| is_cluster).map(str::to_owned))
+/// A key of the CA of some cluster.
+#[derive(Debug)]
+pub struct ClusterIssuer {
+    /// Its X.509 name, as DER.
+    pub name: Vec<u8>,
+    trust_domain: String,
+}
+
+impl ClusterIssuer {
+    /// Returns the issuer of `certificate`, or `None` if that is no cluster's CA or the certificate is malformed.
+    #[must_use]
+    pub fn of(certificate: &[u8]) -> Option<Self> {
+        Self::named(parse_x509_certificate(certificate).ok()?.1.issuer())
+    }
+
+    fn named(name: &X509Name<'_>) -> Option<Self> {
+        let mut common_names = name.iter_common_name().filter_map(|name| name.as_str().ok());
+        common_names.find(|name| name.starts_with(CA_NAME_PREFIX))?;
+        Some(Self {
+            name: name.as_raw().to_vec(),
+            trust_domain: name.iter_organization().find_map(|name| name.as_str().ok())?.to_owned(),
+        })
+    }
 }
 
 impl ServerCertVerifier for ServerVerifier {
@@ -86,7 +113,8 @@ impl ServerCertVerifier for ServerVerifier {
     ) -> Result<ServerCertVerified, Error> {
         let mut verifier = &self.for_others;
         for link in intermediates.iter().chain([certificate]) {
-            if issuing_domain(link)?.is_some_and(|domain| Some(domain) == self.trust_domain) {
+            let (_, link) = parse_x509_certificate(link).map_err(|_| CertificateError::BadEncoding)?;
+            if ClusterIssuer::named(link.issuer()).is_some_and(|issuer| self.is_own(&issuer)) {
                 verifier = &self.for_cluster;
             }
         }
