@@ -19,7 +19,7 @@ use symbolon_cli_common::failure::{Error, local};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
 use symbolon_token::key_life::Stage;
-use symbolon_wire::certificates::{CERTS_FOLDER, EXPIRY_TOLERANCE_S, OWN_PATH, check_host};
+use symbolon_wire::certificates::{CERTS_FOLDER, OWN_PATH, check_host};
 use symbolon_wire::jwt::format_key_id;
 use symbolon_wire::x509::Issuer;
 use symbolon_wire::{Code, v1};
@@ -76,8 +76,7 @@ impl CaSettings {
     }
 
     fn stage(&self, key: &v1::AuthorityKey, now_ms: u64) -> Stage {
-        let validity_ms = (u64::from(key.longest_lifetime_s) + EXPIRY_TOLERANCE_S) * 1000;
-        Stage::of(&self.authority, key, validity_ms, now_ms)
+        Stage::of(&self.authority, key, key.certificate_validity_ms(), now_ms)
     }
 
     /// Returns the keys that verifiers need at `now_ms`.

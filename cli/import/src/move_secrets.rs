@@ -187,7 +187,7 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
             pairs().map(|(variable, item)| (variable, file.quoted(variable, &format!("{PREFIX}{}", item.path)))),
         ),
     );
-    bindings::from_dotenv_text(&text, env_path, &[])?;
+    bindings::from_dotenv_text(&text, env_path, &bindings::inherited_variables())?;
     check_same_variables(&file.text, &text, stored_variables)?;
     confirmed.consents.add(lines)?;
     for other_file in unmarked_files {
@@ -361,7 +361,7 @@ pub(super) async fn undo(env_path: &FilePath, settings: &Settings) -> Result<(),
     let file = EnvText::read(env_path)?;
     let file_name = printable(&env_path.to_string_lossy());
     let references = if has_references(&file.text) {
-        let file_bindings = bindings::from_dotenv_text(&file.text, env_path, &[])?;
+        let file_bindings = bindings::from_dotenv_text(&file.text, env_path, &bindings::inherited_variables())?;
         [file_bindings.variables, file_bindings.proxied].concat()
     } else {
         Vec::new()

@@ -18,6 +18,8 @@ use zeroize::Zeroizing;
 
 use crate::proxy::ProxySpec;
 
+use crate::env_files::has_no_reference;
+
 /// A variable and the secret that it gets, written as `NAME=path/of/secret` or `NAME=path/of/secret#part`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Binding {
@@ -111,7 +113,7 @@ pub fn from_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
 /// Like [`from_file`], for the file's `text`.
 pub(super) fn from_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, Error> {
     if has_references(text) {
-        return from_dotenv_text(text, path, &[]);
+        return from_dotenv_text(text, path, &inherited_variables());
     }
     let lines = (1..).zip(text.lines());
     let mut bindings = EnvFileBindings::default();
@@ -149,7 +151,7 @@ pub(super) fn from_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, 
 }
 
 /// Parses the text of a `.env` file in which values such as `symbolon:prod/key` refer to secrets. In their paths,
-/// `${NAME}` expands to the last such variable in `outside`, or else to the file's own.
+/// `${NAME}` expands to the file's own variable, unless `outside` has another value for it.
 pub fn from_dotenv_text(text: &str, path: &FilePath, outside: &[Variable]) -> Result<EnvFileBindings, Error> {
     let file_error = |reason: String| {
         local(format!("{}: {reason}", path.display()))
@@ -168,11 +170,9 @@ pub fn from_dotenv_text(text: &str, path: &FilePath, outside: &[Variable]) -> Re
         );
     }
 
-    let final_values = variables.iter().chain(outside);
-    let final_values = Vec::from_iter(final_values.map(|variable| Variable::new(&variable.name, &variable.value)));
     for variable in &variables {
         let name = variable.name.clone();
-        let target = expanded_target(variable, text, &final_values).map_err(&file_error)?;
+        let target = expanded_target(variable, text, &variables, outside).map_err(&file_error)?;
         bindings.variables.retain(|earlier| earlier.name != name);
         if let Some(api) = target.as_ref().and_then(|target| target.strip_prefix(PROXY)) {
             let api: ProxySpec = api.parse().map_err(|reason| file_error(format!("{name}: {reason}")))?;
@@ -188,6 +188,12 @@ pub fn from_dotenv_text(text: &str, path: &FilePath, outside: &[Variable]) -> Re
         }
     }
     Ok(bindings)
+}
+
+/// Returns the variables of the environment, without those that contain references.
+pub fn inherited_variables() -> Vec<Variable> {
+    let variables = std::env::vars_os().filter(|(_, value)| has_no_reference(value));
+    Vec::from_iter(variables.map(|(name, value)| Variable::new(&name.to_string_lossy(), &value.to_string_lossy())))
 }
 
 fn parse_line(line: &str) -> Result<Binding, String> {

@@ -14,7 +14,7 @@ use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
 use super::Run;
-use super::bindings::{self, Binding, EnvFileBindings};
+use super::bindings::{self, Binding, EnvFileBindings, inherited_variables};
 use super::guard::KeyGuard;
 
 /// The `--env-file` files of a run, in order. A later file overrides an earlier one.
@@ -138,15 +138,15 @@ impl EnvFiles {
 
 /// Returns the variables of the environment and of these `.env` files, as the command gets them but without secrets.
 fn final_values(texts: Vec<Zeroizing<String>>) -> Vec<Variable> {
-    let inherited = || {
-        let variables = std::env::vars_os().filter(|(_, value)| has_no_reference(value));
-        Vec::from_iter(variables.map(|(name, value)| Variable::new(&name.to_string_lossy(), &value.to_string_lossy())))
-    };
     let files = PlainVariables {
         texts,
         ..PlainVariables::default()
     };
-    files.variables(inherited).into_iter().chain(inherited()).collect()
+    files
+        .variables(inherited_variables)
+        .into_iter()
+        .chain(inherited_variables())
+        .collect()
 }
 
 /// Returns whether the file has a name that dotenv loaders expect: `.env`, `.env.local` and so on.
@@ -191,7 +191,7 @@ fn warn_about_local_file(file: &FilePath, file_bindings: &EnvFileBindings) {
 
 /// Returns whether an inherited environment value contains no `symbolon:` reference to a secret. If the shell has
 /// sourced the `.env` file, its variables contain such references, even inside other values.
-fn has_no_reference(value: &OsString) -> bool {
+pub(super) fn has_no_reference(value: &OsString) -> bool {
     let is_path = |rest: &str| {
         rest.split_once('/')
             .is_some_and(|(folder, _)| Path::parse(folder).is_ok())

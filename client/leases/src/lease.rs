@@ -56,7 +56,7 @@ impl Lease {
             role: role.clone(),
             id: Id::random(),
         };
-        let (role, voucher) = read_role_with_voucher(client, &lease_id, purpose).await?;
+        let (role, voucher) = read_current_role(client, &lease_id, purpose).await?;
         let mut lease = Self {
             client: client.clone(),
             lease_id,
@@ -89,7 +89,7 @@ impl Lease {
                 }
                 (Err(error), _) => return Err(error),
             }
-            (lease.role, lease.voucher) = read_role_with_voucher(client, &lease.lease_id, purpose).await?;
+            (lease.role, lease.voucher) = read_current_role(client, &lease.lease_id, purpose).await?;
         }
     }
 
@@ -135,9 +135,13 @@ impl Lease {
         self.ca_file = self.role.verification.clone().map(|written| CaFile { path, written });
     }
 
-    fn update_ca_file(&mut self) -> Result<(), Error> {
-        let file = self.ca_file.as_mut().zip(self.role.verification.as_ref());
-        file.map_or(Ok(()), |(file, verification)| file.update(verification))
+    async fn update_ca_file(&mut self) -> Result<(), Error> {
+        let Some((file, verification)) = self.ca_file.as_mut().zip(self.role.verification.as_mut()) else {
+            return Ok(());
+        };
+        let result = timeout(DEPENDENCY_TIMEOUT, follow_cluster_ca(&self.client, verification)).await;
+        result.map_err(|_| Error::new(Code::Timeout, "no node answers"))??;
+        file.update(verification)
     }
 
     /// Keeps the lease alive by renewing it after half of each TTL, and checks with the nodes at least every
@@ -156,11 +160,17 @@ impl Lease {
                 // The gateway decides how long the previous voucher counts.
                 Outcome::Failed(_) | Outcome::Lapsed(_) => false,
             };
-            let file_result = self.update_ca_file();
-            if let (Err(error), false) = (&file_result, has_stale_file) {
-                log(&format!("warning: {}", error_line(error)));
+            if has_new_voucher {
+                let result = self.update_ca_file().await;
+                if let (Err(error), false) = (&result, has_stale_file) {
+                    log(&format!(
+                        "warning: cannot update the CA file of {}: {}",
+                        self.role(),
+                        error_line(error)
+                    ));
+                }
+                has_stale_file = result.is_err();
             }
-            has_stale_file = file_result.is_err();
             if last_attempt.age() < delay {
                 continue;
             }
@@ -241,6 +251,15 @@ impl Lease {
     }
 }
 
+/// Like [`read_role_with_voucher`], but the role has the current roots of the cluster's CA.
+async fn read_current_role(client: &Client, lease_id: &LeaseId, purpose: &str) -> Result<(Role, Voucher), Error> {
+    let (mut role, voucher) = read_role_with_voucher(client, lease_id, purpose).await?;
+    if let Some(verification) = &mut role.verification {
+        follow_cluster_ca(client, verification).await?;
+    }
+    Ok((role, voucher))
+}
+
 async fn read_role_with_voucher(client: &Client, lease_id: &LeaseId, purpose: &str) -> Result<(Role, Voucher), Error> {
     let (role, path) = (&lease_id.role, lease_id.role.path());
     let (opened, voucher) = client
@@ -255,11 +274,7 @@ async fn read_role_with_voucher(client: &Client, lease_id: &LeaseId, purpose: &s
             )),
             _ => error,
         })?;
-    let mut record: Role = parse_record(&path, &opened)?;
-    if let Some(verification) = &mut record.verification {
-        follow_cluster_ca(client, verification).await?;
-    }
-    Ok((record, voucher))
+    Ok((parse_record(&path, &opened)?, voucher))
 }
 
 /// Shortens a duration by a random amount, so that programs that started together drift apart.

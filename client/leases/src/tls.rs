@@ -1,19 +1,23 @@
 //! The CA certificates with which a program verifies the database of its lease.
 
-use std::fs::{File, Permissions};
+use std::fs::Permissions;
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::Duration;
 
 use symbolon_client::{Client, Code, Error};
 use symbolon_http::server_verifier::ClusterIssuer;
+use symbolon_wire::v1;
 use symbolon_wire::x509::Issuer;
 use tempfile::NamedTempFile;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
 use crate::roles::{Role, RoleName, Verification};
+
+/// The age at which a lease's CA file is written again, so that the cleaning of old temporary files spares it.
+const CA_FILE_AGE_MAX: Duration = Duration::from_secs(3_600);
 
 /// Encodes DER certificates as PEM.
 pub fn to_pem<'a>(certificates: impl Iterator<Item = &'a [u8]>) -> Result<String, Error> {
@@ -49,16 +53,23 @@ pub(crate) async fn follow_cluster_ca(client: &Client, verification: &mut Verifi
         return Ok(());
     }
     let authority = client.ca().await?.authority.unwrap_or_default();
-    let published = authority.keys.iter().filter(|key| key.published_ms != 0);
-    let current: Vec<Issuer<'_>> = published.filter_map(Issuer::of).collect();
+    let published = || authority.keys.iter().filter(|key| key.published_ms != 0);
     let is_own = |issuer: ClusterIssuer| {
-        current.iter().any(|key| key.name() == issuer.name)
+        published().filter_map(Issuer::of).any(|key| key.name() == issuer.name)
             || authority.destroyed_issuers.iter().any(|name| *name == issuer.name)
+    };
+    let is_needed = |key: &&v1::AuthorityKey| {
+        key.retired_ms == 0 || client.now_ms() < key.retired_ms.saturating_add(key.certificate_validity_ms())
     };
     let stored_count = stored.len();
     stored.retain(|root| !ClusterIssuer::of(root).is_some_and(is_own));
     if stored.len() < stored_count {
-        stored.extend(current.iter().map(|key| key.root_certificate().into()));
+        stored.extend(
+            published()
+                .filter(is_needed)
+                .filter_map(Issuer::of)
+                .map(|key| key.root_certificate().into()),
+        );
         verification.ca = Some(to_pem(stored.iter().map(AsRef::as_ref))?);
     }
     Ok(())
@@ -84,11 +95,12 @@ pub(crate) struct CaFile {
 }
 
 impl CaFile {
-    /// Writes the file again if `verification` has changed or the file is gone. Otherwise it only gets a new date, so
-    /// that the cleaning of old temporary files spares it.
+    /// Writes the file again if `verification` has changed, or the file is gone or old.
+    ///
+    /// It is replaced without being opened, because a sandboxed program may have put a pipe or a link in its place.
     pub(crate) fn update(&mut self, verification: &Verification) -> Result<(), Error> {
-        let touch = || File::open(&self.path)?.set_modified(SystemTime::now());
-        if self.written == *verification && touch().is_ok() {
+        let age = || self.path.symlink_metadata().ok()?.modified().ok()?.elapsed().ok();
+        if self.written == *verification && age().is_some_and(|age| age < CA_FILE_AGE_MAX) {
             return Ok(());
         }
         let file = write_temporary(
@@ -133,6 +145,11 @@ mod tests {
             file.update(&trusting(pem)).unwrap();
             assert_eq!(std::fs::read_to_string(&file.path).unwrap(), pem);
         }
+        // Opening this link would fail.
+        std::fs::remove_file(&file.path).unwrap();
+        std::os::unix::fs::symlink(&file.path, &file.path).unwrap();
+        file.update(&trusting("third")).unwrap();
+        assert_eq!(std::fs::read_to_string(&file.path).unwrap(), "third");
         assert_eq!(directory.path().read_dir().unwrap().count(), 1);
     }
 }

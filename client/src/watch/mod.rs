@@ -8,7 +8,7 @@ mod suspensions;
 mod tally;
 
 use self::restores::RestoreReports;
-use self::suspensions::WithheldReports;
+use self::suspensions::SuspensionReports;
 use crate::client::{Client, Inner};
 use crate::error::Error;
 use crate::failure_summary::{AttemptSummary, as_request_rejection, error_from_failures};
@@ -61,7 +61,7 @@ pub struct Watch {
     operation: String,
     tally: Tally,
     restores: RestoreReports,
-    withheld: WithheldReports,
+    suspensions: SuspensionReports,
     nodes: Vec<NodeWatchState>,
     polls: JoinSet<WatchResponse>,
     /// Whether the next requests ask for an immediate answer, even without changes.
@@ -134,7 +134,7 @@ impl Watch {
             tally: Tally::new(inner.nodes.iter().map(|node| node.index), inner.threshold(), position),
             nodes: inner.nodes.iter().map(initial_state).collect(),
             restores,
-            withheld: WithheldReports::default(),
+            suspensions: SuspensionReports::default(),
             inner,
             target,
             operation,
@@ -158,7 +158,7 @@ impl Watch {
     ///
     /// # Errors
     /// [`Code::TooFarBehind`] if t nodes do not reach back to the position or were restored, or after a suspension
-    /// that has hidden changes: start a new watch, and read everything again.
+    /// from part of the folder: start a new watch, and read everything again.
     /// [`Code::Denied`] or [`Code::UnknownKey`] once access is revoked.
     /// [`Code::Overloaded`] if too many watches wait. [`Code::NoQuorum`] or [`Code::NotFresh`] if t nodes have not
     /// agreed on anything for [`WATCH_STALLED_AFTER`]; another call continues the watch.
@@ -203,7 +203,7 @@ impl Watch {
         if !Arc::ptr_eq(&newest, &self.inner) {
             let progress = (self.position(), self.restores.clone());
             *self = Self {
-                withheld: self.withheld.clone(),
+                suspensions: self.suspensions.clone(),
                 ..Self::new(newest, self.target.clone(), self.operation.clone(), progress)
             };
         }
@@ -234,13 +234,13 @@ impl Watch {
         None
     }
 
-    /// Fails if the position belongs to a history that a restore has lost, or if a suspension has hidden changes.
+    /// Fails if the position belongs to a history that a restore has lost, or if a suspension may have hidden changes.
     fn check_no_gap(&self) -> Result<(), Error> {
         let has_stalled = self.advanced_at.elapsed() >= WATCH_STALLED_AFTER;
         let reason = if self.restores.count(has_stalled) >= self.inner.refusal_threshold() {
             "the cluster was restored from backups"
-        } else if self.withheld.count() >= self.inner.refusal_threshold() {
-            "secrets have changed while you were suspended from them"
+        } else if self.suspensions.has_ended(self.inner.threshold()) {
+            "secrets may have changed while you were suspended from them"
         } else {
             return Ok(());
         };
@@ -393,7 +393,7 @@ impl Watch {
         let failure = match reply {
             Ok(reply) => {
                 self.restores.record(node, after, &reply);
-                self.withheld.record(node, &reply);
+                self.suspensions.record(node, &reply, self.inner.threshold());
                 // A node that answers immediately without changes must not be asked in a loop.
                 if was_long_poll && reply.changes.is_empty() && now < since + WATCH_REST {
                     state.paused_until = now + WATCH_REST;

@@ -63,19 +63,22 @@ struct WatchEvaluation {
 }
 
 impl WatchEvaluation {
-    /// Returns whether there is a reason to respond immediately: a denial, an error or a change. A withheld change is
-    /// none unless it fills the page, so that a suspended client does not learn when it happened.
+    /// Returns whether there is a reason to respond immediately: a denial, an error, a change, or a full page that the
+    /// node must not skip.
     fn should_respond(&self) -> bool {
         self.ruling.is_refusal()
-            || self.watch_result.as_ref().map_or(true, |reply| {
-                !reply.changes.is_empty() || reply.withheld && self.truncated
-            })
+            || self
+                .watch_result
+                .as_ref()
+                .map_or(true, |reply| !reply.changes.is_empty())
+            || self.truncated && self.skippable_index().is_none()
     }
 
-    /// Returns the log index up to which the response has nothing to say.
-    fn upto(&self) -> Option<u64> {
+    /// Returns the log index up to which the changes need not be checked again. During a suspension there is none,
+    /// because it may end before the client has learned of it.
+    fn skippable_index(&self) -> Option<u64> {
         let reply = self.watch_result.as_ref().ok();
-        reply.filter(|reply| !reply.withheld).map(|reply| reply.upto)
+        reply.filter(|reply| reply.suspended.is_empty()).map(|reply| reply.upto)
     }
 }
 
@@ -116,7 +119,7 @@ impl RequestContext<'_> {
                 return self.record_and_respond(evaluation, &target, after, false).await;
             }
             // Changes that were filtered out so far need not be checked again.
-            after = evaluation.upto().unwrap_or(after).max(after);
+            after = evaluation.skippable_index().unwrap_or(after).max(after);
             if !evaluation.truncated
                 && let Some(wakeup) = waiting.wakeup.as_mut()
                 && matches!(tokio::time::timeout_at(deadline, wakeup.changed()).await, Ok(Ok(())))
@@ -157,15 +160,14 @@ impl RequestContext<'_> {
             let suspensions = ruling
                 .allowed_caller()
                 .map_or(&[][..], |caller| &caller.subject.suspensions);
-            let partly_suspended = suspensions
+            let suspended = suspensions
                 .iter()
-                .any(|suspension| suspension.lasts(context.log_time_ms) && target.covers(&suspension.path));
+                .filter(|suspension| suspension.lasts(context.log_time_ms) && target.covers(&suspension.path))
+                .map(|suspension| suspension.path.clone())
+                .collect();
             Ok(WatchEvaluation {
                 ruling,
-                watch_result: watch_result.map(|reply| v1::WatchReply {
-                    partly_suspended,
-                    ..reply
-                }),
+                watch_result: watch_result.map(|reply| v1::WatchReply { suspended, ..reply }),
                 truncated,
                 sensitive,
             })
@@ -215,11 +217,9 @@ impl RequestContext<'_> {
         let requester = self.asker();
         let is_visible =
             |path: &str| gate::is_allowed_at(context, &requester, caller, Action::ReadMetadata, path, false);
-        let is_withheld = |path: &str| gate::is_withheld_at(context, &requester, caller, Action::ReadMetadata, path);
         let changes = page.changes.iter().filter(|change| is_visible(&change.path));
         let reply = v1::WatchReply {
             changes: changes.map(|change| v1::Change::clone(change)).collect(),
-            withheld: page.changes.iter().any(|change| is_withheld(&change.path)),
             ..empty_reply(page.upto)
         };
         Ok((Ok(reply), page.is_truncated))

@@ -340,12 +340,13 @@ pub fn trusted_certificates() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }
 
-/// Returns the directory in which `symbolon cert` maintains the file `roots`, if it does. `roots` may be a link to it.
+/// Returns the directory that has the revocation lists for the file `roots`, if `symbolon cert` wrote that. Links are
+/// resolved, so the files in it belong together.
 #[must_use]
-pub fn maintained_directory(roots: &std::path::Path) -> Option<std::path::PathBuf> {
+pub fn directory_with_crls(roots: &std::path::Path) -> Option<std::path::PathBuf> {
     let roots = roots.canonicalize().ok()?;
-    let is_maintained = roots.ends_with("ca.crt") && roots.with_file_name("state.json").exists();
-    Some(roots.parent()?.parent().filter(|_| is_maintained)?.to_owned())
+    let is_from_cluster = roots.ends_with("ca.crt") && roots.with_file_name("state.json").exists();
+    roots.parent().filter(|_| is_from_cluster).map(ToOwned::to_owned)
 }
 
 /// Returns the certificates in the operating system's own bundle, whatever `SSL_CERT_FILE` and `SSL_CERT_DIR` say.

@@ -213,6 +213,14 @@ impl v1::DealCaKey {
     }
 }
 
+impl v1::AuthorityKey {
+    /// Returns how long verifiers need this CA key after it has stopped signing.
+    #[must_use]
+    pub fn certificate_validity_ms(&self) -> u64 {
+        (u64::from(self.longest_lifetime_s) + EXPIRY_TOLERANCE_S) * 1000
+    }
+}
+
 impl v1::RootCertificate {
     /// Returns the end of the root's validity, in seconds since 1970.
     #[must_use]

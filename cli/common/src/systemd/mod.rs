@@ -248,12 +248,22 @@ fn certificate_environment() -> Result<String, Error> {
     let mut lines = String::new();
     for name in CERTIFICATE_VARIABLES {
         if let Some(path) = std::env::var_os(name) {
-            let path = std::path::absolute(&path).map_err(|error| file(Path::new(&path), &error))?;
+            let path =
+                maintained_directory(path.as_ref()).map_or_else(|| path.into(), |directory| directory.join("ca.crt"));
+            let path = std::path::absolute(&path).map_err(|error| file(&path, &error))?;
             let word = quote_setting(&format!("{name}={}", path.display()));
             lines.push_str(&format!("Environment={word}\n"));
         }
     }
     Ok(lines)
+}
+
+/// Returns the directory in which `symbolon cert` maintains the file `roots`, if it does. A sandboxed service must see
+/// all of it: it has the revocation lists, and a single mounted file would stay as it was when the service started.
+fn maintained_directory(roots: &Path) -> Option<std::path::PathBuf> {
+    let files = symbolon_http::directory_with_crls(roots)?;
+    let directory = files.parent()?;
+    (directory.join("current").canonicalize().ok()? == files).then(|| directory.to_owned())
 }
 
 /// Quotes a word for a systemd unit setting in which `$` has no special meaning. It is not for `ExecStart`.

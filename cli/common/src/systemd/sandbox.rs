@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::failure::{Error, file, local, usage};
 use nix::unistd::User;
 
-use super::{CERTIFICATE_VARIABLES, absolute, quote_setting, this_program};
+use super::{CERTIFICATE_VARIABLES, absolute, maintained_directory, quote_setting, this_program};
 
 /// The hardening settings of `node/deploy/symbolon-node.service`, without the two that break users' programs:
 /// `MemoryDenyWriteExecute` (Node.js, Java) and `ProcSubset`. Home directories are empty rather than inaccessible, so
@@ -136,7 +136,7 @@ impl Sandbox {
         let certificates = CERTIFICATE_VARIABLES
             .into_iter()
             .filter_map(std::env::var_os)
-            .map(|roots| path_to_mount(roots.as_ref()));
+            .map(|roots| maintained_directory(roots.as_ref()).unwrap_or_else(|| roots.into()));
         for path in self
             .programs
             .iter()
@@ -154,12 +154,6 @@ impl Sandbox {
         }
         Ok(lines)
     }
-}
-
-/// Returns what a service must see to use these root certificates. If `symbolon cert` maintains them, that is its whole
-/// directory, which has the revocation lists. A single file would also stay as it was when the service started.
-fn path_to_mount(roots: &Path) -> PathBuf {
-    symbolon_http::maintained_directory(roots).unwrap_or_else(|| roots.to_owned())
 }
 
 fn mode(path: &Path) -> u32 {
@@ -194,15 +188,17 @@ mod tests {
     }
 
     #[test]
-    fn a_service_sees_the_whole_directory_that_symbolon_cert_maintains() {
+    fn only_a_directory_that_symbolon_cert_maintains_is_mounted_whole() {
         let directory = tempfile::tempdir().unwrap();
         let (roots, files) = (directory.path().join("ca.crt"), directory.path().join("files"));
         std::fs::create_dir(&files).unwrap();
-        std::fs::write(files.join("ca.crt"), "").unwrap();
+        for name in ["ca.crt", "state.json"] {
+            std::fs::write(files.join(name), "").unwrap();
+        }
         std::os::unix::fs::symlink("files/ca.crt", &roots).unwrap();
-        assert_eq!(path_to_mount(&roots), roots);
-        std::fs::write(files.join("state.json"), "").unwrap();
-        assert_eq!(path_to_mount(&roots), directory.path().canonicalize().unwrap());
+        assert_eq!(maintained_directory(&roots), None);
+        std::os::unix::fs::symlink("files", directory.path().join("current")).unwrap();
+        assert_eq!(maintained_directory(&roots), directory.path().canonicalize().ok());
     }
 
     #[test]

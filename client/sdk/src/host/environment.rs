@@ -79,12 +79,12 @@ impl Assignments {
         let name_file = |error: Error| {
             usage(format!("{}: {}", path.display(), error.message)).next("write NAME=value or NAME=symbolon:PATH")
         };
-        let (defined, proxy_lines) = dotenv::parse_with_preset(&text, Vec::new()).map_err(name_file)?;
+        let (own, proxy_lines) = dotenv::parse_with_preset(&text, Vec::new()).map_err(name_file)?;
         if let Some((line, _)) = proxy_lines.first() {
             return Err(needs_proxy(&format!("line {line} of {}", path.display())));
         }
         // The last definition of a name counts.
-        let defined: BTreeMap<&str, &Variable> = defined.iter().map(|variable| (&*variable.name, variable)).collect();
+        let defined: BTreeMap<&str, &Variable> = own.iter().map(|variable| (&*variable.name, variable)).collect();
         // This is how another loader has expanded the file, if it ran first.
         let mut outside = to_variables(&environment);
         outside.retain(|variable| !defined.contains_key(&*variable.name) || !variable.value.contains(PREFIX));
@@ -112,7 +112,9 @@ impl Assignments {
         for (name, variable) in &defined {
             let path = match environment.get(*name) {
                 Some(value) => path_in(value).map(|path| Zeroizing::new(path.to_owned())),
-                None => expanded_target(variable, &text, &final_values).map_err(|reason| name_file(usage(reason)))?,
+                None => {
+                    expanded_target(variable, &text, &own, &final_values).map_err(|reason| name_file(usage(reason)))?
+                }
             };
             references.extend(path.map(|path| check_reference(name, &path)).transpose()?);
         }

@@ -6,12 +6,13 @@
 use std::io;
 use std::sync::Arc;
 
+use symbolon_http::server_verifier::ServerVerifier;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::client::danger::ServerCertVerifier as _;
+use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
 
 use crate::AccountError;
 use crate::address::Address;
@@ -23,12 +24,14 @@ const ERROR_PACKET: u8 = 0xff;
 const CAPABILITIES: u32 = 0x200 | 0x800 | 0x8000;
 /// The number of the character set utf8mb4.
 const CHARACTER_SET: u8 = 45;
+/// A user name that explains itself in the server's log, and an empty password.
+const EMPTY_LOGIN: &[u8] = b"symbolon_certificate_revoked\0\0";
 
 /// Fails if this machine has revocation lists, and the server at `address` does not pass them.
 pub(super) async fn check(address: &Address) -> Result<(), AccountError> {
-    let config = crate::tls::revocation_config().map_err(|reason| AccountError::new(reason, "see the message"))?;
-    let Some(config) = config else { return Ok(()) };
-    let result = timeout(SERVER_TIMEOUT, shake_hands(address, config)).await;
+    let verifier = crate::tls::revocation_verifier().map_err(|reason| AccountError::new(reason, "see the message"))?;
+    let Some(verifier) = verifier else { return Ok(()) };
+    let result = timeout(SERVER_TIMEOUT, verify(address, &verifier)).await;
     result
         .map_err(|_| timeout_error(address))?
         .map_err(|error| match error.to_string() {
@@ -39,7 +42,7 @@ pub(super) async fn check(address: &Address) -> Result<(), AccountError> {
         })
 }
 
-async fn shake_hands(address: &Address, config: ClientConfig) -> io::Result<()> {
+async fn verify(address: &Address, verifier: &ServerVerifier) -> io::Result<()> {
     let mut stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
     // A packet begins with its length in three bytes, and its sequence number.
     let length = stream.read_u32_le().await? & 0xff_ffff;
@@ -48,18 +51,37 @@ async fn shake_hands(address: &Address, config: ClientConfig) -> io::Result<()> 
     if let [ERROR_PACKET, _, _, message @ ..] = &greeting[..] {
         return Err(io::Error::other(String::from_utf8_lossy(message)));
     }
-    let (header, packet_bytes_max) = ([32, 0, 0, 1], 1024_u32.to_le_bytes());
-    let tls_request = [
-        &header[..],
+    stream.write_all(&login_packet(1, &[])).await?;
+    let name = ServerName::try_from(address.host.clone()).map_err(io::Error::other)?;
+    let config = symbolon_http::tls_client_config().map_err(io::Error::other)?;
+    let mut stream = TlsConnector::from(Arc::new(config))
+        .connect(name.clone(), stream)
+        .await?;
+    let chain = stream.get_ref().1.peer_certificates().and_then(<[_]>::split_first);
+    let (certificate, intermediates) = chain.ok_or_else(|| io::Error::other("the server has no certificate"))?;
+    let Err(error) = verifier.verify_server_cert(certificate, intermediates, &name, &[], UnixTime::now()) else {
+        return Ok(());
+    };
+    // The server blocks a host after 100 unfinished handshakes without a login in between. A denied login is not one.
+    let finish = async {
+        stream.write_all(&login_packet(2, EMPTY_LOGIN)).await?;
+        stream.read_u8().await
+    };
+    // Whatever the server makes of it, the certificate is the reason to report.
+    let _ = finish.await;
+    Err(io::Error::other(error))
+}
+
+/// Returns the client's packet with this sequence number. Without `credentials`, it asks for TLS.
+fn login_packet(sequence_number: u8, credentials: &[u8]) -> Vec<u8> {
+    let packet_bytes_max = 1024_u32.to_le_bytes();
+    let body = [
         &CAPABILITIES.to_le_bytes(),
         &packet_bytes_max,
-        &[CHARACTER_SET],
+        &[CHARACTER_SET][..],
         &[0; 23],
-    ];
-    stream.write_all(&tls_request.concat()).await?;
-    let name = ServerName::try_from(address.host.clone()).map_err(io::Error::other)?;
-    TlsConnector::from(Arc::new(config))
-        .connect(name, stream)
-        .await
-        .map(drop)
+        credentials,
+    ]
+    .concat();
+    [&[body.len() as u8, 0, 0, sequence_number], &body[..]].concat()
 }
