@@ -44,16 +44,16 @@ async fn a_verifier_that_trusts_only_the_companys_ca_accepts_certificates_across
             "must permit the DNS name none.invalid",
         ),
         (
-            variant("critical,", "critical,permitted;URI:.local,"),
+            variant("Constraints=", "Constraints=permitted;URI:.local,"),
             "must permit the URI host local",
         ),
         (
-            variant("0.0.0.0'", "0.0.0.0\n1.2.3.4=critical,ASN1:NULL'"),
+            variant("::/::'", "::/::\n1.2.3.4=critical,ASN1:NULL'"),
             "marks the extension 1.2.3.4 as critical",
         ),
         (variant("-days 365", "-days 365 -sha1"), "SHA-1"),
         (
-            variant("0.0.0.0'", "0.0.0.0,permitted;dirName:subject\n[subject]\nO=Acme'"),
+            variant("::/::'", "::/::,permitted;dirName:subject\n[subject]\nO=Acme'"),
             "must permit the directory name O=local",
         ),
         (
@@ -72,12 +72,13 @@ async fn a_verifier_that_trusts_only_the_companys_ca_accepts_certificates_across
     }
 
     for (line, expected) in [
+        (variant("Constraints=", "Constraints=critical,"), "Mbed TLS"),
         (
-            variant("critical,", "critical,permitted;URI:local,"),
+            variant("Constraints=", "Constraints=permitted;URI:local,"),
             "rustls will reject this chain",
         ),
         (
-            variant("0.0.0.0'", "0.0.0.0\nextendedKeyUsage=serverAuth'"),
+            variant("::/::'", "::/::\nextendedKeyUsage=serverAuth'"),
             "lacks the extended key usage clientAuth",
         ),
     ] {
@@ -137,4 +138,29 @@ async fn a_verifier_that_trusts_only_the_companys_ca_accepts_certificates_across
     world.expect_exit(0, &format!("symbolon ca rekey --now; {check_program}"));
     world.expect_output(0, "symbolon status || true", "the chain of the CA's key");
     world.expect_exit(2, &format!("symbolon ca chain --remove; {check_program}"));
+    // The server's certificate was from the retired key, which still has its chain.
+    world.expect_exit(2, &check_server("company.crt"));
+
+    // It also leaves a key whose chain would end before its certificate.
+    let certify = |days: &str| {
+        let sign = sign.replace("-days 365", days);
+        format!("symbolon ca csr > symbolon.csr; {sign}; symbolon ca chain symbolon.crt")
+    };
+    world.expect_exit(
+        0,
+        "symbolon agent change billing-bot --expires 90d; rm -r db.acme.example",
+    );
+    world.expect_exit(0, &format!("{}; {}", certify("-days 2"), check_server("company.crt")));
+    world.expect_exit(
+        0,
+        &format!("symbolon ca rekey; {}; symbolon ca rekey --now", certify("-days 365")),
+    );
+    world.expect_exit(
+        0,
+        &format!(
+            "{} && {}",
+            get("db.acme.example"),
+            verify("company.crt -attime $(date +%s -d 3days)", "db.acme.example")
+        ),
+    );
 }

@@ -42,6 +42,7 @@ mod on_a_cluster;
 mod pages;
 mod proxied_identity;
 mod random_imports;
+mod renewed_access;
 mod replaced_node;
 mod report;
 mod restores;

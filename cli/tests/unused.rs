@@ -46,3 +46,18 @@ async fn the_proposal_keeps_what_was_used_and_needs_all_logs() {
         "{message}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_counts_only_for_the_permits_that_it_needed() {
+    let world = World::with_tokens().await;
+    world.expect_exit(
+        0,
+        "symbolon ca setup
+        for host in used idle; do symbolon allow billing-bot --host $host --expires 1d; done
+        symbolon --identity bot cert --once --to tls --host used
+        symbolon access --unused --to proposed; symbolon policy apply proposed/policies",
+    );
+    world.expect_exit(0, "symbolon --identity bot cert --once --to again --host used");
+    world.expect_exit(4, "symbolon --identity bot cert --once --to other --host idle");
+    world.expect_exit(4, "symbolon --identity bot run --token FILE=crm -- true");
+}

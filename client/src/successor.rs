@@ -4,9 +4,8 @@ use crate::client::{Client, Inner};
 use crate::dial::DialError;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
-use crate::failure_summary::{AttemptSummary, error_from_failures};
+use crate::failure_summary::{AttemptSummary, as_request_rejection, error_from_failures};
 use crate::link;
-use crate::node::Failure;
 use crate::query::{ask, encode};
 use std::sync::Arc;
 use symbolon_crypto::provider::AwsLc;
@@ -152,11 +151,12 @@ impl Inner {
                         return Ok(Some(value));
                     }
                 }
-                // If one node refuses the request itself, the others refuse it too.
-                Err(Failure::Refused { error, .. }) if crate::failure_summary::is_request_rejection(error.code) => {
-                    return Err(error);
-                }
                 Err(failure) => failures.push((index, failure)),
+            }
+            // One node may only lack an issuer's new key. If enough reject the request, the others do too.
+            let rejections = failures.iter().filter_map(|(_, failure)| as_request_rejection(failure));
+            if rejections.count() >= self.refusal_threshold() {
+                break;
             }
         }
         if reply_count > 0 {

@@ -263,7 +263,7 @@ pub async fn list(client: &Client) -> Result<Vec<Record>, Error> {
             .with("state", settings.stage(key, now_ms).name())
             .with("published", timestamp_json(key.published_ms))
             .with("root_expires", timestamp_json(root.end_s() * 1000))
-            .with("chain_expires", timestamp_json(chain::end_ms(key).unwrap_or(0)))
+            .with("chain_expires", timestamp_json(chain::end_ms(&key.chain).unwrap_or(0)))
             .with("generated_by", key.dealer.as_str())
             .with("trust_domain", root.trust_domain)
     };

@@ -67,8 +67,15 @@ pub async fn set(options: &Chain, client: &Client) -> Result<Change, Error> {
             (chain, "now lead to your company's CA")
         }
         None => {
+            // One command changes one key. Holders leave a retired key once the signing one has no chain.
+            let keys = [settings.authority.signing_key(), settings.next_key()];
+            let mut with_chain = keys.into_iter().flatten().filter(|key| !key.chain.is_empty());
+            let key_id = with_chain.next().map_or(&settings.authority.signing, |key| &key.id);
+            if with_chain.next().is_some() {
+                say("warning: the CA's new key has a chain too; repeat this command to remove it");
+            }
             let chain = v1::CaChain {
-                key_id: settings.authority.signing.clone(),
+                key_id: key_id.clone(),
                 certificates: Vec::new(),
             };
             (chain, "are now valid only for verifiers that have the cluster's ca.crt")
@@ -114,10 +121,7 @@ pub(crate) fn warnings_for_hosts(chain: &[impl AsRef<[u8]>], hosts: &[String], n
     let mut reasons: Vec<String> = forbidden
         .map(|host| format!("its name constraints do not permit {host}"))
         .collect();
-    let ends_ms = certificates
-        .iter()
-        .map(|certificate| to_ms(certificate.validity().not_after));
-    if let Some(end_ms) = ends_ms.min().filter(|end_ms| *end_ms <= now_ms) {
+    if let Some(end_ms) = end_ms(chain).filter(|end_ms| *end_ms <= now_ms) {
         reasons.push(format!(
             "the chain to it expired at {}; {CHAIN_STEP}",
             format_timestamp(end_ms)
@@ -298,17 +302,20 @@ fn to_ms(time: x509_parser::time::ASN1Time) -> u64 {
     u64::try_from(time.timestamp()).unwrap_or(0) * 1000
 }
 
-/// Returns when the first certificate in the chain of `key` expires, or `None` if it has no chain.
-pub(crate) fn end_ms(key: &v1::AuthorityKey) -> Option<u64> {
-    let certificates = key.chain.iter().filter_map(|der| X509Certificate::from_der(der).ok());
+/// Returns when the first certificate in `chain` expires, or `None` if that is empty.
+pub(crate) fn end_ms(chain: &[impl AsRef<[u8]>]) -> Option<u64> {
+    let certificates = chain
+        .iter()
+        .filter_map(|der| X509Certificate::from_der(der.as_ref()).ok());
     certificates
         .map(|(_, certificate)| to_ms(certificate.validity().not_after))
         .min()
 }
 
-/// Returns a warning if the chain of `key` expires soon.
+/// Returns a warning if the chain of `key` expires soon. Holders leave a retired key before that happens.
 pub(crate) fn expiry_warning(key: &v1::AuthorityKey, now_ms: u64) -> Option<String> {
-    let end_ms = end_ms(key).filter(|end_ms| now_ms + WARNING_DAYS * 86_400_000 > *end_ms)?;
+    let end_ms =
+        end_ms(&key.chain).filter(|end_ms| key.retired_ms == 0 && now_ms + WARNING_DAYS * 86_400_000 > *end_ms)?;
     let (key_id, end) = (format_key_id(&key.id), format_timestamp(end_ms));
     Some(format!(
         "the chain of the CA's key {key_id} expires at {end}: {CHAIN_STEP}"

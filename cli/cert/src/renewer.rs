@@ -1,6 +1,7 @@
 //! Keeps the files in a certificate directory current: renews the certificate, and follows the CA's roots and
 //! revocation lists.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use symbolon_cli_common::failure::Error;
@@ -12,7 +13,7 @@ use symbolon_crypto::sign::SigningKey;
 use symbolon_http::server_verifier::ClusterTrust;
 use symbolon_token::faulty_node_warnings;
 use symbolon_wire::Code;
-use symbolon_wire::certificates::SHORT_LIFETIME_S;
+use symbolon_wire::certificates::{LISTED_AFTER_END_S, SHORT_LIFETIME_S, Serial};
 use symbolon_wire::jwt::format_key_id;
 
 use crate::directory::Directory;
@@ -71,6 +72,10 @@ pub struct Renewer {
     failed_renewals: u32,
     /// Whether the nodes denied the last update.
     is_denied: bool,
+    /// The recent certificates for the private key that a command uses now.
+    certificates_of_key: Vec<Description>,
+    /// For each replaced certificate, when the server was first seen to have loaded a later one.
+    unloaded_s: BTreeMap<Serial, u64>,
     /// The X.509 names of the CA's destroyed keys.
     destroyed_issuers: Vec<Vec<u8>>,
     print: fn(&str),
@@ -92,6 +97,8 @@ impl Renewer {
             now_s: 0,
             failed_renewals: 0,
             is_denied: false,
+            certificates_of_key: Vec::new(),
+            unloaded_s: BTreeMap::new(),
             destroyed_issuers: Vec::new(),
             print,
         })
@@ -209,14 +216,22 @@ impl Renewer {
         Ok(())
     }
 
-    /// Revokes the certificates that were replaced more than an hour before. Call it only once the server has loaded
-    /// the current one, at `reloaded_s`.
-    pub(crate) async fn revoke_replaced(&mut self, reloaded_s: u64) -> Result<(), Error> {
-        if self.now_s < reloaded_s + REPLACED_GRACE_S {
-            return Ok(());
-        }
-        self.revoke(&self.files.replaced).await?;
-        self.files.replaced.clear();
+    /// Revokes the certificates that the server has not used for an hour. Call it only while the server has loaded the
+    /// current one.
+    pub(crate) async fn revoke_replaced(&mut self) -> Result<(), Error> {
+        let unloaded_s = |replaced: &Description| {
+            self.unloaded_s
+                .get(&replaced.serial)
+                .map_or(self.now_s, |time_s| *time_s)
+        };
+        let (due, waiting): (Vec<_>, Vec<_>) = (self.files.replaced.iter().cloned())
+            .partition(|replaced| self.now_s >= unloaded_s(replaced) + REPLACED_GRACE_S);
+        self.revoke(&due).await?;
+        self.unloaded_s = waiting
+            .iter()
+            .map(|replaced| (replaced.serial, unloaded_s(replaced)))
+            .collect();
+        self.files.replaced = waiting;
         Ok(())
     }
 
@@ -264,7 +279,37 @@ impl Renewer {
             result => result,
         };
         // A list that cannot be signed must not keep the certificate from being renewed or withdrawn.
-        self.renew_if_due(purpose).await.and(trust_result)
+        let revocation = self.revoke_denied_hosts(purpose).await;
+        self.renew_if_due(purpose).await.and(trust_result).and(revocation)
+    }
+
+    /// Revokes the certificates from an earlier start with other hosts, if those are no longer permitted.
+    async fn revoke_denied_hosts(&self, purpose: &str) -> Result<(), Error> {
+        let others = || {
+            self.certificates()
+                .filter(|certificate| certificate.hosts != self.hosts() && self.is_revocable(certificate))
+        };
+        for hosts in BTreeSet::from_iter(others().map(|certificate| &certificate.hosts)) {
+            let request = CertificateRequest {
+                hosts,
+                lifetime: None,
+                purpose,
+            };
+            match self.client.certificate_terms(request, self.now_s).await {
+                Err(error) if error.is_denial() => {
+                    let denied = others().filter(|certificate| certificate.hosts == *hosts);
+                    self.revoke(&Vec::from_iter(denied.cloned())).await?;
+                }
+                result => drop(result?),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the current certificate, and those that it has replaced.
+    fn certificates(&self) -> impl Iterator<Item = &Description> {
+        let current = self.files.credential.iter().map(|credential| &credential.description);
+        current.chain(&self.files.replaced)
     }
 
     async fn renew_if_due(&mut self, purpose: &str) -> Result<(), Error> {
@@ -278,16 +323,26 @@ impl Renewer {
             purpose,
         };
         let terms = self.client.certificate_terms(request, self.now_s).await?;
+        // Whoever has revoked one of a key's certificates no longer trusts that key.
+        let is_key_revoked = self
+            .certificates_of_key
+            .iter()
+            .any(|earlier| self.files.is_revoked(earlier));
+        if is_key_revoked {
+            self.revoke(&self.certificates_of_key).await?;
+        }
         let usable = self.files.credential.as_ref().filter(|credential| {
             let certificate = &credential.description;
-            certificate.subject == terms.subject && self.is_usable(certificate)
+            certificate.subject == terms.subject && self.is_usable(certificate) && !is_key_revoked
         });
         let is_current = |credential: &Credential| {
             let certificate = &credential.description;
             // Renewing is useless if an approval or the registration ends as early as this certificate.
             let is_recent = self.now_s < certificate.renewal_s() || terms.end_s <= certificate.end_s;
             // A shorter lifetime applies now, and not only after weeks.
-            is_recent && certificate.end_s <= terms.end_s + CLOCK_TOLERANCE_S
+            is_recent
+                && certificate.end_s <= terms.end_s + CLOCK_TOLERANCE_S
+                && !self.has_outdated_chain(certificate, &terms.key_id)
         };
         if usable.is_some_and(is_current) {
             return Ok(());
@@ -304,6 +359,16 @@ impl Renewer {
         let result = self.renew(key, request).await;
         self.failed_renewals = if result.is_ok() { 0 } else { self.failed_renewals + 1 };
         result
+    }
+
+    /// Returns whether `certificate` is from a retired key whose chain ends too early, or whose chain the operators have
+    /// given up or introduced since.
+    fn has_outdated_chain(&self, certificate: &Description, signing_key_id: &[u8]) -> bool {
+        let end_ms = |key_id: &String| chain::end_ms(&pem_blocks(self.files.trust.version.chains.get(key_id)?));
+        match (end_ms(&certificate.key_id), end_ms(&format_key_id(signing_key_id))) {
+            (Some(own_ms), Some(signing_ms)) => own_ms < signing_ms.min(certificate.end_s * 1000),
+            (own_ms, signing_ms) => own_ms != signing_ms,
+        }
     }
 
     /// Checks that the nodes can sign with this key, by asking for its revocation list unless this update just did.
@@ -330,6 +395,7 @@ impl Renewer {
 
     /// Gets a new certificate for `key`, or for a new key.
     async fn renew(&mut self, key: Option<SigningKey>, request: CertificateRequest<'_>) -> Result<(), Error> {
+        let keeps_key = key.is_some();
         let key = key.unwrap_or_else(|| SigningKey::generate(&mut rand::rng()));
         let issued = self.client.issue_certificate(key.verifying_key(), request, self.now_s);
         let certificate = issued.await?;
@@ -349,6 +415,12 @@ impl Renewer {
         let chain = chain.map(|pem| pem_blocks(pem)).unwrap_or_default();
         for warning in chain::warnings_for_hosts(&chain, request.hosts, self.now_s * 1000) {
             (self.print)(&printable(&format!("warning: {warning}")));
+        }
+        if matches!(self.holder, Holder::Command) {
+            let may_be_listed = |earlier: &Description| self.now_s < earlier.end_s + LISTED_AFTER_END_S;
+            self.certificates_of_key
+                .retain(|earlier| keeps_key && may_be_listed(earlier));
+            self.certificates_of_key.push(credential.description.clone());
         }
         let previous = self.files.credential.replace(credential);
         self.files
@@ -442,9 +514,8 @@ impl Renewer {
     /// cannot start is harder to diagnose than a revoked certificate.
     async fn withdraw(&mut self, denial: Code) -> Result<(), Error> {
         // A denial of other hosts than the certificate's, such as a misspelled one, says nothing about it.
-        let current = self.files.credential.iter().map(|credential| &credential.description);
-        let denied = current.chain(&self.files.replaced);
-        let denied: Vec<Description> = denied.filter(|denied| denied.hosts == self.hosts()).cloned().collect();
+        let denied = self.certificates().filter(|denied| denied.hosts == self.hosts());
+        let denied = Vec::from_iter(denied.cloned());
         let mut deletion = Ok(());
         if matches!(self.holder, Holder::Command) {
             self.files.credential = None;
@@ -459,17 +530,19 @@ impl Renewer {
         deletion
     }
 
-    /// Revokes those of `certificates` that this client has requested, and that are still valid. Those of jobs are not
-    /// recorded, and cannot be revoked.
+    /// Returns whether this client has requested `certificate`, and it is still valid. Those of jobs are not recorded,
+    /// and cannot be revoked.
+    fn is_revocable(&self, certificate: &Description) -> bool {
+        certificate.requester == self.requester()
+            && certificate.subject == self.client.identity().name()
+            && self.now_s < certificate.end_s
+            && !self.files.is_revoked(certificate)
+    }
+
+    /// Revokes those of `certificates` that this client can.
     async fn revoke(&self, certificates: &[Description]) -> Result<(), Error> {
-        let is_revocable = |certificate: &&Description| {
-            certificate.requester == self.requester()
-                && certificate.subject == self.client.identity().name()
-                && self.now_s < certificate.end_s
-                && !self.files.is_revoked(certificate)
-        };
         let holder = self.client.identity().principal();
-        for certificate in certificates.iter().filter(is_revocable) {
+        for certificate in certificates.iter().filter(|certificate| self.is_revocable(certificate)) {
             match self
                 .client
                 .revoke_certificate(holder.bytes(), &certificate.serial)

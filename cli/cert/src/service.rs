@@ -90,7 +90,6 @@ pub(crate) async fn maintain(service: &Service, settings: &Settings) -> Result<(
     let mut server = Server {
         renewer,
         reload_command: service.reload.as_deref(),
-        loaded_certificate: None,
     };
 
     // A server that has a certificate needs its revocation lists, so nothing may hold up the loop below.
@@ -137,8 +136,6 @@ async fn connect(service: &Service, settings: &Settings) -> Result<Client, Error
 struct Server<'a> {
     renewer: Renewer,
     reload_command: Option<&'a str>,
-    /// The serial number of the certificate that the server has loaded, and when this process learned of that.
-    loaded_certificate: Option<(String, u64)>,
 }
 
 impl Server<'_> {
@@ -194,7 +191,7 @@ impl Server<'_> {
     /// Runs the reload command unless it has succeeded for the current files, and later revokes the certificates that
     /// the server no longer uses. Without a command, nobody knows which it uses, so they are left to expire.
     async fn reload_if_needed(&mut self) -> Result<(), Error> {
-        let Some((command, (_, record))) = self.reload_command.zip(self.renewer.summary()) else {
+        let Some(command) = self.reload_command.filter(|_| self.renewer.summary().is_some()) else {
             return Ok(());
         };
         let directory = self.renewer.directory();
@@ -206,15 +203,7 @@ impl Server<'_> {
         if self.renewer.now_s() == 0 {
             return Ok(());
         }
-        let serial = record.text("serial");
-        let loaded = self
-            .loaded_certificate
-            .take()
-            .filter(|(loaded_serial, _)| loaded_serial == serial);
-        let (_, reloaded_s) = self
-            .loaded_certificate
-            .insert(loaded.unwrap_or_else(|| (serial.to_owned(), self.renewer.now_s())));
-        self.renewer.revoke_replaced(*reloaded_s).await
+        self.renewer.revoke_replaced().await
     }
 }
 

@@ -65,6 +65,15 @@ pub(crate) fn objections(certificate: &X509Certificate<'_>, position: usize, is_
         return objections;
     }
     objections.extend(signature_objection(certificate));
+    if certificate
+        .name_constraints()
+        .is_ok_and(|constraints| constraints.is_some_and(|constraints| constraints.critical))
+    {
+        objections.push(objection(
+            "Mbed TLS, even with the cluster's ca.crt,",
+            "marks its name constraints as critical",
+        ));
+    }
     if position == RUSTLS_INTERMEDIATES_MAX {
         objections.push(objection(RUSTLS, "is the seventh CA below a root"));
     }

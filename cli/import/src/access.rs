@@ -30,6 +30,7 @@ impl AccessImport {
     pub(super) async fn compare(comparison: Comparison<'_>) -> Result<(Self, Differences), Error> {
         if comparison.may_add {
             warn_about_audiences(comparison.old).await?;
+            warn_about_ca(comparison.old).await?;
         }
         let (access, differences) = Self::compare_once(comparison.clone()).await?;
         if !differences.has_outdated_permissions {
@@ -196,6 +197,27 @@ async fn warn_about_audiences(old: &Client) -> Result<(), Error> {
             "warning: the token audience {} is not migrated; after symbolon token setup, add it again ({})",
             audience.name,
             audience.describe()
+        ));
+    }
+    Ok(())
+}
+
+/// Names the CA of the source cluster, which is not migrated for the same reason.
+async fn warn_about_ca(old: &Client) -> Result<(), Error> {
+    let authority = match old.ca().await {
+        // Nodes of an earlier build issue no certificates.
+        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => return Ok(()),
+        result => result?.authority.unwrap_or_default(),
+    };
+    if let Some(key) = authority.signing_key() {
+        let chain = if key.chain.is_empty() {
+            ""
+        } else {
+            ", and get a new chain: symbolon ca csr"
+        };
+        say(&format!(
+            "warning: the CA is not migrated; unless this cluster has one, run symbolon ca setup {} --for {}s{chain}",
+            authority.trust_domain, authority.lifetime_s
         ));
     }
     Ok(())

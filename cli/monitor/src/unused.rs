@@ -87,16 +87,14 @@ impl UsageReview {
             tenant: TENANT,
             path: &leaf.resource,
         };
-        // The entry of a certificate names only one of its paths, so it counts for all permits to issue.
-        let only_resource = (action != Action::Issue || !is_certificate(&leaf.resource)).then_some(resource);
         let mut rules = Vec::new();
         match registered {
-            Some(principal) => rules = applicable_rules(&self.set, principal, action, only_resource)?,
+            Some(principal) => rules = applicable_rules(&self.set, principal, action, Some(resource))?,
             None if leaf.principal_name.starts_with("spiffe://") => {}
             // Entries do not have all the groups of a job, so it may have been in any.
             None => {
                 for group in &self.job_groups {
-                    rules.extend(rules_of_job(&self.set, group, action, only_resource)?);
+                    rules.extend(rules_of_job(&self.set, group, action, Some(resource))?);
                 }
             }
         }
@@ -110,8 +108,4 @@ impl UsageReview {
     pub fn proposal(&self) -> Result<Proposal, Error> {
         narrow(&self.sources, &self.usage).map_err(|error| Error::new(Code::BadPolicy, error.to_string()))
     }
-}
-
-fn is_certificate(path: &str) -> bool {
-    path.split('/').next() == Some(symbolon_wire::certificates::CERTS_FOLDER)
 }

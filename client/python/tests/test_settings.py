@@ -5,6 +5,7 @@ import itertools
 import os
 import traceback
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import symbolon
@@ -154,6 +155,18 @@ class References(unittest.TestCase):
             login: str
 
         self.assertEqual(Shop().model_dump(), {"blob": b"\xff\x01", "login": f"{KEY}:", "other": KEY})
+
+    def test_a_file_that_is_a_pipe_blocks_no_other_call(self):
+        pipe = WORK / "pipe.env"
+        os.mkfifo(pipe)
+        self.addCleanup(pipe.unlink)
+        with ThreadPoolExecutor() as threads:
+            loading = threads.submit(symbolon.load_env_file, pipe)
+            # This waits for the reader.
+            with pipe.open("w") as writer:
+                self.assertEqual(threads.submit(symbolon.get, "prod/stripe/key").result(timeout=60).expose(), KEY)
+                writer.write("FROM_PIPE=1")
+            self.assertEqual(loading.result(), ["FROM_PIPE"])
 
     def test_a_reference_as_a_default_is_not_taken_for_a_value(self):
         self.file.write_text("UNSET=${UNSET:-symbolon:prod/stripe/key}")

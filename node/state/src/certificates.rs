@@ -75,6 +75,16 @@ pub fn crl_revision(view: &(impl View + ?Sized)) -> Result<u64, Fault> {
     Ok(counters(view, ALL_HOLDERS)?.revision)
 }
 
+/// Makes holders fetch their revocation lists again, if there ever was an entry.
+pub(crate) fn mark_lists_changed(records: &mut dyn Records) -> Result<(), Fault> {
+    let mut totals = counters(records, ALL_HOLDERS)?;
+    if totals.revision > 0 {
+        totals.revision += 1;
+        store(records, keys::certificate_counters(ALL_HOLDERS), &totals);
+    }
+    Ok(())
+}
+
 /// Returns a number that changes when a certificate of `holder` is revoked.
 pub fn holder_revision(view: &(impl View + ?Sized), holder: PrincipalId) -> Result<u64, Fault> {
     Ok(counters(view, holder.bytes())?.revision)

@@ -478,6 +478,9 @@ impl Machine {
             return Ok(Vec::new());
         }
         self.level = check_level_supported(level)?;
+        if (query::feature_level(records)? + 1..=level).contains(&levels::LASTING_REVOCATIONS) {
+            certificates::mark_lists_changed(records)?;
+        }
         store(records, keys::level(), &Level { level });
         Ok(vec![Effect::FeatureLevel { level }])
     }

@@ -82,32 +82,35 @@ impl<'a> Permits<'a> {
         })
     }
 
-    /// Returns an item for each host that a policy names, but whose certificates are all revoked or gone. Nodes forget a
-    /// certificate soon after it expires, so only the policies still know the server.
+    /// Returns an item for each host that a policy names, and each of its holders whose certificates are all revoked or
+    /// gone. Nodes forget a certificate soon after it expires, so only the policies still know the server.
     fn hosts_without_certificate(&self, certificates: &Certificates) -> Vec<Item> {
         let prefix = host_path("");
         let names = self.set.names().filter(|name| name.kind == "Secret");
-        let mut hosts: BTreeSet<String> = names
+        let hosts: BTreeSet<String> = names
             .filter_map(|name| Some(name.id.strip_prefix(&prefix)?.to_owned()))
             .collect();
-        let records = certificates.records.iter().zip(&certificates.states);
-        for host in records
-            .filter(|(_, state)| **state == "valid")
-            .flat_map(|(record, _)| &record.hosts)
-        {
-            hosts.remove(host);
+        let mut missing = BTreeSet::new();
+        for host in &hosts {
+            let path = host_path(host);
+            let permits = self.for_path(&path).into_iter();
+            let exact = permits.filter(|(_, rule)| rule.resource == format!("Secret::{path:?}"));
+            missing.extend(exact.map(|(holder, _)| (host, &holder.name)));
         }
-        let to_item = |host: String| {
-            let path = host_path(&host);
-            let mut permits = self.for_path(&path).into_iter();
-            let (holder, _) = permits.find(|(_, rule)| rule.resource == format!("Secret::{path:?}"))?;
+        let records = certificates.records.iter().zip(&certificates.states);
+        for (record, _) in records.filter(|(_, state)| **state == "valid") {
+            for host in &record.hosts {
+                missing.remove(&(host, &record.holder_name));
+            }
+        }
+        let to_item = |(host, holder): (&String, &String)| {
             let item = Item::new(Kind::Certificate)
-                .principal(&holder.name)
+                .principal(holder)
                 .report(format!(" has no valid certificate for {host}"))
                 .text("; check that symbolon cert runs there, or remove the policy if the server is gone");
-            Some(item.command(Command::new("cert list")))
+            item.command(Command::new("cert list"))
         };
-        hosts.into_iter().filter_map(to_item).collect()
+        missing.into_iter().map(to_item).collect()
     }
 
     /// Returns an item for each certified host whose holder's permission ends soon, or has just ended. The holder then

@@ -1,0 +1,132 @@
+//! Tests what long-running commands do when their certificate, token or identity is replaced.
+
+use std::fs;
+
+use crate::live::eventually;
+use crate::on_a_cluster::World;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_certificate_restarts_a_program_that_waits_for_a_later_restart() {
+    let world = World::with_ca().await;
+    world.expect_exit(
+        0,
+        "printf first | symbolon put app/key -; symbolon allow billing-bot --read app/key --expires 1d",
+    );
+    let _run = world.start(
+        "--identity bot run --cert --env KEY=app/key --restart 24h -- \
+         sh -c 'openssl x509 -noout -serial -in $SYMBOLON_CERT_DIR/tls.crt >>serials; exec cat'",
+        "run.log",
+    );
+    world.wait_for_log("serials", "serial=").await;
+    world.expect_exit(
+        0,
+        "printf second | symbolon put app/key -; symbolon cert revoke $(cat serials)",
+    );
+    let starts = || fs::read_to_string(world.path("serials")).unwrap().lines().count();
+    eventually("the program restarts", async || starts() > 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_whose_copy_of_the_identity_is_outdated_exits() {
+    let world = World::with_ca().await;
+    world.expect_exit(0, "mkdir credentials; cp bot credentials");
+    let copy = world.path("credentials/bot");
+    let arguments = [
+        "--identity",
+        copy.to_str().unwrap(),
+        "cert",
+        "--to",
+        "tls",
+        "--host",
+        "db",
+    ];
+    let mut service = world.start_as_bot(&arguments, "cert.log", |command| {
+        command.env("CREDENTIALS_DIRECTORY", world.path("credentials"))
+    });
+    eventually("there is a certificate", async || world.path("tls/tls.crt").exists()).await;
+    world.expect_exit(0, "symbolon agent remove billing-bot");
+    eventually("the service exits", async || service.0.try_wait().unwrap().is_some()).await;
+    assert!(!service.0.wait().unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn publishing_names_each_root_that_it_removes() {
+    let world = World::with_ca().await;
+    let publish = "symbolon ca publish roots";
+    world.expect_exit(0, publish);
+    assert!(!world.expect_exit(0, publish).contains("removed"));
+    world.expect_output(0, &format!("symbolon ca rekey --leaked; {publish}"), "was removed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_valid_token_stays_masked_however_many_follow_it() {
+    let world = World::with_tokens().await;
+    let program =
+        "first=$(cat $FILE); echo started >started; while [ -e started ]; do sleep 0.1; done; echo end $first >&2";
+    let _run = world.start(
+        &format!("--identity bot run --token FILE=crm -- sh -c '{program}'"),
+        "run.log",
+    );
+    world.wait_for_log("started", "started").await;
+    world.expect_exit(
+        0,
+        "for number in $(seq 36); do symbolon token add other$number; sleep 0.6; done; rm started",
+    );
+    world.wait_for_log("run.log", "end ").await;
+    assert!(!fs::read_to_string(world.path("run.log")).unwrap().contains("eyJ"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_from_an_earlier_start_is_revoked_once_its_hosts_are_denied() {
+    let world = World::with_ca().await;
+    let get = "symbolon --identity bot cert --once --to tls --host db";
+    world.expect_exit(
+        0,
+        &format!("symbolon allow billing-bot --host pay --expires 1d; {get} --host pay; {get}"),
+    );
+    assert!(!world.expect_exit(0, "symbolon cert list").contains("revoked"));
+    world.expect_exit(
+        0,
+        &format!("rm $(grep -l hosts/pay policies/*); symbolon policy apply policies; {get}"),
+    );
+    let list = world.expect_exit(0, "symbolon cert list");
+    assert!(
+        list.lines()
+            .any(|line| line.contains("pay") && line.contains("revoked")),
+        "{list}"
+    );
+    assert_eq!(list.matches("valid").count(), 1, "{list}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_gives_up_its_key_when_an_earlier_certificate_for_it_is_revoked() {
+    let world = World::with_ca().await;
+    world.expect_exit(0, "symbolon allow billing-bot --cert --expires 1d");
+    let _run = world.start(
+        "--identity bot run --cert -- sh -c 'cp -L $SYMBOLON_CERT_DIR/tls.* .; ln -s $SYMBOLON_CERT_DIR tls; exec cat'",
+        "run.log",
+    );
+    eventually("the command starts", async || world.path("tls").exists()).await;
+    // A shorter lifetime causes a renewal.
+    world.expect_exit(0, "symbolon ca setup --for 10m");
+    world.wait_for_output("cmp tls.crt tls/tls.crt", "differ").await;
+    world.expect_exit(
+        0,
+        "cmp tls.key tls/tls.key; symbolon cert revoke $(openssl x509 -noout -serial -in tls.crt)",
+    );
+    world.wait_for_output("cmp tls.key tls/tls.key", "differ").await;
+    assert_eq!(world.expect_exit(0, "symbolon cert list").matches("valid").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_names_each_server_of_a_host_that_lacks_a_certificate() {
+    let world = World::with_ca().await;
+    world.expect_output(
+        0,
+        "symbolon identity new spiffe://local/server/replica --out replica
+        symbolon agent register replica.pub --owner ops@acme --purpose tests --expires 90d
+        symbolon allow replica --host db --expires 90d
+        symbolon --identity bot cert --once --to tls --host db; symbolon status || true",
+        "replica has no valid certificate for db",
+    );
+}
