@@ -26,6 +26,18 @@ async fn a_command_never_gets_a_stronger_identity_than_its_run() {
         );
         world.expect_output(0, &locked, "isolated");
     }
+    // Neither a relative path nor a project's file is found from another directory.
+    let elsewhere = format!("{run} -- sh -c 'cd /; symbolon get prod/payroll'");
+    world.expect_exit(4, &format!("SYMBOLON_IDENTITY=bot symbolon {elsewhere}"));
+    world.expect_exit(
+        4,
+        &format!(
+            r#"context() {{ printf '[contexts.%s]\nendpoint = "%s"\nidentity = "%s"\n' $1 "$SYMBOLON_ENDPOINT" "$2"; }}
+            (echo 'context = "admin"'; context admin "$SYMBOLON_IDENTITY"; context shop "$PWD/bot") >contexts.toml
+            export SYMBOLON_CONFIG=$PWD/contexts.toml; unset SYMBOLON_ENDPOINT SYMBOLON_IDENTITY
+            mkdir shop; cd shop; echo 'context = "shop"' >.symbolon.toml; symbolon {elsewhere}"#
+        ),
+    );
     let printed = world.expect_exit(0, &format!("{text} {run} -- printenv SYMBOLON_IDENTITY"));
     assert!(printed.len() < 400, "the identity is masked");
     world.expect_output(

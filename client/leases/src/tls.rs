@@ -77,12 +77,12 @@ pub(crate) async fn follow_cluster_ca(client: &Client, verification: &mut Verifi
 
 /// Creates a temporary file with these certificates in `directory`.
 pub fn write_temporary(directory: &Path, pem: &str) -> io::Result<NamedTempFile> {
-    // The certificates are public, and a forked worker may run as another user.
     let mut file = tempfile::Builder::new()
         .prefix("symbolon-ca-")
         .suffix(".pem")
-        .permissions(Permissions::from_mode(0o644))
         .tempfile_in(directory)?;
+    // The certificates are public, and a forked worker may run as another user, whatever the umask.
+    file.as_file().set_permissions(Permissions::from_mode(0o644))?;
     file.write_all(pem.as_bytes()).map(|()| file)
 }
 

@@ -243,15 +243,19 @@ export class Client {
 
 /** Sets all variables, or none if one of the values cannot be in the environment. Returns their names. */
 function setVariables(secrets: [name: string, secret: Secret][]): string[] {
-  const variables = Object.fromEntries(secrets.map(([name, secret]) => [name, toVariable(secret)]));
+  const variables = Object.fromEntries(secrets.map(([name, secret]) => [name, toVariable(name, secret)]));
   Object.assign(process.env, variables);
   return Object.keys(variables);
 }
 
-function toVariable(secret: Secret): string {
+function toVariable(name: string, secret: Secret): string {
   const value = secret.expose();
   if (value.includes("\0")) {
     throw new UsageError(`${secret.path} has a zero byte, so it cannot be a variable`, "read it with get");
+  }
+  // Linux starts no program that would inherit a larger variable.
+  if (Buffer.byteLength(`${name}=${value}`) >= 128 * 1024) {
+    throw new UsageError(`${secret.path} is too large for a variable`, "read it with get");
   }
   return value;
 }

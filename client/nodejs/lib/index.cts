@@ -28,7 +28,9 @@ export { Secret, type SecretSource, Token } from "./secret.cjs";
 
 let instance: Client | undefined;
 
+/** Returns the client with the default settings. The first call that no fake answers reads those. */
 function defaultClient(): Client {
+  if (process.env.SYMBOLON_FAKE_CLUSTERS) return instance ?? new Client();
   return (instance ??= new Client());
 }
 

@@ -86,7 +86,9 @@ def _start_notice_thread(process: int) -> None:
         while not threading.Event().wait(_NOTICE_SECONDS) and os.getpid() == process:
             _log_notices()
 
-    threading.Thread(target=keep_logging, name="symbolon-notices", daemon=True).start()
+    # Python 3.12 starts no thread during its shutdown. Calls still log the notices.
+    with suppress(RuntimeError):
+        threading.Thread(target=keep_logging, name="symbolon-notices", daemon=True).start()
 
 
 def _take(queue: _native.Queue, socket: int) -> list[tuple[int, str, list[_native.Value]]]:
@@ -193,12 +195,7 @@ def _after_fork(is_child: bool) -> None:
         _fork_lock.release()
 
 
-def _at_exit() -> None:
-    scope.end_leases()
-    _log_notices()
-
-
 os.register_at_fork(
     before=_before_fork, after_in_parent=lambda: _after_fork(False), after_in_child=lambda: _after_fork(True)
 )
-atexit.register(_at_exit)
+atexit.register(_log_notices)

@@ -4,7 +4,6 @@ import builtins
 import inspect
 import os
 from collections.abc import Callable, Iterable, Mapping
-from functools import cache, cached_property
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 
 from . import _native, _requests
@@ -21,6 +20,8 @@ C = TypeVar("C", bound="ClientBase")
 class ClientBase:
     """What the blocking and the async client share."""
 
+    _own_session: _native.Session | None = None
+
     def __init__(
         self,
         *,
@@ -36,22 +37,29 @@ class ClientBase:
         `identity` is the path of an identity file, or its text. `cache` names the folders whose values stay in memory,
         and `offline` is how long those outlast an outage.
         """
-        self._session = _requests.open_session(context, endpoint, identity, timeout, cache, offline)
+        self._own_session = _requests.open_session(context, endpoint, identity, timeout, cache, offline)
         self._has_cache = bool(cache)
 
-    @cached_property
+    @property
     def _session(self) -> _native.Session:
-        """The session of a default client. It is opened late, so that a call that a test has patched needs none."""
-        return _default_session()
+        """A default client opens its session late, so that a call that a test has patched needs none."""
+        return self._own_session or _default_session()
 
     def close(self) -> None:
         """Disconnects once the open calls, watches and leases have finished. A later call connects again."""
         self._session.close()
 
 
-@cache
+_kept_session: _native.Session | None = None
+
+
 def _default_session() -> _native.Session:
-    return ClientBase()._session
+    """Returns the session with the default settings. The first call that no fake answers reads those."""
+    global _kept_session
+    session = _kept_session or ClientBase()._session
+    if not _kept_session and not _requests.is_under_fake():
+        _kept_session = session
+    return session
 
 
 def on_default_client(kind: type[C], method: Callable[Concatenate[C, P], T]) -> Callable[P, T]:

@@ -19,6 +19,9 @@ Duration = float | timedelta
 #: The variable that counts the installed fake clusters.
 FAKE_COUNT_VARIABLE = "SYMBOLON_FAKE_CLUSTERS"
 
+# Linux starts no program that would inherit a larger variable, counting its name.
+_VARIABLE_BYTES_MAX = 128 * 1024
+
 
 def _wrong_type(name: str, value: object, expected: str) -> UsageError:
     return UsageError(f"{name} must be {expected}, but has the type {type(value).__name__}", f"pass {expected}")
@@ -65,6 +68,10 @@ def _inherited_fakes() -> dict[str, str]:
     module = sys.modules.get("multiprocessing.process")
     count = module.current_process()._config.get(FAKE_COUNT_VARIABLE) if module else None
     return {FAKE_COUNT_VARIABLE: str(count)} if count else {}
+
+
+def is_under_fake() -> bool:
+    return bool(os.environ.get(FAKE_COUNT_VARIABLE) or _inherited_fakes())
 
 
 def _time(milliseconds: int) -> datetime:
@@ -243,5 +250,7 @@ def set_variables(secrets: Mapping[str, Secret]) -> list[str]:
     for name in values:
         if b"\0" in values[name]:
             raise UsageError(f"{secrets[name].path} has a zero byte, so it cannot be a variable", "read it with get")
+        if len(name) + len(values[name]) + 2 > _VARIABLE_BYTES_MAX:
+            raise UsageError(f"{secrets[name].path} is too large for a variable", "read it with get")
     os.environb.update({name.encode(): value for name, value in values.items()})
     return list(secrets)

@@ -7,7 +7,7 @@ import weakref
 from typing import Any
 from urllib.parse import urlencode
 
-from . import _native
+from . import _exit, _native  # noqa: F401 (_exit ends the leases)
 from ._calls import Call, checked, inherited, log_notices_between_calls, run, run_async, scope
 from ._requests import text
 from ._values import Change, Secret

@@ -180,7 +180,7 @@ class Client(ClientBase):
         return await run_async(self._session, _requests.token(audience, purpose, wait))
 
     def watch(self, path: str) -> _OpeningWatch:
-        """Watches a secret, or with a trailing slash, everything below a folder. Use `async for` or `async with`."""
+        """Watches a secret, or with a trailing slash, everything below a folder. It starts when you enter it."""
         session = self._session
         call = Call(_requests.request("watch", path), lambda watch_id, _: Watch(session, watch_id))
         return _OpeningWatch(session, call)

@@ -3,6 +3,7 @@
 import logging
 import os
 import re
+import sys
 from typing import Any, ClassVar
 
 from pydantic.fields import FieldInfo
@@ -20,10 +21,13 @@ from . import _requests
 from ._calls import run
 from ._client import _default_session
 
+# The function is in another module in each version of pydantic-settings, but always known to this one.
+_parse_variables = sys.modules[EnvSettingsSource.__module__].parse_env_vars
+
 
 def _is_whole_reference(value: object) -> bool:
     """Returns whether `value` is a reference with nothing after it, unlike what `${KEY}:` expands to."""
-    return isinstance(value, str) and re.fullmatch(r"symbolon:(?!//)[\w./-]+(#.+)?", value) is not None
+    return isinstance(value, str) and re.fullmatch(r"symbolon:(?!//)[\w./-]+(#[\w.-]+)?", value) is not None
 
 
 def _content(secret: symbolon.Secret) -> Any:
@@ -43,6 +47,12 @@ def _resolve(values: dict[str, Any], references: list[Any], client: symbolon.Cli
     texts = {name: value for name, value in values.items() if isinstance(value, str) and "symbolon:" in value}
     derived = [text for text in texts.values() if not _is_whole_reference(text)]
     used = {reference for reference in references if any(reference in text for text in derived)}
+    # The variable that held a reference may have been redefined, as by a second .env file.
+    for name, text in texts.items():
+        found = re.finditer(r"(?<=.)symbolon:[\w.-]+/", text)
+        if not all(text.startswith(tuple(used), match.start()) for match in found):
+            message = f"{name} contains a reference that no variable holds"
+            raise symbolon.UsageError(message, "define it in the same file as the variables that it uses")
     if not used and not any(map(_requests.is_reference, texts.values())):
         return values
     call = _requests.resolve(texts | {reference: reference for reference in used}, "", None, fills_derived=True)
@@ -114,7 +124,8 @@ class Source(EnvSettingsSource):
         self._warn_about_similar_names(names, paths)
         paths = {name: path for name, path in paths.items() if _is_needed(self, name, names)}
         secrets = client.get_many(paths.values(), skip_missing=True)
-        self.env_vars = {name: _content(secrets[path]) for name, path in paths.items() if path in secrets}
+        values = {name: _content(secrets[path]) for name, path in paths.items() if path in secrets}
+        self.env_vars = _parse_variables(values, self.case_sensitive, self.env_ignore_empty, self.env_parse_none_str)
         try:
             return super().__call__()
         finally:

@@ -68,6 +68,11 @@ class Cache(unittest.TestCase):
         eventually(lambda: fails(symbolon.NotFound, symbolon.get, path))
         report("its expiry", eventually(lambda: fails(symbolon.NotFound, client.get, path), 10))
 
+    def test_a_secret_in_place_of_a_folder_is_reported(self):
+        with self.assertLogs("symbolon") as logs:
+            symbolon.Client(cache=["prod/stripe/key"]).get("prod/stripe/key")
+        self.assertIn("only folders", str(logs.output))
+
     def test_a_folder_that_cannot_be_watched_is_not_cached(self):
         symbolon.put("py/cache/single/key", "old")
         client = symbolon.Client(identity=WORK / new_agent("--read py/cache/single/key"), cache=["py"])

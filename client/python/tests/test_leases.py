@@ -9,7 +9,7 @@ import psycopg
 import symbolon
 from sqlalchemy import create_engine, text
 from sqlalchemy.ext.asyncio import create_async_engine
-from support import WORK, can_log_in, eventually, new_agent, shell
+from support import WORK, can_log_in, eventually, finish, new_agent, shell, start
 
 COUNT = "SELECT count(*) FROM orders"
 
@@ -30,6 +30,19 @@ class Leases(unittest.TestCase):
         self.assertIn("has ended the lease", db.ended.message)
         eventually(lambda: not os.path.exists(db.ca_file))
         db.end()
+
+    def test_a_lease_outlasts_the_exit_handlers_and_its_ca_file_ignores_the_umask(self):
+        program = start(f"""
+            import logging, os, psycopg
+            os.umask(0o077)
+            db = symbolon.lease("main/orders")
+            class Database(logging.Handler):
+                def close(self):
+                    rows = psycopg.connect(db.url().expose()).execute("{COUNT}").fetchone()
+                    print(db.user, *rows, oct(os.stat(db.ca_file).st_mode)[-3:])
+            handler = Database()""")
+        user, *rest = finish(program).split()
+        self.assertEqual((rest, can_log_in(user)), (["100", "644"], False))
 
     def test_asyncpg_connects_under_sqlalchemy(self):
         async def main():

@@ -156,6 +156,30 @@ class References(unittest.TestCase):
 
         self.assertEqual(Shop().model_dump(), {"blob": b"\xff\x01", "login": f"{KEY}:", "other": KEY})
 
+    def test_pydantic_refuses_the_text_of_a_reference_that_a_later_file_hides(self):
+        self.file.write_text("PASSWORD=symbolon:prod/db#password\nURL=db://app:${PASSWORD}@db\nPASSWORD=other")
+
+        class Shop(Settings, folder="prod/stripe", env_file=self.file, extra="ignore"):
+            url: str
+
+        self.assertRaisesRegex(symbolon.UsageError, "contains a reference", Shop)
+
+    def test_pydantic_treats_secrets_and_their_parts_like_variables(self):
+        symbolon.put("py/options/limit", "null")
+        self.file.write_text("PASSWORD=symbolon:prod/db#password\nLOGIN=${PASSWORD}:5432")
+
+        class Shop(Settings, folder="py/options", env_file=self.file, env_parse_none_str="null", extra="ignore"):
+            limit: int | None
+            login: str
+
+        self.assertEqual(Shop().model_dump(), {"limit": None, "login": "hunter2:5432"})
+
+    def test_a_commit_message_is_no_reference_and_a_large_value_no_variable(self):
+        os.environ.update(CI_COMMIT_TITLE="symbolon:prod/stripe/key", CI_COMMIT_MESSAGE="symbolon: fix it")
+        self.assertEqual(symbolon.resolve_env(), [])
+        symbolon.put("py/large/value", "x" * 200_000)
+        self.assertRaises(symbolon.UsageError, symbolon.load_env, "py/large")
+
     def test_a_file_that_is_a_pipe_blocks_no_other_call(self):
         pipe = WORK / "pipe.env"
         os.mkfifo(pipe)

@@ -146,6 +146,15 @@ class OtherProcesses(unittest.TestCase):
             self.assertIn("FakeCluster", finish(start(source), code=1))
         self.assertIn("shop", finish(start(source)))
 
+    def test_the_first_real_call_reads_the_settings(self):
+        program = start("""
+            import os, symbolon.testing
+            with symbolon.testing.FakeCluster({"a/b": "c"}):
+                symbolon.get("a/b")
+            os.environ["SYMBOLON_ENDPOINT"] = "set-later"
+            symbolon.get("prod/stripe/key")""")
+        self.assertIn("set-later", finish(program, code=1))
+
     def test_a_child_of_an_older_fork_server_refuses_it_too(self):
         source = """
             import multiprocessing, symbolon.testing

@@ -219,6 +219,12 @@ impl Cache {
         folders.max_by_key(|folder| folder.prefix.len())
     }
 
+    /// Returns whether the secret at `path` is not cached, although the option names that very path as a folder.
+    pub(crate) fn is_mistaken_for_folder(&self, path: &str) -> bool {
+        let is_named = |folder: &Arc<Folder>| folder.prefix.strip_suffix('/') == Some(path);
+        self.folders.iter().any(is_named) && self.folder_of(path).is_none()
+    }
+
     pub(crate) fn get(&self, path: &str, purpose: &str) -> Option<VersionedValue> {
         let state = lock(&self.folder_of(path)?.state);
         let entry = state.entries.get(path)?.get(purpose)?;

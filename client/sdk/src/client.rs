@@ -392,6 +392,11 @@ impl Client {
         if let Some(cached) = cache.get(path, purpose).filter(|_| may_be_cached) {
             return Ok(cached);
         }
+        if cache.is_mistaken_for_folder(path) && !self.has_reported_uncached.swap(true, Ordering::Relaxed) {
+            (self.setup().on_notice)(&format!(
+                "{path} is not cached, because the option cache takes only folders"
+            ));
+        }
         let ticket = cache.ticket(path).filter(|_| is_latest);
         let limit = self.setup().settings.timeout;
         let result = tokio::time::timeout(

@@ -21,13 +21,14 @@ use crate::errors::local;
 use crate::files::{Readers, replace_file};
 use crate::settings::Settings;
 
-/// Returns an error if this process runs inside `symbolon run --proxy`, which hides the user's identity, configuration
+/// Returns an error if this process runs inside `symbolon run --proxy` or `--lock`, which hides the user's identity, configuration
 /// and logs.
 pub fn ensure_outside_run(variables: &Variables) -> Result<(), Error> {
     if !variables.is_set(INSIDE_RUN) {
         return Ok(());
     }
-    let error = local("symbolon has no credentials: this command runs inside symbolon run --proxy, which hides them");
+    let error =
+        local("symbolon has no credentials: this command runs inside symbolon run --proxy or --lock, which hides them");
     Err(error.next("call symbolon outside of that run, or give the value to the command: symbolon run --env NAME=PATH"))
 }
 

@@ -76,6 +76,8 @@ pub struct Settings {
     pub identity_text: Option<IdentityText>,
     /// Whether the caller has chosen the context, the cluster, the identity or the configuration file directly.
     is_overridden: bool,
+    /// Whether a project's file selects another context than the default.
+    project_selects_context: bool,
     /// The time limit for requests.
     pub timeout: Duration,
     /// The user's configuration file. It need not exist.
@@ -252,6 +254,7 @@ impl Settings {
             identity,
             identity_text,
             is_overridden,
+            project_selects_context,
             timeout,
             user_file,
             dev_folder,
@@ -268,11 +271,8 @@ impl Settings {
     }
 
     /// Returns the variables with which another program finds the same cluster and identity. Those without a value
-    /// must be removed. There are none if the program would find them anyway.
+    /// must be removed. There are none if the program would find them anyway, even in another directory.
     pub fn variables_for_child(&self) -> Result<Vec<(&'static str, Option<OsString>)>, Error> {
-        if !self.is_overridden {
-            return Ok(Vec::new());
-        }
         let absolute = |path: &PathBuf| {
             std::path::absolute(path)
                 .map(OsString::from)
@@ -281,12 +281,20 @@ impl Settings {
         let identity_file = self.identity.as_ref().map(absolute).transpose()?;
         let identity_text = self.identity_text.as_ref().map(IdentityText::expose);
         let user_file = Some(&self.user_file).filter(|file| self.files.contains(file));
-        Ok(vec![
+        let mut variables = vec![
             ("SYMBOLON_CONFIG", user_file.map(absolute).transpose()?),
             ("SYMBOLON_CONTEXT", self.context.as_ref().map(OsString::from)),
             ("SYMBOLON_ENDPOINT", self.endpoint.as_ref().map(OsString::from)),
             ("SYMBOLON_IDENTITY", identity_file.or(identity_text)),
-        ])
+        ];
+        let depends_on_directory = |name: &str| match name {
+            "SYMBOLON_CONFIG" => self.variables.is_set(name) && self.user_file.is_relative(),
+            "SYMBOLON_CONTEXT" => self.project_selects_context,
+            "SYMBOLON_IDENTITY" => self.identity.as_ref().is_some_and(|path| path.is_relative()),
+            _ => false,
+        };
+        variables.retain(|(name, _)| self.is_overridden || depends_on_directory(name));
+        Ok(variables)
     }
 }
 

@@ -299,8 +299,11 @@ fn nested_reference(text: &str) -> Option<(&str, usize)> {
 /// Returns an upper bound for the length of `text` after each `${NAME}` in it is expanded. `above` holds the variables
 /// that earlier lines of the `.env` file define.
 fn expanded_length_max(text: &str, above: &[Variable]) -> usize {
-    let longest = above.iter().map(|variable| variable.value.len()).max().unwrap_or(0);
-    text.len() + text.matches("${").count() * longest
+    let longest = || above.iter().map(|variable| variable.value.len()).max().unwrap_or(0);
+    match text.matches("${").count() {
+        0 => text.len(),
+        count => text.len() + count * longest(),
+    }
 }
 
 /// Formats a variable as shells and common libraries read it, over several lines if the value has them.

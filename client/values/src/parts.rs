@@ -7,7 +7,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use symbolon_client::Error;
 use symbolon_credentials::address::Kind;
-use symbolon_credentials::login::Login;
+use symbolon_credentials::login::{Login, url_from};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_settings::errors::local;
 use symbolon_wire::path::Path;
@@ -119,8 +119,7 @@ fn address_part(text: &str, pairs: &[Pair], name: &str) -> Option<Zeroizing<Stri
 /// Parses the URL whose scheme ends at the offset `colon`.
 fn url_at(text: &str, colon: usize) -> Option<Url> {
     let is_in_scheme = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
-    let rest = text.get(text.get(..colon)?.trim_end_matches(is_in_scheme).len()..)?;
-    Url::parse(rest.split([' ', '\t', '\r', '\n', '"', '\'']).next()?).ok()
+    Url::parse(url_from(text, text.get(..colon)?.trim_end_matches(is_in_scheme).len())).ok()
 }
 
 fn percent_decode(text: &str) -> Option<Zeroizing<String>> {
@@ -129,10 +128,16 @@ fn percent_decode(text: &str) -> Option<Zeroizing<String>> {
 }
 
 fn url_part(url: &Url, name: &str) -> Option<Zeroizing<String>> {
-    let part = match name {
-        "host" => url.host_str()?.to_owned(),
-        "port" => url.port()?.to_string(),
-        "database" => percent_decode(url.path().trim_start_matches('/'))?.to_string(),
+    // For libpq, these parameters take precedence.
+    let key = if name == "database" { "dbname" } else { name };
+    let parameter = url
+        .query_pairs()
+        .filter(|(other, _)| other == key && Kind::Postgres.matches_scheme(url.scheme()));
+    let part = match (name, parameter.last()) {
+        ("host" | "port" | "database", Some((_, value))) => value.into_owned(),
+        ("host", None) => url.host_str()?.to_owned(),
+        ("port", None) => url.port()?.to_string(),
+        ("database", None) => percent_decode(url.path().trim_start_matches('/'))?.to_string(),
         _ => return None,
     };
     (!part.is_empty()).then(|| Zeroizing::new(part))
@@ -156,6 +161,20 @@ fn find_by_suffix(pairs: &[Pair], name: &str) -> Option<Zeroizing<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_url_has_the_parts_that_a_driver_reads() {
+        let path = Path::parse("prod/db").unwrap();
+        for (text, name, expected) in [
+            ("postgres://app:1234'x@db:5432/shop", "password", "1234'x"),
+            ("postgres://app:1234'x@db:5432/shop", "port", "5432"),
+            ("URL='postgres://app:x@db/shop'", "database", "shop"),
+            ("postgres://app:x@localhost/shop?host=db", "host", "db"),
+        ] {
+            let part = extract_part(&path, text.as_bytes(), name).unwrap();
+            assert_eq!(part.expose(), expected.as_bytes());
+        }
+    }
 
     #[test]
     fn a_login_comes_apart_in_whatever_form_it_is_stored() {

@@ -272,11 +272,7 @@ fn logins_in_urls(value: &str, kind: Kind) -> Vec<(&str, Login)> {
             {
                 continue;
             }
-            let rest = value.get(begin..).unwrap_or_default();
-            let url_rest = rest
-                .split([' ', '\t', '\r', '\n', '"', '\''])
-                .next()
-                .unwrap_or_default();
+            let url_rest = url_from(value, begin);
             let host = url_rest.split(['/', '\\', '?', '#']).next().unwrap_or_default();
             let login = match host.rsplit_once('@').and_then(|(login, _)| login.split_once(':')) {
                 Some((user, password)) => Some((
@@ -302,6 +298,19 @@ fn logins_in_urls(value: &str, kind: Kind) -> Vec<(&str, Login)> {
         }
     }
     logins
+}
+
+/// Returns the rest of the URL that continues at the offset `begin` of `text`. An apostrophe is valid in a URL, so it
+/// ends one only inside single quotes.
+#[must_use]
+pub fn url_from(text: &str, begin: usize) -> &str {
+    let (before, rest) = text.split_at_checked(begin).unwrap_or_default();
+    let is_quoted = before
+        .rsplit('\n')
+        .next()
+        .is_some_and(|line| line.matches('\'').count() % 2 == 1);
+    let is_end = |letter: char| " \t\r\n\"".contains(letter) || is_quoted && letter == '\'';
+    rest.split(is_end).next().unwrap_or_default()
 }
 
 /// Finds the user and password in `?user=…&password=…`, as JDBC writes them.

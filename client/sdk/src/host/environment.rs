@@ -42,6 +42,7 @@ impl Assignments {
         mut environment: BTreeMap<String, String>,
         fills_derived: bool,
     ) -> Result<Self, Error> {
+        environment.retain(|name, _| fills_derived || !is_written_by_contributors(name));
         let mut references = BTreeMap::new();
         let mut invalid = BTreeMap::new();
         for (name, path) in environment
@@ -53,6 +54,13 @@ impl Assignments {
                 Err(error) => invalid.extend([(name.clone(), error)]),
             }
         }
+        // After `${HOST}:5432`, the rest of the value looks like the name of a part.
+        let paths = Vec::from_iter(references.values().cloned());
+        let extends = |path: &str, other: &String| {
+            let rest = path.strip_prefix(other).and_then(|rest| rest.chars().next());
+            rest.is_some_and(|letter| !continues_path(letter))
+        };
+        references.retain(|_, path| !fills_derived || !paths.iter().any(|other| extends(path, other)));
         environment.retain(|name, value| !references.contains_key(name) && contains_reference(value, &references));
         // A derived value may begin with its reference, as after `LOGIN=${KEY}:`.
         if let Some((_, error)) = invalid.into_iter().find(|(name, _)| !environment.contains_key(name)) {
@@ -202,7 +210,6 @@ fn contains_reference(value: &str, references: &BTreeMap<String, String>) -> boo
 
 /// Replaces each of these references in `text` with its value. Returns `None` if it is unclear where one ends.
 fn replace_references(text: &str, values_by_path: &BTreeMap<&str, &str>) -> Option<Zeroizing<String>> {
-    let continues_path = |letter: char| letter.is_ascii_alphanumeric() || "_-./#".contains(letter);
     let mut pieces = text.split(PREFIX);
     let mut result = vec![pieces.next()?];
     for piece in pieces {
@@ -214,6 +221,21 @@ fn replace_references(text: &str, values_by_path: &BTreeMap<&str, &str>) -> Opti
         }
     }
     Some(Zeroizing::new(result.concat()))
+}
+
+fn continues_path(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || "_-./#".contains(letter)
+}
+
+/// Returns whether CI systems put the text of a commit or a pull request into this variable. Its author must not be
+/// able to request a secret that way, or to stop the program.
+fn is_written_by_contributors(name: &str) -> bool {
+    ["COMMIT", "MERGE_REQUEST", "PULL_REQUEST", "PR_", "BUILD"]
+        .iter()
+        .any(|source| name.contains(source))
+        && ["MESSAGE", "TITLE", "DESCRIPTION", "BODY"]
+            .iter()
+            .any(|end| name.ends_with(end))
 }
 
 fn unresolvable(name: &str) -> Error {
