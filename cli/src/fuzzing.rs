@@ -11,7 +11,7 @@ use symbolon_run::bindings;
 pub fn dotenv(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let parsed = dotenv::parse_with_preset(&text, Vec::new());
-    let references = bindings::from_dotenv_text(&text, Path::new(".env"), &[]);
+    let references = bindings::from_dotenv_text(&text, Path::new(".env"), &Default::default());
     assert!(parsed.is_ok() || references.is_err());
     for variable in parsed.into_iter().flat_map(|(variables, _)| variables) {
         assert!(

@@ -38,6 +38,15 @@ async fn a_command_never_gets_a_stronger_identity_than_its_run() {
             mkdir shop; cd shop; echo 'context = "shop"' >.symbolon.toml; symbolon {elsewhere}"#
         ),
     );
+    // Another project still selects its own context.
+    world.expect_exit(
+        0,
+        &format!(
+            r#"export SYMBOLON_CONFIG=$PWD/contexts.toml; unset SYMBOLON_ENDPOINT SYMBOLON_IDENTITY
+            echo 'context = "admin"' >.symbolon.toml; cd shop; symbolon {}"#,
+            elsewhere.replace("cd /", "cd ..")
+        ),
+    );
     let printed = world.expect_exit(0, &format!("{text} {run} -- printenv SYMBOLON_IDENTITY"));
     assert!(printed.len() < 400, "the identity is masked");
     world.expect_output(

@@ -317,5 +317,5 @@ async fn the_path_of_a_reference_gets_the_same_variables_as_the_command() {
         world.expect_output(2, &format!("{run} -- true"), path);
     }
     fs::write(world.path(".env"), "A=symbolon:prod/a\nKEY=${KEY:-symbolon:prod/key}\n").unwrap();
-    world.expect_output(2, &format!("{RUN} -- true"), "KEY has a reference as its default");
+    world.expect_output(1, &format!("{RUN} -- true"), "KEY has a reference as its default");
 }

@@ -312,12 +312,16 @@ pub(crate) fn end_ms(chain: &[impl AsRef<[u8]>]) -> Option<u64> {
         .min()
 }
 
-/// Returns a warning if the chain of `key` expires soon. Holders leave a retired key before that happens.
+/// Returns a warning if the chain of `key` expires soon, and before its certificates do.
 pub(crate) fn expiry_warning(key: &v1::AuthorityKey, now_ms: u64) -> Option<String> {
-    let end_ms =
-        end_ms(&key.chain).filter(|end_ms| key.retired_ms == 0 && now_ms + WARNING_DAYS * 86_400_000 > *end_ms)?;
+    let end_ms = end_ms(&key.chain).filter(|end_ms| now_ms + WARNING_DAYS * 86_400_000 > *end_ms)?;
+    let next = match key.retired_ms {
+        0 => CHAIN_STEP,
+        retired_ms if end_ms < retired_ms + key.certificate_validity_ms() => {
+            "wherever symbolon cert does not keep running, run it again, so that it moves to the new key"
+        }
+        _ => return None,
+    };
     let (key_id, end) = (format_key_id(&key.id), format_timestamp(end_ms));
-    Some(format!(
-        "the chain of the CA's key {key_id} expires at {end}: {CHAIN_STEP}"
-    ))
+    Some(format!("the chain of the CA's key {key_id} expires at {end}: {next}"))
 }

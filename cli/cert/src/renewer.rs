@@ -219,6 +219,10 @@ impl Renewer {
     /// Revokes the certificates that the server has not used for an hour. Call it only while the server has loaded the
     /// current one.
     pub(crate) async fn revoke_replaced(&mut self) -> Result<(), Error> {
+        // The server cannot have loaded a certificate that is not in its files yet.
+        if self.unwritten == Update::Certificate {
+            return Ok(());
+        }
         let unloaded_s = |replaced: &Description| {
             self.unloaded_s
                 .get(&replaced.serial)
@@ -279,8 +283,8 @@ impl Renewer {
             result => result,
         };
         // A list that cannot be signed must not keep the certificate from being renewed or withdrawn.
-        let revocation = self.revoke_denied_hosts(purpose).await;
-        self.renew_if_due(purpose).await.and(trust_result).and(revocation)
+        let renewal = self.renew_if_due(purpose).await;
+        renewal.and(trust_result).and(self.revoke_denied_hosts(purpose).await)
     }
 
     /// Revokes the certificates from an earlier start with other hosts, if those are no longer permitted.

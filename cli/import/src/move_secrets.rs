@@ -12,7 +12,9 @@ use symbolon_cli_common::limits::RUN_VALUES_MAX;
 use symbolon_cli_common::marks::LEAKED_KEY;
 use symbolon_cli_common::output::{Record, format_count, printable, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::references::{ConfirmedReferences, MARK, PREFIX, has_references, is_marked, target};
+use symbolon_cli_common::references::{
+    ConfirmedReferences, MARK, PREFIX, Surroundings, has_references, is_marked, target,
+};
 use symbolon_cli_common::session::{connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::{Settings, dev_folder};
 use symbolon_cli_common::{confirmation, names};
@@ -187,7 +189,7 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
             pairs().map(|(variable, item)| (variable, file.quoted(variable, &format!("{PREFIX}{}", item.path)))),
         ),
     );
-    bindings::from_dotenv_text(&text, env_path, &bindings::inherited_variables())?;
+    bindings::from_dotenv_text(&text, env_path, &Surroundings::default())?;
     check_same_variables(&file.text, &text, stored_variables)?;
     confirmed.consents.add(lines)?;
     for other_file in unmarked_files {
@@ -361,7 +363,7 @@ pub(super) async fn undo(env_path: &FilePath, settings: &Settings) -> Result<(),
     let file = EnvText::read(env_path)?;
     let file_name = printable(&env_path.to_string_lossy());
     let references = if has_references(&file.text) {
-        let file_bindings = bindings::from_dotenv_text(&file.text, env_path, &bindings::inherited_variables())?;
+        let file_bindings = bindings::from_dotenv_text(&file.text, env_path, &Surroundings::default())?;
         [file_bindings.variables, file_bindings.proxied].concat()
     } else {
         Vec::new()

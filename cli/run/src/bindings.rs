@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path as FilePath;
 use std::str::FromStr;
 
-use symbolon_cli_common::dotenv::Variable;
 use symbolon_cli_common::failure::{Error, local};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::references::{MARK, PROXY, expanded_target, has_references};
+use symbolon_cli_common::references::{MARK, PROXY, Surroundings, expanded_target, has_references};
 use symbolon_cli_common::session::secret_path;
 use symbolon_client::Client;
 use symbolon_crypto::secret::SecretBytes;
@@ -17,8 +16,6 @@ use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
 use crate::proxy::ProxySpec;
-
-use crate::env_files::has_no_reference;
 
 /// A variable and the secret that it gets, written as `NAME=path/of/secret` or `NAME=path/of/secret#part`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,7 +110,7 @@ pub fn from_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
 /// Like [`from_file`], for the file's `text`.
 pub(super) fn from_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, Error> {
     if has_references(text) {
-        return from_dotenv_text(text, path, &inherited_variables());
+        return from_dotenv_text(text, path, &Surroundings::default());
     }
     let lines = (1..).zip(text.lines());
     let mut bindings = EnvFileBindings::default();
@@ -150,9 +147,8 @@ pub(super) fn from_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, 
     Ok(bindings)
 }
 
-/// Parses the text of a `.env` file in which values such as `symbolon:prod/key` refer to secrets. In their paths,
-/// `${NAME}` expands to the file's own variable, unless `outside` has another value for it.
-pub fn from_dotenv_text(text: &str, path: &FilePath, outside: &[Variable]) -> Result<EnvFileBindings, Error> {
+/// Parses the text of a `.env` file in which values such as `symbolon:prod/key` refer to secrets.
+pub fn from_dotenv_text(text: &str, path: &FilePath, surroundings: &Surroundings) -> Result<EnvFileBindings, Error> {
     let file_error = |reason: String| {
         local(format!("{}: {reason}", path.display()))
             .next("write NAME=value, NAME=symbolon:path/of/secret, or NAME=symbolon:proxy:API=path/of/secret")
@@ -172,7 +168,7 @@ pub fn from_dotenv_text(text: &str, path: &FilePath, outside: &[Variable]) -> Re
 
     for variable in &variables {
         let name = variable.name.clone();
-        let target = expanded_target(variable, text, &variables, outside).map_err(&file_error)?;
+        let target = expanded_target(variable, text, surroundings).map_err(&file_error)?;
         bindings.variables.retain(|earlier| earlier.name != name);
         if let Some(api) = target.as_ref().and_then(|target| target.strip_prefix(PROXY)) {
             let api: ProxySpec = api.parse().map_err(|reason| file_error(format!("{name}: {reason}")))?;
@@ -188,12 +184,6 @@ pub fn from_dotenv_text(text: &str, path: &FilePath, outside: &[Variable]) -> Re
         }
     }
     Ok(bindings)
-}
-
-/// Returns the variables of the environment, without those that contain references.
-pub fn inherited_variables() -> Vec<Variable> {
-    let variables = std::env::vars_os().filter(|(_, value)| has_no_reference(value));
-    Vec::from_iter(variables.map(|(name, value)| Variable::new(&name.to_string_lossy(), &value.to_string_lossy())))
 }
 
 fn parse_line(line: &str) -> Result<Binding, String> {

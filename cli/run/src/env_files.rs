@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::path::Path as FilePath;
+use std::path::{Path as FilePath, PathBuf};
 use std::process::Command;
 
 use symbolon_cli_common::dotenv::{self, Variable};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::say;
-use symbolon_cli_common::references::{ConfirmedReferences, PREFIX, has_references};
+use symbolon_cli_common::references::{ConfirmedReferences, PREFIX, Surroundings, has_references};
 use symbolon_cli_common::settings::Settings;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
 use super::Run;
-use super::bindings::{self, Binding, EnvFileBindings, inherited_variables};
+use super::bindings::{self, Binding, EnvFileBindings};
 use super::guard::KeyGuard;
 
 /// The `--env-file` files of a run, in order. A later file overrides an earlier one.
@@ -43,11 +43,11 @@ impl EnvFiles {
             has_references(text)
                 || any_has_references && has_dotenv_name(file) && bindings::from_text(text, file).is_err()
         };
-        let with_values = files.iter().zip(&texts).filter(|(file, text)| has_values(file, text));
-        let outside = final_values(with_values.map(|(_, text)| text.clone()).collect());
-        for (file, text) in files.iter().zip(&texts) {
+        let to_values = |(file, text): (&PathBuf, &Zeroizing<String>)| has_values(file, text).then(|| text.clone());
+        let with_values: Vec<_> = files.iter().zip(&texts).map(to_values).collect();
+        for (position, (file, text)) in files.iter().zip(&texts).enumerate() {
             let mut file_bindings = match has_values(file, text) {
-                true => bindings::from_dotenv_text(text, file, &outside)?,
+                true => bindings::from_dotenv_text(text, file, &surroundings(&with_values, position))?,
                 false => bindings::from_text(text, file)?,
             };
             if files.len() == 1 {
@@ -136,17 +136,27 @@ impl EnvFiles {
     }
 }
 
-/// Returns the variables of the environment and of these `.env` files, as the command gets them but without secrets.
-fn final_values(texts: Vec<Zeroizing<String>>) -> Vec<Variable> {
-    let files = PlainVariables {
-        texts,
-        ..PlainVariables::default()
+/// Returns what the environment and the other files give the file at `position`. `texts` has those with values.
+fn surroundings(texts: &[Option<Zeroizing<String>>], position: usize) -> Surroundings {
+    let inherited = || {
+        let variables = std::env::vars_os().filter(|(_, value)| has_no_reference(value));
+        Vec::from_iter(variables.map(|(name, value)| Variable::new(&name.to_string_lossy(), &value.to_string_lossy())))
     };
-    files
-        .variables(inherited_variables)
-        .into_iter()
-        .chain(inherited_variables())
-        .collect()
+    let variables_of = |texts: &[Option<Zeroizing<String>>]| {
+        let files = PlainVariables {
+            texts: texts.iter().flatten().cloned().collect(),
+            ..PlainVariables::default()
+        };
+        files.variables(inherited)
+    };
+    let later = variables_of(texts.get(position + 1..).unwrap_or_default());
+    let mut overrides = variables_of(texts);
+    overrides.retain(|variable| later.iter().any(|other| other.name == variable.name));
+    overrides.extend(inherited());
+    Surroundings {
+        defaults: variables_of(texts.get(..position).unwrap_or_default()),
+        overrides,
+    }
 }
 
 /// Returns whether the file has a name that dotenv loaders expect: `.env`, `.env.local` and so on.
@@ -191,7 +201,7 @@ fn warn_about_local_file(file: &FilePath, file_bindings: &EnvFileBindings) {
 
 /// Returns whether an inherited environment value contains no `symbolon:` reference to a secret. If the shell has
 /// sourced the `.env` file, its variables contain such references, even inside other values.
-pub(super) fn has_no_reference(value: &OsString) -> bool {
+fn has_no_reference(value: &OsString) -> bool {
     let is_path = |rest: &str| {
         rest.split_once('/')
             .is_some_and(|(folder, _)| Path::parse(folder).is_ok())

@@ -58,8 +58,14 @@ pub(crate) async fn follow_cluster_ca(client: &Client, verification: &mut Verifi
         published().filter_map(Issuer::of).any(|key| key.name() == issuer.name)
             || authority.destroyed_issuers.iter().any(|name| *name == issuer.name)
     };
+    let has_retired_key = published().any(|key| key.retired_ms != 0);
+    let now_ms = if has_retired_key {
+        client.certificate_time_s().await? * 1000
+    } else {
+        0
+    };
     let is_needed = |key: &&v1::AuthorityKey| {
-        key.retired_ms == 0 || client.now_ms() < key.retired_ms.saturating_add(key.certificate_validity_ms())
+        key.retired_ms == 0 || now_ms < key.retired_ms.saturating_add(key.certificate_validity_ms())
     };
     let stored_count = stored.len();
     stored.retain(|root| !ClusterIssuer::of(root).is_some_and(is_own));

@@ -49,7 +49,8 @@ def _resolve(values: dict[str, Any], references: list[Any], client: symbolon.Cli
     used = {reference for reference in references if any(reference in text for text in derived)}
     # The variable that held a reference may have been redefined, as by a second .env file.
     for name, text in texts.items():
-        found = re.finditer(r"(?<=.)symbolon:[\w.-]+/", text)
+        # `symbolon:8080/` is a host and its port.
+        found = re.finditer(r"(?<=.)symbolon:(?!\d+/)[\w.-]+/", text)
         if not all(text.startswith(tuple(used), match.start()) for match in found):
             message = f"{name} contains a reference that no variable holds"
             raise symbolon.UsageError(message, "define it in the same file as the variables that it uses")

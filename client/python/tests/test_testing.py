@@ -153,7 +153,7 @@ class OtherProcesses(unittest.TestCase):
                 symbolon.get("a/b")
             os.environ["SYMBOLON_ENDPOINT"] = "set-later"
             symbolon.get("prod/stripe/key")""")
-        self.assertIn("set-later", finish(program, code=1))
+        self.assertIn("an address must begin", finish(program, code=1))
 
     def test_a_child_of_an_older_fork_server_refuses_it_too(self):
         source = """

@@ -13,9 +13,11 @@ use crate::identity_source::IdentityText;
 pub const INSIDE_RUN: &str = "SYMBOLON_RUN";
 /// The name of the environment variable that makes the client present the job's OIDC token in addition to its identity.
 pub(crate) const SHOW_TOKEN: &str = "SYMBOLON_SHOW_TOKEN";
+/// The name of the variable in which `run` passes on the context of its project. It counts where no project selects one.
+pub(crate) const PROJECT_CONTEXT: &str = "SYMBOLON_PROJECT_CONTEXT";
 
 /// The environment variables that affect settings. Other variables may contain secrets, and are not copied.
-const SETTINGS_VARIABLES: [&str; 12] = [
+const SETTINGS_VARIABLES: [&str; 13] = [
     "CI",
     "HOME",
     "SYMBOLON_CONFIG",
@@ -27,6 +29,7 @@ const SETTINGS_VARIABLES: [&str; 12] = [
     "SYMBOLON_TOKENS",
     "XDG_CONFIG_HOME",
     INSIDE_RUN,
+    PROJECT_CONTEXT,
     SHOW_TOKEN,
 ];
 

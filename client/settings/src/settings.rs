@@ -29,7 +29,7 @@ use serde::de::DeserializeOwned;
 use symbolon_client::Error;
 
 use crate::duration::parse_duration;
-use crate::environment::{ConfigPaths, Variables};
+use crate::environment::{ConfigPaths, PROJECT_CONTEXT, Variables};
 use crate::errors::{file, local};
 use crate::identity_source::IdentityText;
 use crate::text;
@@ -184,9 +184,11 @@ impl Settings {
         let context_variable = || Ok(variables.text("SYMBOLON_CONTEXT")?.map(str::to_owned));
         let explicit_context = override_or_variable(overrides.context, context_variable)?;
         let default_context = user.context.clone().or_else(|| system.context.clone());
+        let inherited_context = || Ok(variables.text(PROJECT_CONTEXT)?.map(str::to_owned));
+        let project_context = override_or_variable(project.context, inherited_context)?;
         let project_selects_context =
-            explicit_context.is_none() && project.context.is_some() && project.context != default_context;
-        let context = explicit_context.or(project.context).or(default_context);
+            explicit_context.is_none() && project_context.is_some() && project_context != default_context;
+        let context = explicit_context.or(project_context).or(default_context);
 
         let entry = match &context {
             Some(name) => Some(find_context(
@@ -289,11 +291,13 @@ impl Settings {
         ];
         let depends_on_directory = |name: &str| match name {
             "SYMBOLON_CONFIG" => self.variables.is_set(name) && self.user_file.is_relative(),
-            "SYMBOLON_CONTEXT" => self.project_selects_context,
             "SYMBOLON_IDENTITY" => self.identity.as_ref().is_some_and(|path| path.is_relative()),
             _ => false,
         };
         variables.retain(|(name, _)| self.is_overridden || depends_on_directory(name));
+        if self.project_selects_context {
+            variables.push((PROJECT_CONTEXT, self.context.as_ref().map(OsString::from)));
+        }
         Ok(variables)
     }
 }

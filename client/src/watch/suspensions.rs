@@ -6,36 +6,42 @@ use std::collections::{BTreeMap, BTreeSet};
 use symbolon_wire::rights::SUSPENSIONS_MAX;
 use symbolon_wire::v1;
 
-/// What the nodes have said about the client's suspensions.
+/// The maximum number of paths that one node can have named. A watch ends with the first suspension that does.
+const PATHS_PER_NODE_MAX: usize = 2 * SUSPENSIONS_MAX;
+
+/// What the nodes have said about the client's suspension from each path.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SuspensionReports {
-    /// The suspended paths in the last reply of each node.
-    latest: BTreeMap<u16, Vec<String>>,
-    /// The paths that enough nodes have reported, each with the nodes that have since replied without it.
-    confirmed: BTreeMap<String, BTreeSet<u16>>,
+pub(super) struct SuspensionReports(BTreeMap<String, Witnesses>);
+
+#[derive(Debug, Clone, Default)]
+struct Witnesses {
+    /// The nodes that have ever named the path.
+    of_suspension: BTreeSet<u16>,
+    /// The nodes that have replied without it afterwards.
+    of_end: BTreeSet<u16>,
 }
 
 impl SuspensionReports {
-    /// Records a reply. A suspension counts once `threshold` nodes report it.
+    /// Records a reply. A suspension counts once `threshold` nodes have named it.
     pub(super) fn record(&mut self, node: u16, reply: &v1::WatchReply, threshold: usize) {
-        let paths = reply.suspended.iter().take(SUSPENSIONS_MAX);
-        self.latest.insert(node, paths.clone().cloned().collect());
-        for path in paths {
-            if self.latest.values().filter(|paths| paths.contains(path)).count() >= threshold {
-                self.confirmed.entry(path.clone()).or_default();
+        for path in reply.suspended.iter().take(SUSPENSIONS_MAX) {
+            let named = self.0.values().filter(|nodes| nodes.of_suspension.contains(&node));
+            if named.count() < PATHS_PER_NODE_MAX {
+                self.0.entry(path.clone()).or_default().of_suspension.insert(node);
             }
         }
-        for (path, nodes) in &mut self.confirmed {
-            match reply.suspended.contains(path) {
-                true => nodes.remove(&node),
-                false => nodes.insert(node),
+        for (path, nodes) in &mut self.0 {
+            let has_begun = nodes.of_suspension.contains(&node) || nodes.of_suspension.len() >= threshold;
+            match has_begun && !reply.suspended.contains(path) {
+                true => nodes.of_end.insert(node),
+                false => nodes.of_end.remove(&node),
             };
         }
     }
 
     /// Returns whether `threshold` nodes say that a suspension is over.
     pub(super) fn has_ended(&self, threshold: usize) -> bool {
-        self.confirmed.values().any(|nodes| nodes.len() >= threshold)
+        self.0.values().any(|nodes| nodes.of_end.len() >= threshold)
     }
 }
 

@@ -119,7 +119,11 @@ fn address_part(text: &str, pairs: &[Pair], name: &str) -> Option<Zeroizing<Stri
 /// Parses the URL whose scheme ends at the offset `colon`.
 fn url_at(text: &str, colon: usize) -> Option<Url> {
     let is_in_scheme = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
-    Url::parse(url_from(text, text.get(..colon)?.trim_end_matches(is_in_scheme).len())).ok()
+    let (start, begin) = (
+        text.get(..colon)?.trim_end_matches(is_in_scheme).len(),
+        colon + "://".len(),
+    );
+    Url::parse(text.get(start..begin + url_from(text, begin).len())?).ok()
 }
 
 fn percent_decode(text: &str) -> Option<Zeroizing<String>> {
@@ -168,6 +172,7 @@ mod tests {
         for (text, name, expected) in [
             ("postgres://app:1234'x@db:5432/shop", "password", "1234'x"),
             ("postgres://app:1234'x@db:5432/shop", "port", "5432"),
+            ("Bob's url='postgres://db/x?user=app&password=pw'", "password", "pw"),
             ("URL='postgres://app:x@db/shop'", "database", "shop"),
             ("postgres://app:x@localhost/shop?host=db", "host", "db"),
         ] {

@@ -1,10 +1,8 @@
 //! Recognizes values that refer to secrets, such as `STRIPE_KEY=symbolon:prod/shop/stripe_key`.
 
-use std::collections::BTreeMap;
-
 use zeroize::Zeroizing;
 
-use crate::dotenv::{Variable, expand_references};
+use crate::dotenv::{Variable, expand_references, parse_with_defaults};
 
 /// The prefix of a value that refers to a secret.
 pub const PREFIX: &str = "symbolon:";
@@ -25,9 +23,30 @@ pub fn target<'a>(variable: &'a Variable, text: &str) -> Option<&'a str> {
     path_in(&variable.value).filter(|_| variable.raw_value(text).1.starts_with(PREFIX))
 }
 
-/// Like [`target`], for a path that may depend on variables, as in `symbolon:${STAGE}/key`. `own` holds the variables of
-/// the file alone, and `final_values` those that the program gets, of which the last with each name counts. `${NAME}`
-/// stands for the nearest definition above, unless the environment or another file overrides that.
+/// The variables that a `.env` file gets from the environment and from other files.
+#[derive(Default)]
+pub struct Surroundings {
+    /// Those that the file may redefine.
+    pub defaults: Vec<Variable>,
+    /// Those that take precedence over the file's own.
+    pub overrides: Vec<Variable>,
+}
+
+impl Surroundings {
+    /// Returns what `${NAME}` can stand for in the value of `variable`, in ascending precedence.
+    fn visible_to(&self, variable: &Variable, text: &str) -> Result<Vec<Variable>, String> {
+        let copy = |all: &[Variable]| Vec::from_iter(all.iter().map(|one| Variable::new(&one.name, &one.value)));
+        let parsed = parse_with_defaults(text, copy(&self.defaults), copy(&self.overrides));
+        let (mut above, _) = parsed.map_err(|error| error.message.clone())?;
+        above.retain(|other| other.value_range.start < variable.value_range.start);
+        Ok([copy(&self.defaults), above, copy(&self.overrides)]
+            .into_iter()
+            .flatten()
+            .collect())
+    }
+}
+
+/// Like [`target`], for a path that may depend on variables, as in `symbolon:${STAGE}/key`.
 ///
 /// # Errors
 /// A message, if the value is a reference only by a default such as `${KEY:-symbolon:prod/key}`. The program would
@@ -35,26 +54,11 @@ pub fn target<'a>(variable: &'a Variable, text: &str) -> Option<&'a str> {
 pub fn expanded_target(
     variable: &Variable,
     text: &str,
-    own: &[Variable],
-    final_values: &[Variable],
+    surroundings: &Surroundings,
 ) -> Result<Option<Zeroizing<String>>, String> {
     let (quote, raw) = variable.raw_value(text);
     let value = match ["", "\""].contains(&quote) && raw.contains("${") && raw.contains(PREFIX) {
-        true => {
-            let above = own
-                .iter()
-                .filter(|other| other.value_range.start < variable.value_range.start);
-            let own_values = by_name(own);
-            let mut overrides = by_name(final_values);
-            overrides.retain(|name, value| own_values.get(name) != Some(value));
-            let visible = above
-                .map(|other| (other.name.as_str(), other.value.as_str()))
-                .chain(overrides);
-            expand_references(
-                raw,
-                &Vec::from_iter(visible.map(|(name, value)| Variable::new(name, value))),
-            )
-        }
+        true => expand_references(raw, &surroundings.visible_to(variable, text)?),
         false => variable.value.clone(),
     };
     match path_in(&value) {
@@ -67,13 +71,6 @@ pub fn expanded_target(
     }
 }
 
-fn by_name(variables: &[Variable]) -> BTreeMap<&str, &str> {
-    variables
-        .iter()
-        .map(|variable| (variable.name.as_str(), variable.value.as_str()))
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -82,8 +79,9 @@ mod tests {
     fn a_path_uses_the_definition_above_it_unless_that_is_overridden() {
         let text = "P=a\nKEY=symbolon:${P}/key\nP=b";
         let own = crate::dotenv::parse(text).unwrap();
-        for (final_value, expected) in [("b", "a/key"), ("other", "other/key")] {
-            let path = expanded_target(&own[1], text, &own, &[Variable::new("P", final_value)]);
+        for (overrides, expected) in [(vec![], "a/key"), (vec![Variable::new("P", "b")], "b/key")] {
+            let defaults = vec![Variable::new("P", "default")];
+            let path = expanded_target(&own[1], text, &Surroundings { defaults, overrides });
             assert_eq!(path.unwrap().unwrap().as_str(), expected);
         }
     }

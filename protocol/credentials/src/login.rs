@@ -300,17 +300,18 @@ fn logins_in_urls(value: &str, kind: Kind) -> Vec<(&str, Login)> {
     logins
 }
 
-/// Returns the rest of the URL that continues at the offset `begin` of `text`. An apostrophe is valid in a URL, so it
-/// ends one only inside single quotes.
+/// Returns the rest of the URL whose user or host begins at the offset `begin` of `text`. An apostrophe ends it, except in
+/// the credentials of a URL that is not in single quotes.
 #[must_use]
 pub fn url_from(text: &str, begin: usize) -> &str {
     let (before, rest) = text.split_at_checked(begin).unwrap_or_default();
-    let is_quoted = before
-        .rsplit('\n')
-        .next()
-        .is_some_and(|line| line.matches('\'').count() % 2 == 1);
-    let is_end = |letter: char| " \t\r\n\"".contains(letter) || is_quoted && letter == '\'';
-    rest.split(is_end).next().unwrap_or_default()
+    let rest = rest.split([' ', '\t', '\r', '\n', '"']).next().unwrap_or_default();
+    let is_in_scheme = |letter: char| letter.is_ascii_alphanumeric() || "+.-:/\\".contains(letter);
+    let is_quoted = before.trim_end_matches(is_in_scheme).ends_with('\'');
+    let authority = rest.split(['/', '?', '#']).next().filter(|_| !is_quoted);
+    let host_start = authority.and_then(|authority| authority.find('@')).unwrap_or(0);
+    let mut quotes = rest.match_indices('\'').filter(|(at, _)| *at >= host_start);
+    quotes.next().and_then(|(at, _)| rest.get(..at)).unwrap_or(rest)
 }
 
 /// Finds the user and password in `?user=…&password=…`, as JDBC writes them.

@@ -6,7 +6,7 @@ use std::path::Path;
 use symbolon_client::Error;
 use symbolon_settings::errors::usage;
 use symbolon_values::dotenv::{self, Variable};
-use symbolon_values::references::{PREFIX, PROXY, expanded_target, path_in, target};
+use symbolon_values::references::{PREFIX, PROXY, Surroundings, expanded_target, path_in, target};
 use zeroize::Zeroizing;
 
 use crate::Secret;
@@ -113,16 +113,15 @@ impl Assignments {
         };
         let replaced = environment.extract_if(.., is_replaced).collect();
         // A path may depend on the environment, as in `symbolon:${STAGE}/key`.
-        let (literals, _) = dotenv::parse_with_defaults(&text, to_variables(&replaced), to_variables(&environment))?;
-        let mut final_values = to_variables(&replaced);
-        final_values.extend(to_variables(&environment).into_iter().chain(literals));
+        let surroundings = Surroundings {
+            defaults: to_variables(&replaced),
+            overrides: to_variables(&environment),
+        };
         let mut references = BTreeMap::new();
         for (name, variable) in &defined {
             let path = match environment.get(*name) {
                 Some(value) => path_in(value).map(|path| Zeroizing::new(path.to_owned())),
-                None => {
-                    expanded_target(variable, &text, &own, &final_values).map_err(|reason| name_file(usage(reason)))?
-                }
+                None => expanded_target(variable, &text, &surroundings).map_err(|reason| name_file(usage(reason)))?,
             };
             references.extend(path.map(|path| check_reference(name, &path)).transpose()?);
         }
@@ -227,15 +226,25 @@ fn continues_path(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || "_-./#".contains(letter)
 }
 
-/// Returns whether CI systems put the text of a commit or a pull request into this variable. Its author must not be
+/// Returns whether common CI systems put the text of a commit or a pull request into this variable. Its author must not be
 /// able to request a secret that way, or to stop the program.
 fn is_written_by_contributors(name: &str) -> bool {
-    ["COMMIT", "MERGE_REQUEST", "PULL_REQUEST", "PR_", "BUILD"]
-        .iter()
-        .any(|source| name.contains(source))
-        && ["MESSAGE", "TITLE", "DESCRIPTION", "BODY"]
-            .iter()
-            .any(|end| name.ends_with(end))
+    let prefixes = [
+        "CI_COMMIT_",
+        "CI_MERGE_REQUEST_",
+        "GERRIT_CHANGE_",
+        "GIT_AUTHOR_",
+        "GIT_COMMITTER_",
+        "ghprb",
+    ];
+    let names = [
+        "BUILDKITE_MESSAGE",
+        "BUILD_SOURCEVERSIONMESSAGE",
+        "CHANGE_TITLE",
+        "PR_BODY",
+        "PR_TITLE",
+    ];
+    prefixes.iter().any(|prefix| name.starts_with(prefix)) || names.contains(&name) || name.ends_with("COMMIT_MESSAGE")
 }
 
 fn unresolvable(name: &str) -> Error {

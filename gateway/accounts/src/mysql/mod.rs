@@ -51,9 +51,7 @@ pub(crate) struct Mysql {
 
 impl Mysql {
     pub(crate) async fn log_in(address: &Address, user: &str, password: &Password) -> Result<Self, AccountError> {
-        if address.tls {
-            revocation::check(address).await?;
-        }
+        let probe = revocation::check(address).await?;
         let mode = match address.tls {
             true => MySqlSslMode::VerifyIdentity,
             // MySQL accepts passwords only over encrypted connections, for which it generates its own certificate.
@@ -70,6 +68,9 @@ impl Mysql {
         let result = timeout(SERVER_TIMEOUT, options.connect())
             .await
             .map_err(|_| timeout_error(address))?;
+        if let (Some(probe), Err(_)) = (probe, &result) {
+            probe.finish().await;
+        }
         let connection = result.map_err(|error| match error_code(&error) {
             Some(code) if LOGIN_REJECTED_CODES.contains(&code) => AccountError::login_rejected(address, user),
             Some(code) if ACCOUNT_LOCKED_CODES.contains(&code) => {
