@@ -1,6 +1,7 @@
 //! Reads and writes `.env` files, with lines `NAME=value`. `${NAME}` expands to the value of a variable above it,
 //! except in single quotes. Any other `$` is literal, because a secret may contain any character.
 
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::path::Path;
 
@@ -55,6 +56,32 @@ impl Variable {
     }
 }
 
+/// The variables that are defined so far, of which the last with each name counts.
+#[derive(Default)]
+pub(crate) struct Definitions {
+    variables: Vec<Variable>,
+    positions: HashMap<String, usize>,
+}
+
+impl Definitions {
+    fn push(&mut self, variable: Variable) {
+        self.positions.insert(variable.name.clone(), self.variables.len());
+        self.variables.push(variable);
+    }
+
+    fn value(&self, name: &str) -> Option<&str> {
+        Some(&self.variables.get(*self.positions.get(name)?)?.value)
+    }
+}
+
+impl FromIterator<Variable> for Definitions {
+    fn from_iter<I: IntoIterator<Item = Variable>>(variables: I) -> Self {
+        let mut definitions = Self::default();
+        variables.into_iter().for_each(|variable| definitions.push(variable));
+        definitions
+    }
+}
+
 /// The `proxy API=PATH` lines of a `.env` file: each line's number, and the text after `proxy`.
 type ProxyLines<'a> = Vec<(usize, &'a str)>;
 
@@ -79,10 +106,9 @@ pub fn parse_with_defaults(
     defaults: Vec<Variable>,
     preset: Vec<Variable>,
 ) -> Result<(Vec<Variable>, ProxyLines<'_>), Error> {
-    let default_count = defaults.len();
-    let mut variables = defaults;
-    variables.extend(preset);
-    let preset_count = variables.len();
+    let preset_names: HashSet<String> = preset.iter().map(|variable| variable.name.clone()).collect();
+    let given_count = defaults.len() + preset.len();
+    let mut variables: Definitions = defaults.into_iter().chain(preset).collect();
     let mut proxy_lines = Vec::new();
     let (mut rest, mut line) = (text, 1);
     while let Some(next_line) = rest.split_inclusive('\n').next() {
@@ -98,13 +124,7 @@ pub fn parse_with_defaults(
             }
             None => parse_variable(rest, &variables).map_err(|problem| usage(format!("line {line} {problem}")))?,
         };
-        if let Some(entry) = parsed.filter(|entry| {
-            variables
-                .iter()
-                .take(preset_count)
-                .skip(default_count)
-                .all(|preset_variable| preset_variable.name != entry.name)
-        }) {
+        if let Some(entry) = parsed.filter(|entry| !preset_names.contains(&entry.name)) {
             let offset = text.len() - rest.len();
             variables.push(Variable {
                 unset_reference: first_unset_reference(entry.raw_value(rest), &variables),
@@ -116,12 +136,12 @@ pub fn parse_with_defaults(
         line += consumed_text.matches('\n').count();
         rest = after;
     }
-    Ok((variables.split_off(preset_count), proxy_lines))
+    Ok((variables.variables.split_off(given_count), proxy_lines))
 }
 
 /// Returns the first variable that a value refers to with `${NAME}` and that is not defined. `above` holds the
 /// variables from the earlier lines of the file.
-fn first_unset_reference((quote, raw): (&str, &str), above: &[Variable]) -> Option<String> {
+fn first_unset_reference((quote, raw): (&str, &str), above: &Definitions) -> Option<String> {
     let is_name = |name: &&str| {
         name.bytes()
             .all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_')
@@ -134,13 +154,13 @@ fn first_unset_reference((quote, raw): (&str, &str), above: &[Variable]) -> Opti
         .filter_map(|rest| Some(rest.split_once('}')?.0))
         .filter(is_name);
     names
-        .find(|name| !name.is_empty() && above.iter().all(|variable| variable.name != *name))
+        .find(|name| !name.is_empty() && above.value(name).is_none())
         .map(str::to_owned)
 }
 
 /// Parses the variable that starts on the first line of `text`, if there is one. Also returns the offset of the line
 /// after it.
-fn parse_variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, usize), &'static str> {
+fn parse_variable(text: &str, above: &Definitions) -> Result<(Option<Variable>, usize), &'static str> {
     let end = text.find('\n').map_or(text.len(), |at| at + 1);
     let line = text.get(..end).unwrap_or(text);
     let assignment = line.trim();
@@ -211,7 +231,7 @@ fn parse_variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, u
 /// Parses the quoted `.env` value at the start of `text`, which may span several lines. Returns the value, and the
 /// length of its source text including the quotes. `above` holds the file's earlier variables, to which the value may
 /// refer.
-fn parse_quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizing<String>, usize)> {
+fn parse_quoted(text: &str, quote: char, above: &Definitions) -> Option<(Zeroizing<String>, usize)> {
     let mut escaped = false;
     let (end, _) = text.char_indices().skip(1).find(|(_, letter)| {
         let is_closing_quote = !escaped && *letter == quote;
@@ -253,7 +273,7 @@ fn parse_quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizin
 
 /// Returns `text` with each `${NAME}` replaced by that variable's value. `above` holds the variables from the earlier
 /// lines of the file.
-pub(crate) fn expand_references(text: &str, above: &[Variable]) -> Zeroizing<String> {
+pub(crate) fn expand_references(text: &str, above: &Definitions) -> Zeroizing<String> {
     let mut value = Zeroizing::new(String::with_capacity(expanded_length_max(text, above)));
     let mut rest = text;
     while let Some((before, from)) = rest.find('$').and_then(|at| rest.split_at_checked(at)) {
@@ -268,15 +288,14 @@ pub(crate) fn expand_references(text: &str, above: &[Variable]) -> Zeroizing<Str
 
 /// Resolves the `${NAME}` or `${NAME:-default}` at the start of the text. Returns its value and the length of the
 /// reference.
-fn resolve_reference<'a>(text: &'a str, above: &'a [Variable]) -> Option<(&'a str, usize)> {
+fn resolve_reference<'a>(text: &'a str, above: &'a Definitions) -> Option<(&'a str, usize)> {
     let (inner, _) = text.strip_prefix("${")?.split_once('}')?;
     let (name, default) = match inner.split_once(":-") {
         Some((_, default)) if default.contains("${") => return nested_reference(text),
         Some((name, default)) => (name, Some(default)),
         None => (inner, None),
     };
-    let variable = above.iter().rev().find(|variable| variable.name == name);
-    let value = variable.map(|variable| variable.value.as_str());
+    let value = above.value(name);
     let value = value.filter(|value| default.is_none() || !value.is_empty());
     Some((value.or(default)?, inner.len() + 3))
 }
@@ -298,12 +317,10 @@ fn nested_reference(text: &str) -> Option<(&str, usize)> {
 
 /// Returns an upper bound for the length of `text` after each `${NAME}` in it is expanded. `above` holds the variables
 /// that earlier lines of the `.env` file define.
-fn expanded_length_max(text: &str, above: &[Variable]) -> usize {
-    let longest = || above.iter().map(|variable| variable.value.len()).max().unwrap_or(0);
-    match text.matches("${").count() {
-        0 => text.len(),
-        count => text.len() + count * longest(),
-    }
+fn expanded_length_max(text: &str, above: &Definitions) -> usize {
+    let starts = text.match_indices("${").filter_map(|(at, _)| text.get(at..));
+    let expansions = starts.filter_map(|rest| resolve_reference(rest, above));
+    text.len() + expansions.map(|(expansion, _)| expansion.len()).sum::<usize>()
 }
 
 /// Formats a variable as shells and common libraries read it, over several lines if the value has them.

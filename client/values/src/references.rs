@@ -2,7 +2,7 @@
 
 use zeroize::Zeroizing;
 
-use crate::dotenv::{Variable, expand_references, parse_with_defaults};
+use crate::dotenv::{Definitions, Variable, expand_references, parse_with_defaults};
 
 /// The prefix of a value that refers to a secret.
 pub const PREFIX: &str = "symbolon:";
@@ -34,7 +34,7 @@ pub struct Surroundings {
 
 impl Surroundings {
     /// Returns what `${NAME}` can stand for in the value of `variable`, in ascending precedence.
-    fn visible_to(&self, variable: &Variable, text: &str) -> Result<Vec<Variable>, String> {
+    fn visible_to(&self, variable: &Variable, text: &str) -> Result<Definitions, String> {
         let copy = |all: &[Variable]| Vec::from_iter(all.iter().map(|one| Variable::new(&one.name, &one.value)));
         let parsed = parse_with_defaults(text, copy(&self.defaults), copy(&self.overrides));
         let (mut above, _) = parsed.map_err(|error| error.message.clone())?;
