@@ -140,7 +140,9 @@ impl EnvFiles {
 fn surroundings(texts: &[Option<Zeroizing<String>>], position: usize) -> Surroundings {
     let inherited = || {
         let variables = std::env::vars_os().filter(|(_, value)| has_no_reference(value));
-        Vec::from_iter(variables.map(|(name, value)| Variable::new(&name.to_string_lossy(), &value.to_string_lossy())))
+        variables
+            .map(|(name, value)| Variable::new(&name.to_string_lossy(), &value.to_string_lossy()))
+            .collect::<Vec<_>>()
     };
     let variables_of = |texts: &[Option<Zeroizing<String>>]| {
         let files = PlainVariables {

@@ -238,7 +238,8 @@ impl Leases {
 
     /// Revokes all leases. A failure only prints a warning, and does not change the command's exit code.
     pub(super) async fn revoke(self) {
-        let revoke = async |NamedLease { name, mut lease, .. }: NamedLease| {
+        // As an async closure, this crashes incremental builds with Rust 1.95.
+        let revoke = |NamedLease { name, mut lease, .. }: NamedLease| async move {
             if let Err(error) = lease.revoke().await {
                 say(&printable(&format!(
                     "warning: the account in {name} remains until its TTL expires: {}",

@@ -35,7 +35,9 @@ pub struct Surroundings {
 impl Surroundings {
     /// Returns what `${NAME}` can stand for in the value of `variable`, in ascending precedence.
     fn visible_to(&self, variable: &Variable, text: &str) -> Result<Definitions, String> {
-        let copy = |all: &[Variable]| Vec::from_iter(all.iter().map(|one| Variable::new(&one.name, &one.value)));
+        let copy = |all: &[Variable]| -> Vec<Variable> {
+            all.iter().map(|one| Variable::new(&one.name, &one.value)).collect()
+        };
         let parsed = parse_with_defaults(text, copy(&self.defaults), copy(&self.overrides));
         let (mut above, _) = parsed.map_err(|error| error.message.clone())?;
         above.retain(|other| other.value_range.start < variable.value_range.start);

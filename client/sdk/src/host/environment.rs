@@ -55,7 +55,7 @@ impl Assignments {
             }
         }
         // After `${HOST}:5432`, the rest of the value looks like the name of a part.
-        let paths = Vec::from_iter(references.values().cloned());
+        let paths: Vec<String> = references.values().cloned().collect();
         let extends = |path: &str, other: &String| {
             let rest = path.strip_prefix(other).and_then(|rest| rest.chars().next());
             rest.is_some_and(|letter| !continues_path(letter))

@@ -1,7 +1,9 @@
 //! Keeps the files in a certificate directory current: renews the certificate, and follows the CA's roots and
 //! revocation lists.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod revocation;
+
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use symbolon_cli_common::failure::Error;
@@ -30,8 +32,6 @@ const CLIENT_POLL_INTERVAL: Duration = Duration::from_secs(30);
 const CRL_AGE_S_MAX: u64 = 86_400;
 /// By how many seconds the clocks of nodes may differ.
 const CLOCK_TOLERANCE_S: u64 = 60;
-/// How many seconds a replaced certificate stays valid after the server has loaded its successor.
-const REPLACED_GRACE_S: u64 = 3_600;
 
 /// The kind of program for which the files are maintained.
 #[derive(Debug, Clone)]
@@ -216,29 +216,6 @@ impl Renewer {
         Ok(())
     }
 
-    /// Revokes the certificates that the server has not used for an hour. Call it only while the server has loaded the
-    /// current one.
-    pub(crate) async fn revoke_replaced(&mut self) -> Result<(), Error> {
-        // The server cannot have loaded a certificate that is not in its files yet.
-        if self.unwritten == Update::Certificate {
-            return Ok(());
-        }
-        let unloaded_s = |replaced: &Description| {
-            self.unloaded_s
-                .get(&replaced.serial)
-                .map_or(self.now_s, |time_s| *time_s)
-        };
-        let (due, waiting): (Vec<_>, Vec<_>) = (self.files.replaced.iter().cloned())
-            .partition(|replaced| self.now_s >= unloaded_s(replaced) + REPLACED_GRACE_S);
-        self.revoke(&due).await?;
-        self.unloaded_s = waiting
-            .iter()
-            .map(|replaced| (replaced.serial, unloaded_s(replaced)))
-            .collect();
-        self.files.replaced = waiting;
-        Ok(())
-    }
-
     /// Returns the time on the nodes' clocks at the last update, in seconds since 1970.
     pub(crate) fn now_s(&self) -> u64 {
         self.now_s
@@ -287,35 +264,6 @@ impl Renewer {
         renewal.and(trust_result).and(self.revoke_denied_hosts(purpose).await)
     }
 
-    /// Revokes the certificates from an earlier start with other hosts, if those are no longer permitted.
-    async fn revoke_denied_hosts(&self, purpose: &str) -> Result<(), Error> {
-        let others = || {
-            self.certificates()
-                .filter(|certificate| certificate.hosts != self.hosts() && self.is_revocable(certificate))
-        };
-        for hosts in BTreeSet::from_iter(others().map(|certificate| &certificate.hosts)) {
-            let request = CertificateRequest {
-                hosts,
-                lifetime: None,
-                purpose,
-            };
-            match self.client.certificate_terms(request, self.now_s).await {
-                Err(error) if error.is_denial() => {
-                    let denied = others().filter(|certificate| certificate.hosts == *hosts);
-                    self.revoke(&Vec::from_iter(denied.cloned())).await?;
-                }
-                result => drop(result?),
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the current certificate, and those that it has replaced.
-    fn certificates(&self) -> impl Iterator<Item = &Description> {
-        let current = self.files.credential.iter().map(|credential| &credential.description);
-        current.chain(&self.files.replaced)
-    }
-
     async fn renew_if_due(&mut self, purpose: &str) -> Result<(), Error> {
         let hosts = self.hosts().to_vec();
         let request = CertificateRequest {
@@ -327,7 +275,7 @@ impl Renewer {
             purpose,
         };
         let terms = self.client.certificate_terms(request, self.now_s).await?;
-        // Whoever has revoked one of a key's certificates no longer trusts that key.
+        // If one of a key's certificates is revoked, the key may have leaked.
         let is_key_revoked = self
             .certificates_of_key
             .iter()
@@ -512,52 +460,6 @@ impl Renewer {
             self.unwritten = self.unwritten.max(Update::TrustBundle);
         }
         Ok(std::mem::replace(&mut self.unwritten, Update::Nothing))
-    }
-
-    /// Gives up the certificates that the nodes no longer permit. A service keeps its files, because a server that
-    /// cannot start is harder to diagnose than a revoked certificate.
-    async fn withdraw(&mut self, denial: Code) -> Result<(), Error> {
-        // A denial of other hosts than the certificate's, such as a misspelled one, says nothing about it.
-        let denied = self.certificates().filter(|denied| denied.hosts == self.hosts());
-        let denied = Vec::from_iter(denied.cloned());
-        let mut deletion = Ok(());
-        if matches!(self.holder, Holder::Command) {
-            self.files.credential = None;
-            self.files.replaced.clone_from(&denied);
-            deletion = self.directory.clear();
-        }
-        // The nodes have revoked the certificates of a suspended or removed principal themselves, and without a CA there
-        // is nothing to revoke.
-        if ![Code::UnknownKey, Code::NotFound].contains(&denial) {
-            self.revoke(&denied).await?;
-        }
-        deletion
-    }
-
-    /// Returns whether this client has requested `certificate`, and it is still valid. Those of jobs are not recorded,
-    /// and cannot be revoked.
-    fn is_revocable(&self, certificate: &Description) -> bool {
-        certificate.requester == self.requester()
-            && certificate.subject == self.client.identity().name()
-            && self.now_s < certificate.end_s
-            && !self.files.is_revoked(certificate)
-    }
-
-    /// Revokes those of `certificates` that this client can.
-    async fn revoke(&self, certificates: &[Description]) -> Result<(), Error> {
-        let holder = self.client.identity().principal();
-        for certificate in certificates.iter().filter(|certificate| self.is_revocable(certificate)) {
-            match self
-                .client
-                .revoke_certificate(holder.bytes(), &certificate.serial)
-                .await
-            {
-                // It has expired, or belongs to an earlier cluster.
-                Err(error) if error.code == Code::NotFound => {}
-                result => result?,
-            }
-        }
-        Ok(())
     }
 
     fn time_until_renewal(&self) -> Duration {
