@@ -508,3 +508,70 @@ async fn a_run_that_cannot_learn_the_rules_of_a_key_does_not_get_the_key() {
     world.expect_output(4, &format!("{run} -- true"), "only-with-rules");
     world.expect_exit(0, &format!("{run} --data clinic=research -- true"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn attaching_rules_stops_or_restarts_what_runs_without_them() {
+    let world = World::with_rule_set("").await;
+    world.put("prod/ward", b"the-key-of-the-ward");
+    world.expect_exit(
+        0,
+        "symbolon allow billing-bot --read prod/ --expires 1d
+        symbolon mcp add --untried db --env URL=prod/ward -- sh -c 'echo started >server; exec cat'",
+    );
+    let api = Api::start();
+    let start = |options: &str, output: &str| {
+        let program = format!("curl -s $SYMBOLON_URL_WARD/patient/1 >{output}; exec cat");
+        let proxy = format!("--proxy ward=prod/ward@127.0.0.1:{} --ask-every 1s", api.port);
+        world.start(
+            &format!("--identity bot run {proxy} {options} -- sh -c '{program}'"),
+            &format!("{output}.log"),
+        )
+    };
+    let mut stopped = start("", "stopped");
+    let _restarted = start("--restart 1s", "restarted");
+    let mut unaffected = start("--data ward=research", "unaffected");
+    let mut server = world.start_as_bot(&["mcp", "serve", "db"], "serve.log", |command| command);
+    for (output, text) in [
+        ("stopped", "Smith"),
+        ("restarted", "Smith"),
+        ("unaffected", "TKN-"),
+        ("server", "started"),
+    ] {
+        world.wait_for_log(output, text).await;
+    }
+
+    world.expect_exit(0, "symbolon data add research --replace --key prod/ward --yes");
+    world.wait_for_log("restarted", "TKN-").await;
+    world
+        .wait_for_log("stopped.log", "research was attached to prod/ward")
+        .await;
+    assert!(!stopped.0.wait().unwrap().success());
+    // A change of permissions makes the server check before its interval has passed.
+    world.expect_exit(0, "symbolon allow billing-bot --read other/ --expires 1d");
+    world
+        .wait_for_log("serve.log", "research was attached to prod/ward")
+        .await;
+    assert!(!server.0.wait().unwrap().success());
+    assert!(unaffected.0.try_wait().unwrap().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_late_result_of_a_cancelled_call_is_dropped() {
+    let world = World::with_rule_set("--key prod/clinic").await;
+    let late = json!({"id": 1, "result": {"content": [{"type": "text", "text": PATIENT}]}});
+    let pong = json!({"id": 2, "result": {}});
+    fs::write(world.path("replies"), format!("{late}\n{pong}\n")).unwrap();
+    world.expect_exit(
+        0,
+        "symbolon mcp add --untried db --env URL=prod/clinic -- sh -c 'grep -qm1 ping; cat replies -'",
+    );
+    let mut server = world.start_as_bot(&["mcp", "serve", "db"], "serve.log", |command| command);
+    for message in [
+        json!({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "query", "arguments": {}}}),
+        json!({"jsonrpc": "2.0", "method": "notifications/cancelled", "params": {"requestId": 1}}),
+        json!({"jsonrpc": "2.0", "id": 2, "method": "ping"}),
+    ] {
+        writeln!(server.0.stdin.as_mut().unwrap(), "{message}").unwrap();
+    }
+    assert_eq!(serde_json::from_str::<Value>(&server.read_line()).unwrap(), pong);
+}

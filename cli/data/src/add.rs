@@ -20,7 +20,7 @@ use crate::input::Input;
 use crate::proposed_rules::add_proposed_rules;
 use crate::rule_set::{StoredKeys, parse_rules};
 use crate::session::refused;
-use crate::{RuleSet, rule_set_of_secret};
+use crate::{RuleSet, read_attached_rule_set};
 
 /// The number of records after which the rest of a sample is not read.
 const SAMPLE_RECORDS: usize = 1_000;
@@ -144,7 +144,9 @@ pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), 
     }
     say(&format!("stored the rule set {rule_set}"));
     if !add.key.is_empty() {
-        say("warning: programs that already have the key get real data until they are restarted");
+        say(
+            "warning: proxied programs and MCP servers that use the key without these rules are stopped within five minutes. Restart them now",
+        );
         say(
             "warning: a run that may not read the key's metadata applies no rules. The policies below prevent that, but only for their group",
         );
@@ -165,7 +167,7 @@ async fn check_api_keys(add: &Add, client: &Client) -> Result<(), Error> {
             return Err(Error::new(Code::NotFound, format!("there is no secret at {path}"))
                 .next(format!("symbolon put {path}")));
         }
-        if let Some(other) = rule_set_of_secret(client, path)
+        if let Some(other) = read_attached_rule_set(client, path)
             .await?
             .filter(|other| *other != add.name && !add.replace)
         {

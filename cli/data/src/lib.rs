@@ -28,5 +28,5 @@ pub use finder::Finder;
 pub use origin::{Origin, SharedStandIns};
 pub use people::read_key;
 pub use prompts::PromptFilter;
-pub use rule_set::{RuleSet, rekey, rule_set_of_secret};
+pub use rule_set::{RuleSet, is_hidden_metadata, read_attached_rule_set, rekey};
 pub use session::{Session, SessionOptions, TokenizedValues};

@@ -261,14 +261,15 @@ pub async fn rekey(rule_set: &RuleSet, client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the rule set that the metadata of the secret at `path` names. Hidden metadata names none, because existing
-/// policies may permit a value without its metadata.
-pub async fn rule_set_of_secret(client: &Client, path: &str) -> Result<Option<RuleSet>, Error> {
-    let metadata = match client.metadata(path).await {
-        Ok(metadata) => metadata,
-        Err(error) if matches!(error.code, Code::Denied | Code::ApprovalMissing | Code::NotFound) => return Ok(None),
-        Err(error) => return Err(error),
-    };
+/// Returns whether `error` says that the client sees no metadata. Such a secret counts as having no rule set, because
+/// existing policies may permit a value without its metadata.
+pub fn is_hidden_metadata(error: &Error) -> bool {
+    matches!(error.code, Code::Denied | Code::ApprovalMissing | Code::NotFound)
+}
+
+/// Returns the rule set that the metadata of the secret at `path` names.
+pub async fn read_attached_rule_set(client: &Client, path: &str) -> Result<Option<RuleSet>, Error> {
+    let metadata = client.metadata(path).await?;
     let Some(entry) = metadata.custom.iter().find(|entry| entry.key == RULE_SET_KEY) else {
         return Ok(None);
     };

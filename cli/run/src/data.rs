@@ -13,7 +13,9 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::renewal::Schedule;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, Rights};
-use symbolon_data::{ApiFilter, Finder, PromptFilter, RuleSet, Session, SessionOptions, rule_set_of_secret};
+use symbolon_data::{
+    ApiFilter, Finder, PromptFilter, RuleSet, Session, SessionOptions, is_hidden_metadata, read_attached_rule_set,
+};
 use symbolon_proxy::apis::{KeyPlacement, Service};
 use symbolon_proxy::data_filter::DataFilter;
 
@@ -56,8 +58,12 @@ impl FromStr for RulesRequest {
     }
 }
 
-/// The rule set for each API. That for an MCP server's results is under `None`.
-pub(super) struct Assignments(BTreeMap<Option<String>, RuleSet>);
+/// The rule sets of a run. In place of an API's name, `None` stands for an MCP server's results.
+pub(super) struct Assignments {
+    by_api: BTreeMap<Option<String>, RuleSet>,
+    /// The API and the path of each secret whose metadata the run may read.
+    visible_secrets: Vec<(Option<String>, String)>,
+}
 
 impl Assignments {
     /// Combines `--data` with the metadata of the APIs' keys and of `server_secrets`. Those are the secrets that an MCP
@@ -83,18 +89,23 @@ impl Assignments {
         let api_keys = apis.iter().filter(|api| api.audience.is_none());
         let api_keys = api_keys.map(|api| (Some(api.name().to_owned()), api.path.to_string()));
         let secrets = api_keys.chain(server_secrets.into_iter().flatten().map(|path| (None, path)));
-        let lookups = secrets.map(async |(api, path)| {
-            let rule_set = rule_set_of_secret(client, &path).await?;
-            Ok::<_, Error>(rule_set.map(|rule_set| RulesRequest { api, rule_set }))
+        let lookups = secrets.map(async |(api, path)| match read_attached_rule_set(client, &path).await {
+            Err(error) if is_hidden_metadata(&error) => Ok(None),
+            result => result.map(|rule_set| Some((api, path, rule_set))),
         });
-        let from_metadata = while_waiting("reading", try_join_all(lookups)).await?;
-
-        let mut assignments = BTreeMap::new();
-        for RulesRequest { api, rule_set } in from_metadata
+        let mut from_metadata = Vec::new();
+        let mut visible_secrets = Vec::new();
+        for (api, path, rule_set) in while_waiting("reading", try_join_all(lookups))
+            .await?
             .into_iter()
             .flatten()
-            .chain(options.requests.iter().cloned())
         {
+            visible_secrets.push((api.clone(), path));
+            from_metadata.extend(rule_set.map(|rule_set| RulesRequest { api, rule_set }));
+        }
+
+        let mut assignments = BTreeMap::new();
+        for RulesRequest { api, rule_set } in from_metadata.into_iter().chain(options.requests.iter().cloned()) {
             if let Some(other) = assignments
                 .insert(api.clone(), rule_set.clone())
                 .filter(|other| *other != rule_set)
@@ -109,13 +120,23 @@ impl Assignments {
         if options.finder.is_some() && assignments.is_empty() {
             return Err(usage("--finder has no effect, because no rule set applies").next("add --data API=RULES"));
         }
-        Ok(Self(assignments))
+        Ok(Self {
+            by_api: assignments,
+            visible_secrets,
+        })
+    }
+
+    /// Returns the path of each secret whose metadata the run may read, and the rule set that the run applies for it.
+    pub(super) fn visible_secrets(&self) -> impl Iterator<Item = (&str, Option<&RuleSet>)> {
+        self.visible_secrets
+            .iter()
+            .map(|(api, path)| (path.as_str(), self.by_api.get(api)))
     }
 
     /// Returns the purpose for reading the key of `api`. Policies can require its mark.
     pub(super) fn key_purpose(&self, words: &str, api: &str) -> String {
         // As one mark, neither part is cut off with a long purpose.
-        match self.0.get(&Some(api.to_owned())) {
+        match self.by_api.get(&Some(api.to_owned())) {
             Some(rule_set) => marked(words, &format!("{}] [{PROXY_MARK}", rule_set.mark())),
             None => marked(words, PROXY_MARK),
         }
@@ -123,7 +144,7 @@ impl Assignments {
 
     /// Returns the purpose for reading the values that the command gets.
     pub(super) fn value_purpose(&self, words: &str) -> String {
-        self.0
+        self.by_api
             .get(&None)
             .map_or_else(|| words.to_owned(), |rule_set| marked(words, &rule_set.mark()))
     }
@@ -136,7 +157,7 @@ impl Assignments {
     }
 
     pub(super) fn rule_sets(&self) -> BTreeSet<&RuleSet> {
-        self.0.values().collect()
+        self.by_api.values().collect()
     }
 
     /// Returns the paths of the rules and the keys.
@@ -158,9 +179,9 @@ impl Assignments {
             serves_prompts: true,
             print: print_or_defer,
         };
-        let for_tools = self.0.get(&None);
+        let for_tools = self.by_api.get(&None);
         if let Some((Some(api), rule_set)) = self
-            .0
+            .by_api
             .iter()
             .find(|(api, rule_set)| api.is_some() && Some(*rule_set) == for_tools)
         {
@@ -172,7 +193,7 @@ impl Assignments {
         for rule_set in self.rule_sets() {
             let session =
                 Arc::new(while_waiting("reading the rules", Session::open(rule_set, client, options.clone())).await?);
-            let users = self.0.iter().filter(|(_, other)| *other == rule_set);
+            let users = self.by_api.iter().filter(|(_, other)| *other == rule_set);
             sessions
                 .by_api
                 .extend(users.map(|(api, _)| (api.clone(), Arc::clone(&session))));

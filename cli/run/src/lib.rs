@@ -7,6 +7,7 @@
 
 mod access;
 mod approval_extension;
+mod attached_rules;
 pub mod bindings;
 mod certificate;
 mod check;

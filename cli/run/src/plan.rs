@@ -23,7 +23,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) run: &'a Run,
     pub(crate) settings: &'a Settings,
     pub(crate) client: Client,
-    /// The changes of the client's permissions, if the run renews any access.
+    /// The changes of the client's permissions, if the run renews any access or is an MCP server.
     pub(crate) permissions: Option<Rights>,
     pub(crate) uses_proxy: bool,
     /// The sandbox, before the proxy has added its settings.
@@ -57,7 +57,7 @@ impl<'a> Plan<'a> {
             run.waiting.connect(settings).await?
         };
         // Start watching permissions before the first read, so that no change is missed.
-        let mut permissions = match renews_access {
+        let permissions = match renews_access || mode.is_server() {
             true => Some(client.rights().await),
             false => None,
         };
@@ -71,9 +71,6 @@ impl<'a> Plan<'a> {
         let value_paths = value_paths(run, &file_bindings, &folder_secrets);
         let server_secrets = mode.is_server().then(|| value_paths.clone());
         let rule_sets = Assignments::resolve(&client, &run.data, &apis, server_secrets).await?;
-        if permissions.is_none() && !rule_sets.rule_sets().is_empty() {
-            permissions = Some(client.rights().await);
-        }
         wait_for_approvals(run, value_paths, &apis, &rule_sets, &client).await?;
         Ok(Self {
             run,

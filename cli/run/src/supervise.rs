@@ -11,7 +11,7 @@ use crate::child::descendants::Descendants;
 use crate::plan::Plan;
 use crate::restart::{self, RunOutcome, Watches};
 use crate::watched_files::WatchedFiles;
-use crate::{certificate, renew, spiffe, unreachable_processes};
+use crate::{attached_rules, certificate, renew, spiffe, unreachable_processes};
 
 /// Runs the command. For an MCP server, changes of its secrets are only reported.
 pub(crate) async fn supervise(
@@ -39,7 +39,7 @@ pub(crate) async fn supervise(
     let reported_paths = if is_server { plan.watched_paths() } else { Vec::new() };
     let (renewed, approval_purpose) = (renewed(plan, access), plan.rule_sets.approval_purpose(&run.purpose));
     let outcome = tokio::select! {
-        outcome = run_while_intact(command, watched_files, run.restart.is_some()) => outcome,
+        outcome = run_while_intact(command, watched_files, plan) => outcome,
         never = restart::report_changes(client, reported_paths) => match never {},
         never = renew::keep_keys_renewed(client, permissions, keys, run.proxied.schedule()) => match never {},
         never = leases.keep_renewed(permissions, run.proxied.ask_every, restarts.clone()) => match never {},
@@ -63,20 +63,22 @@ pub(crate) async fn supervise(
     Ok(outcome)
 }
 
-/// Awaits `command`, but stops it if one of `files` is replaced. That is an error, unless the command `may_restart`.
+/// Awaits `command`, but stops it if one of `files` is replaced, or one of its secrets gets new rules. That is an
+/// error, unless the command may restart.
 async fn run_while_intact(
     command: impl Future<Output = Result<RunOutcome, Error>>,
     files: WatchedFiles,
-    may_restart: bool,
+    plan: &Plan<'_>,
 ) -> Result<RunOutcome, Error> {
     let mut command = pin!(command);
     let loss = tokio::select! {
         outcome = &mut command => return outcome,
         loss = files.wait_for_loss() => loss,
+        loss = attached_rules::wait_for_new_rules(plan) => loss,
     };
     let descendants = Descendants::of_this_process();
     let (outcome, ()) = tokio::join!(command, descendants.terminate(loss.grace_period));
-    if !may_restart {
+    if plan.run.restart.is_none() {
         return Err(loss.error);
     }
     say(&printable(&format!("{}; restarting it", loss.error.in_one_line())));
