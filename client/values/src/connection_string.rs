@@ -21,6 +21,13 @@ pub(crate) fn parse(line: &str) -> Option<Vec<Pair>> {
     }
 }
 
+/// Returns whether the first pair of a line is a variable whose value is the whole connection string, as in
+/// `DSN=host=db user=app`.
+pub(crate) fn is_enclosing_variable((name, value): &Pair) -> bool {
+    let starts_with_pair = split_name(value, ';').is_some_and(|(_, rest)| !["", "="].contains(&rest));
+    !name.contains(char::is_lowercase) && (starts_with_pair || value.starts_with("jdbc:"))
+}
+
 fn split(line: &str, separator: char) -> Option<Vec<Pair>> {
     let (mut pairs, mut rest) = (Vec::new(), line.trim_end_matches(separator));
     if separator == ';' && split_name(rest, separator).is_none() {

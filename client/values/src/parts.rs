@@ -30,7 +30,9 @@ const NAME_SUFFIXES: [(&str, &[&str]); 3] = [
 /// Returns the part called `name` of a secret's value. A part is a JSON member, a `.env` variable, or a component of
 /// the credentials or URL in the value.
 pub fn extract_part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes, Error> {
-    let text = std::str::from_utf8(value).unwrap_or_default();
+    let text = std::str::from_utf8(value)
+        .unwrap_or_default()
+        .trim_start_matches('\u{feff}');
     let pairs = parse_pairs(text);
     // The last definition of a name counts, as in a `.env` file.
     let exact = pairs.iter().rev().find(|(key, _)| key == name);
@@ -38,7 +40,8 @@ pub fn extract_part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes
         .map(|(_, value)| value.clone())
         .or_else(|| nested_member(text, name))
         .or_else(|| credentials_part(text, name))
-        .or_else(|| address_part(text, &pairs, name));
+        .or_else(|| address_part(text, &pairs, name))
+        .filter(|_| !is_null_member(text, name));
     // The names in a value are not listed, because they can be secret too, as in a table of API keys.
     let part = part.ok_or_else(|| {
         local(format!("{path} has no part {}", name.escape_debug()))
@@ -53,12 +56,28 @@ fn parse_pairs(text: &str) -> Vec<Pair> {
         let to_pair = |(name, value)| Some((name, json_to_text(value)?));
         return members.into_iter().filter_map(to_pair).collect();
     }
-    let text = text.trim();
-    let line = Some(text).filter(|text| !text.contains('\n'));
-    line.and_then(connection_string::parse).unwrap_or_else(|| {
-        let variables = dotenv::parse(text).unwrap_or_default().into_iter();
-        variables.map(|variable| (variable.name, variable.value)).collect()
-    })
+    let variables = dotenv::parse(text.trim()).unwrap_or_default().into_iter();
+    let variables = variables.map(|variable| (variable.name, variable.value));
+    let Some(mut pairs) = connection_pairs(text) else {
+        return variables.collect();
+    };
+    if pairs.first().is_some_and(connection_string::is_enclosing_variable) && variables.len() == 1 {
+        pairs.splice(..1, variables);
+    }
+    pairs
+}
+
+fn connection_pairs(text: &str) -> Option<Vec<Pair>> {
+    let is_plain_line = |line: &&str| !line.contains('\n') && !line.starts_with('{');
+    Some(text.trim())
+        .filter(is_plain_line)
+        .and_then(connection_string::parse)
+}
+
+/// Returns whether a JSON object says that it has no `name`. A member with a similar name must not stand in for that.
+fn is_null_member(text: &str, name: &str) -> bool {
+    let members = serde_json::from_str::<BTreeMap<String, &RawValue>>(text).unwrap_or_default();
+    members.get(name).is_some_and(|member| member.get() == "null")
 }
 
 /// Returns a JSON string's text, or any other value as JSON. That is compact, unless parsing could round its numbers.
@@ -89,31 +108,53 @@ fn nested_member(text: &str, name: &str) -> Option<Zeroizing<String>> {
 }
 
 fn credentials_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
-    let credentials = KINDS.into_iter().find_map(|kind| Login::find(text, kind).ok())?;
-    match name {
-        "username" | "user" => Some(Zeroizing::new(credentials.user)),
-        "password" => Some(Zeroizing::new(credentials.password.expose().to_owned())),
-        _ => None,
-    }
+    // Beside the URL of an SQL database, another login is ambiguous. A cache's URL yields to it.
+    let has_login_url = |kind: &Kind| urls(text).any(|url| kind.matches_scheme(url.scheme()) && has_own_password(&url));
+    let credentials = match [Kind::Postgres, Kind::Mysql].into_iter().find(has_login_url) {
+        Some(kind) => Login::find(text, kind).ok(),
+        None => KINDS.into_iter().find_map(|kind| Login::find(text, kind).ok()),
+    }?;
+    let (keywords, part): (&[&str], &str) = match name {
+        "username" | "user" => (&["user", "username", "user id", "uid"], &credentials.user),
+        "password" => (&["password", "pwd"], credentials.password.expose()),
+        _ => return None,
+    };
+    // A connection string has its own rules for quotes.
+    let mut pairs = connection_pairs(text).into_iter().flatten();
+    let pair = pairs.rfind(|(key, _)| keywords.contains(&key.to_ascii_lowercase().as_str()));
+    Some(pair.map_or_else(|| Zeroizing::new(part.to_owned()), |(_, value)| value))
+}
+
+/// Returns the URLs in `text`, except for those in comments.
+fn urls(text: &str) -> impl Iterator<Item = Url> {
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    lines.flat_map(|line| line.match_indices("://").filter_map(|(colon, _)| url_at(line, colon)))
+}
+
+/// Returns whether a URL has a password, other than a variable such as `${PASSWORD}`.
+fn has_own_password(url: &Url) -> bool {
+    url.password().is_some_and(|password| !password.starts_with('$'))
 }
 
 /// Returns the `host`, `port` or `database` that belongs to the credentials in `text`. A URL of some other service must
 /// not stand in for it, or a program would send the password there.
 fn address_part(text: &str, pairs: &[Pair], name: &str) -> Option<Zeroizing<String>> {
     let password = credentials_part(text, "password");
-    let urls = || {
-        let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-        lines.flat_map(|line| line.match_indices("://").filter_map(|(colon, _)| url_at(line, colon)))
-    };
     let has_password = |url: &Url| password.is_some() && url.password().and_then(percent_decode) == password;
     let is_database = |url: &Url| KINDS.iter().any(|kind| kind.matches_scheme(url.scheme()));
     let has_host_field = find_by_suffix(pairs, "host").is_some();
-    let database_url = || urls().find(is_database).filter(|_| !has_host_field);
-    let own_url = urls().find(has_password).or_else(database_url);
+    let may_share_login = |url: &Url| password.is_none() || !has_own_password(url);
+    let database_url = || {
+        urls(text)
+            .filter(is_database)
+            .find(may_share_login)
+            .filter(|_| !has_host_field)
+    };
+    let own_url = urls(text).find(has_password).or_else(database_url);
     own_url
         .and_then(|url| url_part(&url, name))
         .or_else(|| find_by_suffix(pairs, name))
-        .or_else(|| url_part(&urls().next().filter(|_| password.is_none())?, name))
+        .or_else(|| url_part(&urls(text).next().filter(|_| password.is_none())?, name))
 }
 
 /// Parses the URL whose scheme ends at the offset `colon`.
@@ -155,7 +196,9 @@ fn find_by_suffix(pairs: &[Pair], name: &str) -> Option<Zeroizing<String>> {
         let pair = pair.0.to_ascii_lowercase();
         suffixes.iter().any(|suffix| pair.ends_with(suffix))
     };
-    let mut candidates = pairs.iter().filter(has_suffix);
+    // `transport` is no port.
+    let is_plausible = |pair: &&Pair| name != "port" || pair.1.starts_with(|first: char| first.is_ascii_digit());
+    let mut candidates = pairs.iter().filter(has_suffix).filter(is_plausible);
     candidates
         .next()
         .filter(|_| candidates.next().is_none())
@@ -238,6 +281,29 @@ mod tests {
             ("host=db user=app password=ab;cd", "password", Some("ab;cd")),
             ("host=db password=ab;cd=e", "host", None),
             ("KEY=old\nKEY=new\n", "KEY", Some("new")),
+            ("DSN=host=db user=a\n", "DSN", Some("host=db user=a")),
+            (
+                "AZURE=Protocol=https;Key=YQ==",
+                "AZURE",
+                Some("Protocol=https;Key=YQ=="),
+            ),
+            ("KEY=YQ==;ID=7", "KEY", Some("YQ==")),
+            ("Server=db;Uid=app;Pwd={a;b}", "password", Some("a;b")),
+            (r#"Server=db;User Id=app;Password="a""b""#, "password", Some("a\"b")),
+            ("\u{feff}{\"key\": 1}", "key", Some("1")),
+            (
+                r#"{"user": "a", "password": null, "root_password": "x"}"#,
+                "password",
+                None,
+            ),
+            (r#"{"transport": "tls"}"#, "port", None),
+            ("URL=mysql://a:b@db/x\nSMTP_USER=c\nSMTP_PASS=d", "password", None),
+            (
+                &format!("{other_service}CACHE=redis://:x@cache"),
+                "password",
+                Some("pw"),
+            ),
+            (&format!("{other_service}CACHE=redis://:x@cache"), "host", None),
             (
                 r#"{"id": 123456789012345678901234}"#,
                 "id",
