@@ -1,5 +1,7 @@
 /** Values that cannot be printed by accident. */
 
+import { TextDecoder } from "node:util";
+
 import { UsageError } from "./errors.cjs";
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -42,7 +44,7 @@ export class Secret {
   json(): unknown {
     const text = this.expose();
     try {
-      return JSON.parse(text);
+      return JSON.parse(text.replace(/^\uFEFF/, ""));
     } catch {
       // That error quotes the value.
       throw new UsageError(`the value of ${this.path} is not JSON`, "call expose()");

@@ -6,6 +6,8 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { runInThisContext } from "node:vm";
+
 import { text, toBytes, wrongType } from "./arguments.cjs";
 import { dispatcher } from "./calls.cjs";
 import { Denied, type SymbolonError } from "./errors.cjs";
@@ -75,10 +77,14 @@ export class FakeCluster implements Disposable {
 
   /** Counts the installed fakes in the environment, so that child processes and workers refuse the real cluster. */
   #count(isInstalled: boolean): void {
-    const count = (Number(process.env.SYMBOLON_FAKE_CLUSTERS) || 0) + Number(isInstalled) - Number(this.#isInstalled);
+    // Jest gives each test file a copy of `process`, but children inherit the environment of the real one.
+    const realProcess: typeof process = runInThisContext("globalThis.process") ?? process;
+    for (const variables of new Set([process.env, realProcess.env])) {
+      const count = (Number(variables.SYMBOLON_FAKE_CLUSTERS) || 0) + Number(isInstalled) - Number(this.#isInstalled);
+      if (count > 0) variables.SYMBOLON_FAKE_CLUSTERS = String(count);
+      else delete variables.SYMBOLON_FAKE_CLUSTERS;
+    }
     this.#isInstalled = isInstalled;
-    if (count > 0) process.env.SYMBOLON_FAKE_CLUSTERS = String(count);
-    else delete process.env.SYMBOLON_FAKE_CLUSTERS;
   }
 
   #control<T>(command: object, value?: Uint8Array): T {

@@ -289,6 +289,20 @@ test("a fake also answers a second load of the package, and child processes refu
   assert.match(stdout, /^fake\n.*FakeCluster/s);
 });
 
+test("a child refuses the real cluster even if the package sees a copy of process, as under Jest", async () => {
+  const { stdout } = await runProgram(`
+    globalThis.copy = Object.create(process, { env: { value: { ...process.env } } });
+    require("module").wrapper[0] += "const process = copy, TextDecoder = undefined;";
+    new (require("symbolon/testing").FakeCluster)().install();
+    const child = require("child_process").spawnSync(process.execPath, ["-e", "require('symbolon').get('prod/db')"]);
+    console.log(copy.env.SYMBOLON_FAKE_CLUSTERS, String(child.stderr));`);
+  assert.match(stdout, /^1 .*FakeCluster/s);
+});
+
+test("JSON may begin with a byte order mark", () => {
+  assert.deepEqual(new symbolon.Secret("\uFEFF[1]").json(), [1]);
+});
+
 test("references in a file and in the environment are resolved, with an identity in a variable", async () => {
   writeFileSync("references.env", "PASSWORD=symbolon:prod/db#password\nURL=shop:${PASSWORD}@db\nKEPT=file");
   const identity = readFileSync(`${WORK}/example`, "base64");

@@ -77,6 +77,7 @@ def on_default_client(kind: type[C], method: Callable[Concatenate[C, P], T]) -> 
 
     function: Any = call_async if inspect.iscoroutinefunction(method) else call
     function.__name__ = function.__qualname__ = method.__name__
+    function.__module__ = kind.__module__.removesuffix("._client")
     function.__doc__ = method.__doc__
     function.__signature__ = inspect.signature(getattr(client, method.__name__))
     return cast(Callable[P, T], function)

@@ -1,5 +1,6 @@
 """Fills pydantic settings from the secrets in a folder. It needs the package pydantic-settings."""
 
+import inspect
 import logging
 import os
 import re
@@ -20,6 +21,7 @@ import symbolon
 from . import _requests
 from ._calls import run
 from ._client import _default_session
+from ._env_files import Reference, Template, read_templates
 
 # The function is in another module in each version of pydantic-settings, but always known to this one.
 _parse_variables = sys.modules[EnvSettingsSource.__module__].parse_env_vars
@@ -61,6 +63,25 @@ def _resolve(values: dict[str, Any], references: list[Any], client: symbolon.Cli
     return values | {name: secret.expose() for name, secret in secrets.items() if name in values}
 
 
+def _fill(templates: dict[str, Template], client: symbolon.Client | None) -> dict[str, str]:
+    """Returns the value of each template, with the secrets in place of its references."""
+    if not templates:
+        return {}
+    # An error names a reference by this label.
+    labels = {
+        piece: f"{name} (piece {number})" if len(pieces) > 1 else name
+        for name, pieces in templates.items()
+        for number, piece in enumerate(pieces, 1)
+        if isinstance(piece, Reference)
+    }
+    call = _requests.resolve({label: piece for piece, label in labels.items()}, "", None, fills_derived=True)
+    secrets = run(client._session if client else _default_session(), call)
+    return {
+        name: "".join(secrets[labels[piece]].expose() if isinstance(piece, Reference) else piece for piece in pieces)
+        for name, pieces in templates.items()
+    }
+
+
 class _References(PydanticBaseSettingsSource):
     """Passes on the variables of another source, but resolves the references among those that the settings need."""
 
@@ -81,7 +102,11 @@ class _References(PydanticBaseSettingsSource):
         takes_all = isinstance(source, DotEnvSettingsSource) and self.config.get("extra") == "allow"
         needed = {name: value for name, value in variables.items() if takes_all or _is_needed(source, name, names)}
         references = list(filter(_is_whole_reference, [*variables.values(), *os.environ.values()]))
-        source.env_vars = dict(variables) | _resolve(needed, references, self._client)
+        templates = {}
+        if type(source) is DotEnvSettingsSource and any("symbolon:" in (value or "") for value in needed.values()):
+            templates = {name: pieces for name, pieces in read_templates(source).items() if name in needed}
+        others = {name: value for name, value in needed.items() if name not in templates}
+        source.env_vars = dict(variables) | _fill(templates, self._client) | _resolve(others, references, self._client)
         try:
             return source()
         finally:
@@ -151,6 +176,27 @@ class Source(EnvSettingsSource):
                 )
 
 
+def _with_references(customise_sources: Any) -> Any:
+    """Wraps a class's own `settings_customise_sources`, which may not call that of `Settings`."""
+
+    def customise(cls: type["Settings"], *arguments: Any, **options: Any) -> tuple[PydanticBaseSettingsSource, ...]:
+        sources = tuple(customise_sources.__get__(None, cls)(*arguments, **options))
+        if cls._symbolon_folder and not any(isinstance(source, Source) for source in sources):
+            logging.getLogger("symbolon").warning(
+                "symbolon: %s does not read %s; let its settings_customise_sources return the sources of super()",
+                cls.__name__,
+                cls._symbolon_folder,
+            )
+        return tuple(
+            _References(source, cls._symbolon_client)
+            if type(source) in (EnvSettingsSource, DotEnvSettingsSource)
+            else source
+            for source in sources
+        )
+
+    return classmethod(customise)
+
+
 class Settings(BaseSettings):
     """Settings whose fields come from `folder`, unless an argument, a variable or a .env file sets them.
 
@@ -173,6 +219,9 @@ class Settings(BaseSettings):
             cls._symbolon_folder = folder
         if client is not None:
             cls._symbolon_client = client
+        hook = "settings_customise_sources"
+        if getattr(cls, hook).__module__ != __name__:
+            setattr(cls, hook, _with_references(inspect.getattr_static(cls, hook)))
 
     @classmethod
     def settings_customise_sources(

@@ -109,6 +109,7 @@ class Cache(unittest.TestCase):
             with self.assertLogs("symbolon") as logs:
                 eventually(lambda: "of this outage" in str(logs.output), 90)
             self.assertFalse(self.is_cached(plain, path))
+            self.assertRaises((symbolon.Unavailable, symbolon.Timeout), client.put, path, "new")
             self.assertEqual(client.get(path).expose(), "old")
         finally:
             for node in nodes:

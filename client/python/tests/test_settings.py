@@ -3,6 +3,8 @@
 import base64
 import itertools
 import os
+import pickle
+import tempfile
 import traceback
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -23,6 +25,18 @@ class Identities(unittest.TestCase):
         with self.assertRaises(symbolon.ConfigurationError) as caught:
             symbolon.Client(identity=text[100:])
         self.assertNotIn(text[150:170], str(caught.exception))
+
+    def test_a_deleted_directory_matters_only_if_it_could_select_the_cluster(self):
+        self.addCleanup(os.chdir, os.getcwd())
+        with tempfile.TemporaryDirectory() as directory:
+            os.chdir(directory)
+        client = symbolon.Client(endpoint=os.environ["ENDPOINT"], identity=WORK / "example")
+        self.assertEqual(client.get("prod/stripe/key").expose(), KEY)
+        self.assertRaises(symbolon.ConfigurationError, symbolon.Client)
+
+    def test_the_functions_of_the_default_client_can_go_to_another_process(self):
+        for function in [symbolon.get, symbolon.aio.get]:
+            self.assertIs(pickle.loads(pickle.dumps(function)), function)
 
     def test_clients_follow_a_new_key_in_their_identity_file(self):
         agent = new_agent("--read py/rekey/")
@@ -156,13 +170,46 @@ class References(unittest.TestCase):
 
         self.assertEqual(Shop().model_dump(), {"blob": b"\xff\x01", "login": f"{KEY}:", "other": KEY})
 
-    def test_pydantic_refuses_the_text_of_a_reference_that_a_later_file_hides(self):
+    def test_pydantic_resolves_a_reference_that_a_later_definition_hides(self):
         self.file.write_text("PASSWORD=symbolon:prod/db#password\nURL=db://app:${PASSWORD}@db\nPASSWORD=other")
 
         class Shop(Settings, folder="prod/stripe", env_file=self.file, extra="ignore"):
             url: str
 
+        self.assertEqual(Shop().url, "db://app:hunter2@db")
+        os.environ.update(URL="db://app:symbolon:prod/db#username@db", PASSWORD="resolved")
         self.assertRaisesRegex(symbolon.UsageError, "contains a reference", Shop)
+        self.assertRaisesRegex(symbolon.UsageError, "^URL ", symbolon.load_env_file, self.file)
+
+    def test_a_path_never_follows_a_value_that_the_program_does_not_get(self):
+        symbolon.put("py/stripe/key", "staging")
+        self.file.write_text("STAGE=prod\nAT=${STAGE}/stripe\nKEY=symbolon:${AT}/key\nHOOK=${KEY}/hook")
+        local_file = self.file.with_suffix(".local")
+        local_file.write_text("STAGE=py")
+
+        class Shop(Settings, folder="prod/stripe", env_file=self.file, extra="ignore"):
+            hook: str
+
+        self.assertEqual(Shop().hook, f"{KEY}/hook")
+        self.assertEqual(Shop(_env_file=[self.file, local_file]).hook, "staging/hook")
+        os.environ["STAGE"] = "py"
+        self.assertEqual(Shop().hook, "staging/hook")
+        # Flask loads the file like this.
+        os.environ.update(AT="prod/stripe", KEY="symbolon:prod/stripe/key")
+        self.assertRaisesRegex(symbolon.UsageError, "path in KEY", symbolon.load_env_file, self.file)
+
+    def test_pydantic_resolves_references_in_the_sources_that_a_class_chooses(self):
+        class Shop(Settings, folder="prod/stripe"):
+            password: str
+
+            @classmethod
+            def settings_customise_sources(cls, settings_cls, env_settings, **others):
+                return (env_settings,)
+
+        os.environ["PASSWORD"] = "symbolon:prod/db#password"
+        with self.assertLogs("symbolon") as logs:
+            self.assertEqual(Shop().password, "hunter2")
+        self.assertIn("does not read prod/stripe", str(logs.output))
 
     def test_pydantic_treats_secrets_and_their_parts_like_variables(self):
         symbolon.put("py/options/limit", "null")

@@ -357,7 +357,8 @@ impl Client {
             Ok(connection)
         };
         let connection = self.call(access, ask).await?;
-        connection.cache.invalidate(path);
+        // This also runs if the call is cancelled.
+        let invalidation = scopeguard::guard((), |()| self.connector.invalidate_cached(path));
         let first_key = *connection.cluster.identity().fingerprint();
         let result = match attempt(Arc::clone(&connection)).await {
             Err(error) => match self.connector.recover_from(error, &connection, first_key).await {
@@ -366,7 +367,10 @@ impl Client {
             },
             result => result,
         };
-        self.connector.invalidate_cached(path);
+        // A change that may have been applied has another error, so the value can still outlast the outage.
+        if result.as_ref().is_err_and(Error::is_outage) {
+            scopeguard::ScopeGuard::into_inner(invalidation);
+        }
         result.map_err(explain)
     }
 

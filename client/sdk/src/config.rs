@@ -105,7 +105,16 @@ impl Setup {
             timeout: config.timeout,
             config: None,
         };
-        let paths = ConfigPaths::new(&variables)?;
+        let is_set = |name: &str| matches!(variables.text(name), Ok(Some(_)));
+        let names_cluster = overrides.context.is_some()
+            || is_set("SYMBOLON_CONTEXT")
+            || (overrides.endpoint.is_some() || is_set("SYMBOLON_ENDPOINT"))
+                && (overrides.identity.is_some() || is_set("SYMBOLON_IDENTITY"));
+        let paths = match ConfigPaths::new(&variables) {
+            // A deleted directory matters only if its project file could have selected the cluster or the identity.
+            Err(_) if names_cluster => ConfigPaths::in_directory(&variables, "/".into()),
+            paths => paths?,
+        };
         let (settings, _) = Settings::resolve::<IgnoredAny, IgnoredAny>(overrides, &variables, &paths)?;
         Ok(Self {
             endpoint: session::endpoint(&settings)?,

@@ -125,15 +125,20 @@ impl ConfigPaths {
     pub fn new(variables: &Variables) -> Result<Self, Error> {
         let working_directory = std::env::current_dir()
             .map_err(|error| local(format!("cannot determine the current directory: {error}")))?;
+        Ok(Self::in_directory(variables, working_directory))
+    }
+
+    /// Like [`Self::new`], but the search for a project file starts in `working_directory`.
+    pub fn in_directory(variables: &Variables, working_directory: PathBuf) -> Self {
         // Services have no home directory, and users who name all files explicitly do not need one.
         let home = || variables.home().unwrap_or_else(|| PathBuf::from("/nonexistent"));
         let base = variables.path("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
-        Ok(Self {
+        Self {
             working_directory,
             user_file: base
                 .unwrap_or_else(|| home().join(".config"))
                 .join("symbolon/config.toml"),
             system_file: PathBuf::from("/etc/symbolon/config.toml"),
-        })
+        }
     }
 }

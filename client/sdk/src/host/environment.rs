@@ -6,9 +6,10 @@ use std::path::Path;
 use symbolon_client::Error;
 use symbolon_settings::errors::usage;
 use symbolon_values::dotenv::{self, Variable};
-use symbolon_values::references::{PREFIX, PROXY, Surroundings, expanded_target, path_in, target};
+use symbolon_values::references::{PREFIX, PROXY, Surroundings, expanded_target, path_in};
 use zeroize::Zeroizing;
 
+use super::earlier_loader::EarlierLoader;
 use crate::Secret;
 use crate::secret::Reference;
 
@@ -93,23 +94,12 @@ impl Assignments {
         }
         // The last definition of a name counts.
         let defined: BTreeMap<&str, &Variable> = own.iter().map(|variable| (&*variable.name, variable)).collect();
-        // This is how another loader has expanded the file, if it ran first.
-        let mut outside = to_variables(&environment);
-        outside.retain(|variable| !defined.contains_key(&*variable.name) || !variable.value.contains(PREFIX));
-        let (loaded, _) = dotenv::parse_with_preset(&text, outside)?;
-        // Node.js takes the `#` of a reference for a comment, which would leave a reference to the whole secret.
-        let paths = loaded.iter().filter_map(|variable| target(variable, &text));
-        let parts: BTreeMap<_, _> = paths.filter_map(|path| Some((path, path.split_once('#')?.0))).collect();
-        // In this order, `#key_id` comes before `#key`.
-        let without_parts = |value: &str| {
-            parts
-                .iter()
-                .rfold(value.to_owned(), |value, (part, whole)| value.replace(part, whole))
-        };
+        let earlier_loader = EarlierLoader::new(&text, &defined, &environment)?;
+        if !overrides {
+            earlier_loader.check_paths(&environment)?;
+        }
         let is_replaced = |name: &String, value: &mut String| {
-            let is_own = |own: &Variable| *own.value == *value || without_parts(&own.value) == *value;
-            let is_unresolved = loaded.iter().rfind(|own| own.name == *name).is_some_and(is_own);
-            defined.contains_key(&**name) && overrides || is_unresolved
+            defined.contains_key(&**name) && overrides || earlier_loader.has_set(name, value)
         };
         let replaced = environment.extract_if(.., is_replaced).collect();
         // A path may depend on the environment, as in `symbolon:${STAGE}/key`.
@@ -137,6 +127,19 @@ impl Assignments {
         derived.retain(|name, value| {
             defined.contains_key(&**name) && path_in(value).is_none() && contains_reference(value, &references)
         });
+        // An earlier call may have resolved the variable from which another loader has built a value.
+        for (name, value) in &environment {
+            let is_built = defined
+                .get(&**name)
+                .is_some_and(|variable| variable.raw_value(&text).1.contains("${"));
+            if is_built
+                && !references.contains_key(name)
+                && !derived.contains_key(name)
+                && contains_any_reference(value)
+            {
+                return Err(unresolvable(name));
+            }
+        }
         Ok(Self {
             text,
             preserved: environment,
@@ -205,6 +208,15 @@ fn contains_reference(value: &str, references: &BTreeMap<String, String>) -> boo
         value.contains(&format!("{PREFIX}{path}")) && !value.contains(&format!("{name}={PREFIX}{path}"))
     };
     references.iter().any(is_used)
+}
+
+/// Returns whether `value` contains what looks like a reference, unlike the host and the port in `symbolon:8080/`.
+fn contains_any_reference(value: &str) -> bool {
+    let mut folders = value
+        .split(PREFIX)
+        .skip(1)
+        .filter_map(|rest| Some(rest.split_once('/')?.0));
+    folders.any(|folder| folder.chars().all(continues_path) && folder.contains(char::is_alphabetic))
 }
 
 /// Replaces each of these references in `text` with its value. Returns `None` if it is unclear where one ends.

@@ -9,6 +9,7 @@
 //! travel beside them and stay in Rust's memory until the host exposes them.
 
 mod backend;
+mod earlier_loader;
 mod environment;
 mod fake;
 mod fork;
