@@ -18,7 +18,7 @@ use symbolon_wire::{Code, Message};
 use super::command::{COLLECT_SIGNATURES_HINT, send};
 
 /// The options for saving a change to a file for other operators to sign, instead of submitting it.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub(crate) struct SaveOptions {
     /// Save the signed command to this file for other operators to sign, instead of submitting it
     #[arg(long, value_name = "FILE")]

@@ -3,6 +3,7 @@
 
 mod approvals;
 mod certificates;
+mod file_names;
 mod policy_text;
 mod scope;
 mod suspension;
@@ -12,7 +13,6 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-use serde_json::json;
 use symbolon_cert::ca::parse_lifetime_s;
 use symbolon_cert::parse_host;
 use symbolon_cli_common::failure::{DONE, Error, usage};
@@ -22,13 +22,12 @@ use symbolon_cli_common::session::{connect, secret_path};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{Expiry, format_timestamp, parse_expiry, timestamp_json};
 use symbolon_client::Client;
-use symbolon_crypto::enc::sha256;
 use symbolon_logins::job::group_name;
 use symbolon_monitor::access::compile_active;
 use symbolon_policy::Action;
 use symbolon_settings::text::shell_join;
 use symbolon_token::audiences::parse_name;
-use symbolon_wire::certificates::{OWN_PATH, paths_for};
+use symbolon_wire::certificates::OWN_PATH;
 use symbolon_wire::ids::{PrincipalId, PrincipalKind};
 use symbolon_wire::rights::ACT_FOR;
 use symbolon_wire::v1;
@@ -49,7 +48,7 @@ use scope::Scope;
 /// The header that marks the files which this command generated and may replace.
 const GENERATED_HEADER: &str = "// Made by: symbolon allow ";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[command(
     group(ArgGroup::new("certificates").multiple(true).args(["cert", "hosts"])),
     after_help = "Example:\n  symbolon allow billing-bot --read prod/stripe --expires 90d\n  \
@@ -148,8 +147,9 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
         Some((platform, job_name)) => job_subject(allow, &client, platform, job_name).await?,
         None => agent_subject(allow, &client).await?,
     };
-    let name = allow.file_name(&subject);
     let current = while_waiting("fetching the current policies", client.policies()).await?;
+    let (allow, copies) = &allow.in_active_order(&subject, &current.sources);
+    let name = allow.file_name(&subject);
     let previous = current.sources.iter().find(|source| source.name.ends_with(&name));
     let previous = previous.map_or("", |source| source.text.as_str());
     let (mut scopes, notes) = match &allow.suspend {
@@ -175,6 +175,11 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
         holder_id: subject.agent_id.as_deref().filter(|_| !is_outdated),
     };
     let text = policy_file.text(allow)?;
+    let mut files = vec![(name.clone(), text.clone())];
+    for copy in copies {
+        let name = &copy.file_name(&subject);
+        files.push((name.clone(), PolicyFile { name, ..policy_file }.text(copy)?));
+    }
 
     scopes.retain(|scope| allow.if_approved_by.is_none() || !allow.is_implied(scope));
     let mut warnings = approval_warnings(allow, &client, &subject, (&current, &name), (&scopes, &lifetimes)).await?;
@@ -199,7 +204,7 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     if allow.for_people.is_none() && previous.contains(ACT_FOR) {
         warnings.insert("people can no longer let it act for them; add --for-people to keep that".to_owned());
     }
-    let policy_change = PolicyChange::new(&allow.policies, current, vec![(name, text)])?;
+    let policy_change = PolicyChange::new(&allow.policies, current, files)?;
     say(&policy_change.differences());
     for warning in warnings {
         say(&format!(
@@ -402,30 +407,6 @@ impl Allow {
         }
         words.extend(["--expires".to_owned(), self.expires.to_string()]);
         symbolon_cli_common::output::printable(&shell_join(&words))
-    }
-
-    /// Returns the policy's file name, such as `github-acme-shop-1f0c9a3e.cedar`. Commands that differ only in their
-    /// expiry get the same name, so that the new policy replaces the old one.
-    fn file_name(&self, subject: &Subject) -> String {
-        let slugify = |text: &str| text.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-        let identifying_fields = json!([
-            subject.identity.claims,
-            self.read,
-            self.branch,
-            self.tag,
-            self.environment,
-            self.claims,
-            self.also_by_outsiders
-        ]);
-        let issued = match &self.suspend {
-            Some(group) => format!("suspend {group}"),
-            None if self.is_for_certificates() => paths_for(&self.hosts).join(" "),
-            None => self.token.join(" "),
-        };
-        let hash = hex::encode(sha256((identifying_fields.to_string() + &issued).as_bytes()));
-        let mut name = slugify(&subject.label);
-        name.truncate(100);
-        format!("{name}-{}.cedar", &hash[..8])
     }
 }
 
