@@ -61,3 +61,40 @@ async fn a_certificate_counts_only_for_the_permits_that_it_needed() {
     world.expect_exit(4, "symbolon --identity bot cert --once --to other --host idle");
     world.expect_exit(4, "symbolon --identity bot run --token FILE=crm -- true");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_valid_certificate_from_before_the_period_keeps_its_permit() {
+    let world = World::with_ca().await;
+    let get = "symbolon --identity bot cert --once --to tls --host db";
+    world.expect_exit(
+        0,
+        &format!("symbolon allow billing-bot --host idle --expires 1d; {get}; sleep 2"),
+    );
+    world.expect_exit(
+        0,
+        "symbolon access --unused --since 1s --to proposed && symbolon policy apply proposed/policies",
+    );
+    world.expect_exit(0, get);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_review_gives_a_namesake_no_permission_and_calls_no_approver_idle() {
+    let world = World::with_ca().await;
+    let review = "symbolon access --path certs/hosts/db --action issue";
+    world.expect_output(0, review, "agent/billing-bot");
+    world.expect_exit(
+        0,
+        r#"symbolon --identity bot cert --once --to tls --host db; symbolon agent remove billing-bot
+        symbolon identity new $(symbolon --identity bot identity show --field name) --out new
+        symbolon agent register new.pub --owner another-team --purpose tests --expires 1d
+        echo '@id("approvers") permit(principal, action == Action::"approve", resource);' >policies/approvers.cedar
+        symbolon policy apply policies; symbolon audit report --since 1h --to report"#,
+    );
+    assert!(!world.expect_exit(0, review).contains("agent/billing-bot"));
+    assert!(
+        !world
+            .expect_exit(0, "grep another-team report/access.csv")
+            .contains("certs/")
+    );
+    world.expect_output(0, "grep approvers report/access.csv", "unknown");
+}

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, HashSet};
 
 use symbolon_audit::labels::parse_permit;
-use symbolon_client::{Code, Error};
+use symbolon_client::{Client, Code, Error};
 use symbolon_policy::narrow::{NARROWED_ACTIONS, Proposal, Usage, narrow};
 use symbolon_policy::{Action, Effect, PolicySet, Resource, Source};
+use symbolon_wire::certificates::paths_for;
 use symbolon_wire::path::Path;
 use symbolon_wire::v1;
 
@@ -64,6 +65,26 @@ impl UsageReview {
             Action::WriteMetadata => self.add_use(leaf, Action::Destroy),
             _ => Ok(()),
         }
+    }
+
+    /// Counts each valid certificate as a use, because its holder revokes it once it is no longer permitted.
+    pub async fn add_certificates(&mut self, client: &Client) -> Result<(), Error> {
+        let certificates = match client.certificates(false).await {
+            // The cluster is too old to have any.
+            Err(error) if error.code == Code::UnknownVersion => Vec::new(),
+            result => result?,
+        };
+        for certificate in certificates.iter().filter(|certificate| certificate.revoked_ms == 0) {
+            for resource in paths_for(&certificate.hosts) {
+                let request = v1::AuditLeaf {
+                    principal_name: certificate.holder_name.clone(),
+                    resource,
+                    ..v1::AuditLeaf::default()
+                };
+                self.add_use(&request, Action::Issue)?;
+            }
+        }
+        Ok(())
     }
 
     fn add_use(&mut self, leaf: &v1::AuditLeaf, action: Action) -> Result<(), Error> {

@@ -15,7 +15,7 @@ use symbolon_gateway::rotations::ClusterTimes;
 use symbolon_gateway::summary::{RotationState, StoredSummary, list_summaries};
 use symbolon_monitor::access::{blocking_state, describe_condition, rules_with_actions};
 use symbolon_monitor::secrets::has_leaked;
-use symbolon_policy::{Effect, PolicySet};
+use symbolon_policy::{Action, Effect, PolicySet};
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1;
 
@@ -56,8 +56,8 @@ pub(crate) struct Inventory {
     /// What could not be fetched.
     pub(crate) omissions: Vec<String>,
     reader_numbers: HashMap<String, u32>,
-    /// The last use, by the principal's name and then the permit's id.
-    last_uses: HashMap<String, HashMap<String, u64>>,
+    /// The last use, by the principal's id and then the permit's. A name can be reused.
+    last_uses: HashMap<Vec<u8>, HashMap<String, u64>>,
 }
 
 impl Inventory {
@@ -139,7 +139,7 @@ impl Inventory {
         for (id, _) in leaf.policies.iter().filter_map(|line| parse_permit(line)) {
             let last_ms = self
                 .last_uses
-                .entry(leaf.principal_name.clone())
+                .entry(leaf.principal.to_vec())
                 .or_default()
                 .entry(id.to_owned())
                 .or_default();
@@ -226,7 +226,7 @@ impl Inventory {
             for (rule, actions) in rules {
                 let last_ms = self
                     .last_uses
-                    .get(&principal.name)
+                    .get(&principal.id[..])
                     .and_then(|uses| uses.get(&*rule.policy.id));
                 let change = history.last_change(&rule.policy.file, usize::MAX);
                 let permission = [
@@ -235,13 +235,24 @@ impl Inventory {
                     describe_condition(&rule, policies, now_ms),
                     rule.policy.id.to_string(),
                     format!("{}:{}", rule.policy.file, rule.policy.line),
-                    last_day(last_ms.copied().unwrap_or(0)),
+                    describe_last_use(last_ms.copied(), &actions),
                     change.map(|change| change.describe_signers(period)).unwrap_or_default(),
                 ];
                 table += &csv::row(&[&identity[..], &permission].concat());
             }
         }
         Ok(table)
+    }
+}
+
+/// Describes when a permit for these `actions` was last used. The entries of approvals and suspensions name no permit.
+fn describe_last_use(time_ms: Option<u64>, actions: &[&str]) -> String {
+    let is_unattributed = [Action::Approve, Action::Suspend]
+        .iter()
+        .any(|action| actions.contains(&action.name()));
+    match time_ms {
+        None if is_unattributed => "unknown; see changes.csv".to_owned(),
+        time_ms => last_day(time_ms.unwrap_or(0)),
     }
 }
 

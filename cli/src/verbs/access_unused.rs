@@ -90,6 +90,7 @@ pub(super) async fn propose(
         .await?
         .principals;
     let mut review = UsageReview::new(&policies, principals)?;
+    while_waiting("fetching certificates", review.add_certificates(client)).await?;
     let mut first_ms = now_ms()?;
     let span = ScanRange {
         since_ms,

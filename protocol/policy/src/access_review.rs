@@ -2,6 +2,7 @@
 //! list to see who may do what.
 
 use cedar_policy::{EntityTypeName, Policy, PrincipalConstraint, ResourceConstraint};
+use cedar_policy_core::ast::{Expr, ExprKind, Var};
 
 use crate::attributes::AttributeSet;
 use crate::compile::CheckedPolicy;
@@ -38,7 +39,7 @@ impl Rule {
 
 impl PolicySet {
     /// Returns the policies that permit or forbid an action to a principal, on one resource or on any, in the order of
-    /// files and lines.
+    /// files and lines. A principal whose id is all zeros stands for any member of its groups.
     ///
     /// # Errors
     /// [`DecisionError`] if the request is malformed, Cedar rejects it, or a policy cannot be evaluated.
@@ -66,21 +67,26 @@ impl PolicySet {
             conditional,
             expiry_ms: expiry_ms(&checked.expression),
         };
-        if resource.is_none() {
-            let matching = self.index.candidates_for_any_resource(&request, usize::MAX);
-            let matching = matching.iter().filter_map(|number| self.policy_by_number(*number));
-            return Ok(matching
-                .filter(|checked| entity_types_match(&checked.policy, &request, false))
-                .map(|checked| to_rule(checked, checked.policy.has_non_scope_constraint()))
-                .collect());
+        if resource.is_some() {
+            request.check()?;
         }
-
-        request.check()?;
         let to_decision_error = |error: crate::evaluate::BuildError| DecisionError::Build {
             message: error.to_string(),
         };
         let prepared = PreparedRequest::new(&request, AttributeSet::ALL).map_err(to_decision_error)?;
         let is_satisfied = prepared.evaluator();
+        let is_known = *request.principal.id != [0; 16];
+        let is_for_others =
+            |checked: &CheckedPolicy| is_known && excludes_principal(&checked.expression, &is_satisfied);
+        if resource.is_none() {
+            let matching = self.index.candidates_for_any_resource(&request, usize::MAX);
+            let matching = matching.iter().filter_map(|number| self.policy_by_number(*number));
+            return Ok(matching
+                .filter(|checked| entity_types_match(&checked.policy, &request, false) && !is_for_others(checked))
+                .map(|checked| to_rule(checked, checked.policy.has_non_scope_constraint()))
+                .collect());
+        }
+
         let mut rules = Vec::new();
         for number in self.index.candidates(&request) {
             let Some(checked) = self.policy_by_number(number) else {
@@ -91,7 +97,7 @@ impl PolicySet {
                 request.principal.kind == PrincipalKind::Job && checked.policy.has_non_scope_constraint();
             let conditional = checked.used_attributes.uses_context() || may_depend_on_claims;
             let applies = match conditional {
-                true => entity_types_match(&checked.policy, &request, true),
+                true => entity_types_match(&checked.policy, &request, true) && !is_for_others(checked),
                 false => is_satisfied(&checked.expression).map_err(|message| DecisionError::Policy {
                     policy: checked.reference.clone(),
                     message,
@@ -103,6 +109,16 @@ impl PolicySet {
         }
         Ok(rules)
     }
+}
+
+/// Returns whether `expression` has a requirement on the principal alone that is not met, such as another id.
+fn excludes_principal(expression: &Expr, is_satisfied: &impl Fn(&Expr) -> Result<bool, String>) -> bool {
+    if let ExprKind::And { left, right } = expression.expr_kind() {
+        return excludes_principal(left, is_satisfied) || excludes_principal(right, is_satisfied);
+    }
+    let is_other_variable =
+        |part: &Expr| matches!(part.expr_kind(), ExprKind::Var(variable) if *variable != Var::Principal);
+    !expression.subexpressions().any(is_other_variable) && is_satisfied(expression) == Ok(false)
 }
 
 /// Returns whether the request's entities have the types that the policy's `is … in …` constraints require. The index
