@@ -14,6 +14,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
+use nix::unistd::Uid;
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, mkdirat, openat, readlinkat, renameat, symlinkat, unlinkat};
 use rustix::io::Errno;
 use symbolon_cli_common::failure::{Error, file, local};
@@ -190,6 +191,11 @@ impl Directory {
         self.remove_versions(|_| true).map_err(|error| self.error(error))
     }
 
+    /// Returns the name of the current version, if there is one.
+    pub(crate) fn version(&self) -> Option<String> {
+        self.current_version().ok()
+    }
+
     /// Returns whether the server has loaded the current version.
     pub(crate) fn is_reloaded(&self) -> bool {
         self.open_current(RELOADED_FILE).is_ok()
@@ -309,7 +315,22 @@ fn create_directories(path: &Path) -> io::Result<()> {
     if path.as_os_str().is_empty() || path.is_dir() {
         return Ok(());
     }
+    // The target of a link has been deleted. Another user's link must not make root create directories.
+    let path: PathBuf = path.components().collect();
+    if let Ok(target) = fs::read_link(&path) {
+        if ![0, Uid::effective().as_raw()].contains(&fs::symlink_metadata(&path)?.uid()) {
+            return Err(io::Error::other(format!(
+                "its link leads to {}, which is no directory",
+                target.display()
+            )));
+        }
+        return create_directory(&path.with_file_name("").join(target));
+    }
     path.parent().map_or(Ok(()), create_directories)?;
+    create_directory(&path)
+}
+
+fn create_directory(path: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o755).create(path) {
         // The program that deleted the directory may be creating it again too.
         Err(_) if path.is_dir() => Ok(()),
@@ -328,6 +349,14 @@ mod tests {
 
     fn write_all(directory: &Directory, content: &str) -> Result<Option<Error>, Error> {
         directory.replace(&LINKED_FILES.map(|name| (name, content.as_bytes())))
+    }
+
+    #[test]
+    fn the_deleted_target_of_a_link_is_created_again() {
+        let root = tempfile::tempdir().unwrap();
+        symlink("real", root.path().join("tls")).unwrap();
+        write_all(&Directory::open(&root.path().join("tls/"), None).unwrap(), "first").unwrap();
+        assert!(root.path().join("real/tls.key").exists());
     }
 
     #[test]

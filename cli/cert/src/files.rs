@@ -1,6 +1,6 @@
 //! The contents of a certificate directory: a key with its certificate, and what is needed to verify others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use symbolon_cli_common::failure::{Error, local};
@@ -110,6 +110,11 @@ pub(crate) struct TrustVersion {
     pub(crate) crl_revision: u64,
     /// When the lists were signed, in seconds since 1970.
     pub(crate) signed_s: u64,
+    /// The cluster's id in hexadecimal. Earlier builds did not store it.
+    pub(crate) cluster: Option<String>,
+    /// The X.509 names of all destroyed keys that this holder has heard of. A restored cluster has forgotten some.
+    #[serde(default)]
+    pub(crate) destroyed_issuers: BTreeSet<Vec<u8>>,
 }
 
 /// The contents of a certificate directory as DER, for users of a certificate that read no files.

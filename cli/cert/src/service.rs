@@ -90,6 +90,7 @@ pub(crate) async fn maintain(service: &Service, settings: &Settings) -> Result<(
     let mut server = Server {
         renewer,
         reload_command: service.reload.as_deref(),
+        loaded_version: None,
     };
 
     // A server that has a certificate needs its revocation lists, so nothing may hold up the loop below.
@@ -136,6 +137,8 @@ async fn connect(service: &Service, settings: &Settings) -> Result<Client, Error
 struct Server<'a> {
     renewer: Renewer,
     reload_command: Option<&'a str>,
+    /// The version that the server has loaded. If another user wrote it, that cannot be noted in its directory.
+    loaded_version: Option<String>,
 }
 
 impl Server<'_> {
@@ -195,8 +198,10 @@ impl Server<'_> {
             return Ok(());
         };
         let directory = self.renewer.directory();
-        if !directory.is_reloaded() {
+        let version = directory.version();
+        if !directory.is_reloaded() && (version.is_none() || version != self.loaded_version) {
             run_reload(command).await?;
+            self.loaded_version = version;
             directory.mark_reloaded()?;
         }
         // The time is unknown until the nodes have answered once.

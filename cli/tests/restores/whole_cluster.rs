@@ -110,6 +110,30 @@ async fn a_certificate_s_holder_is_warned_of_a_revocation_list_from_before_the_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_neither_hides_a_new_revocation_nor_installs_a_destroyed_root() {
+    let mut world = World::with_ca().await;
+    let renew = "symbolon --identity bot cert --host db --once --to";
+    let revoke = |name| format!("symbolon cert revoke $(openssl x509 -noout -serial -in {name}/tls.crt); {renew} tls");
+    world.expect_exit(0, &format!("for name in tls first second; do {renew} $name; done"));
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.expect_exit(0, &revoke("first"));
+    world.expect_exit(
+        0,
+        &format!("symbolon ca rekey --leaked; {renew} rekeyed; cp rekeyed/ca.crt roots"),
+    );
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+
+    world.expect_exit(0, &revoke("second"));
+    let verify = "openssl verify -crl_check -CAfile tls/ca.crt -CRLfile tls/ca.crl second/tls.crt";
+    world.expect_output(2, verify, "revoked");
+    world.expect_output(8, &format!("{renew} rekeyed"), "ca rekey --leaked");
+    world.expect_exit(0, "cmp rekeyed/ca.crt roots");
+    world.expect_exit(0, &format!("symbolon ca rekey --leaked; {renew} rekeyed"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn recover_spares_what_was_done_since_the_restore_and_no_receipt_blames_a_node() {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);

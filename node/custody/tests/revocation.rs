@@ -165,13 +165,14 @@ fn a_revoked_certificate_stays_listed_for_an_hour_after_its_end() {
     let mut fixture = SecretFixture::with_ca();
     let proposal = fixture.recorded_proposal(&[]);
     assert_applied(&fixture.world.submit_as_operators(revocation(&fixture, &proposal)));
+    let revision = certificates::crl_revision(&fixture.world.records).unwrap();
     for seconds in [300, 3_899] {
         fixture.advance_to(proposal.end_s + seconds);
         assert!(fixture.is_revoked(&proposal));
     }
     fixture.advance_to(proposal.end_s + 3_900);
     assert!(!fixture.world.has_kind(keys::REVOCATION) && !fixture.world.has_kind(keys::CERTIFICATE));
-    assert_eq!(certificates::crl_revision(&fixture.world.records), Ok(2));
+    assert_eq!(certificates::crl_revision(&fixture.world.records), Ok(revision + 1));
 }
 
 #[test]

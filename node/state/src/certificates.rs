@@ -261,7 +261,13 @@ fn mark_revoked(records: &mut dyn Records, now_ms: u64, mut certificate: v1::Cer
         keys::revocation(key_id, serial),
         &RevocationRecord { revoked_ms },
     );
-    update_counters(records, holder, |counters| counters.revision += 1)
+    // After a restore, a plain count would repeat the revision of a lost list, which servers would then keep.
+    let is_spread = query::feature_level(records)? >= levels::LASTING_REVOCATIONS;
+    let spread = serial
+        .last_chunk()
+        .filter(|_| is_spread)
+        .map_or(0, |end| u16::from_be_bytes(*end));
+    update_counters(records, holder, |counters| counters.revision += 1 + u64::from(spread))
 }
 
 /// Removes the expired certificate whose record has this key, also from the revocation lists. A revoked one waits

@@ -89,7 +89,7 @@ pub const SECOND_X509_PROFILE: u32 = 15;
 pub const AUDIENCE_BOUND_APPROVALS: u32 = 15;
 
 /// The feature level from which each revocation list has the entries of all CA keys, entries stay for an hour after
-/// their certificate's end, and the CA remembers its destroyed keys.
+/// their certificate's end, revisions depend on the entries, and the CA remembers its destroyed keys.
 pub const LASTING_REVOCATIONS: u32 = 16;
 
 /// The feature level from which a listing names the secrets that a suspension hides.

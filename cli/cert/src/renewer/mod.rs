@@ -2,6 +2,7 @@
 //! revocation lists.
 
 mod revocation;
+mod trust;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,9 +19,10 @@ use symbolon_wire::Code;
 use symbolon_wire::certificates::{LISTED_AFTER_END_S, SHORT_LIFETIME_S, Serial};
 use symbolon_wire::jwt::format_key_id;
 
+use self::trust::cluster_id;
 use crate::directory::Directory;
-use crate::files::{Credential, Description, Files, Snapshot, TrustBundle, TrustVersion};
-use crate::{CaSettings, chain, pem_blocks, to_pem};
+use crate::files::{Credential, Description, Files, Snapshot};
+use crate::{CaSettings, chain, pem_blocks};
 
 /// The longest pause between two updates. Each asks the nodes whether the certificate is still permitted.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(600);
@@ -28,8 +30,6 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(600);
 const SERVER_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The same for holders without hosts, of which there are many more. They verify their peers too.
 const CLIENT_POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// The age in seconds at which revocation lists are replaced, even if their entries are the same.
-const CRL_AGE_S_MAX: u64 = 86_400;
 /// By how many seconds the clocks of nodes may differ.
 const CLOCK_TOLERANCE_S: u64 = 60;
 
@@ -76,18 +76,31 @@ pub struct Renewer {
     certificates_of_key: Vec<Description>,
     /// For each replaced certificate, when the server was first seen to have loaded a later one.
     unloaded_s: BTreeMap<Serial, u64>,
-    /// The X.509 names of the CA's destroyed keys.
-    destroyed_issuers: Vec<Vec<u8>>,
     print: fn(&str),
 }
 
 impl Renewer {
     /// Prepares to maintain `directory`. A service continues with the files that are there. `print` shows a message.
     pub fn new(client: Client, directory: Directory, holder: Holder, print: fn(&str)) -> Result<Self, Error> {
-        let files = match holder {
+        let mut files = match holder {
             Holder::Service { .. } => Files::load(&directory)?,
             Holder::Command => None,
         };
+        // Without a certificate, nothing is written, so a mistyped address cannot replace a server's roots.
+        let is_foreign = |files: &mut Files| {
+            files
+                .trust
+                .version
+                .cluster
+                .as_ref()
+                .is_some_and(|id| *id != cluster_id(&client))
+        };
+        if files.take_if(is_foreign).is_some() {
+            print(&printable(&format!(
+                "warning: {} has the files of another cluster; they are replaced once this one issues a certificate",
+                directory.path().display()
+            )));
+        }
         Ok(Self {
             client,
             directory,
@@ -99,7 +112,6 @@ impl Renewer {
             is_denied: false,
             certificates_of_key: Vec::new(),
             unloaded_s: BTreeMap::new(),
-            destroyed_issuers: Vec::new(),
             print,
         })
     }
@@ -119,7 +131,7 @@ impl Renewer {
         ClusterTrust {
             roots: pem_blocks(&self.files.trust.roots_pem),
             crls: pem_blocks(&self.files.trust.crls_pem),
-            destroyed_issuers: self.destroyed_issuers.clone(),
+            destroyed_issuers: self.files.trust.version.destroyed_issuers.iter().cloned().collect(),
         }
     }
 
@@ -192,7 +204,10 @@ impl Renewer {
             if !self.files.are_in(&self.directory) || self.directory.is_replaced() {
                 return;
             }
-            match CaSettings::fetch(&self.client).await {
+            match CaSettings::fetch(&self.client)
+                .await
+                .and_then(|ca| self.without_destroyed_keys(ca))
+            {
                 Ok(ca) if self.has_current_trust_bundle(&ca) => {}
                 // A suspended holder has already been told, and learns of its resumption through its permissions.
                 Err(error) if error.is_denial() && self.is_denied => {}
@@ -380,66 +395,6 @@ impl Renewer {
             .extend(previous.map(|previous| previous.description));
         self.files.replaced.retain(|replaced| self.now_s < replaced.end_s);
         self.unwritten = Update::Certificate;
-        Ok(())
-    }
-
-    fn has_current_trust_bundle(&self, ca: &CaSettings) -> bool {
-        let version = &self.files.trust.version;
-        let needed_ids = ca
-            .trusted_keys(self.now_s * 1000)
-            .into_iter()
-            .map(|key| format_key_id(&key.id));
-        needed_ids.eq(version.key_ids.iter().cloned())
-            && ca
-                .chains_pem(self.now_s * 1000)
-                .is_ok_and(|chains| chains == version.chains)
-            && version.crl_revision == ca.crl_revision
-            && self.now_s.abs_diff(version.signed_s) < CRL_AGE_S_MAX
-    }
-
-    /// Fetches the roots and a revocation list for each, unless they are current. A root is never stored without its
-    /// list, because servers would reject all of its certificates.
-    async fn fetch_trust_bundle(&mut self) -> Result<(), Error> {
-        let ca = CaSettings::fetch_existing(&self.client).await?;
-        self.destroyed_issuers = ca
-            .authority
-            .destroyed_issuers
-            .iter()
-            .map(|name| name.to_vec())
-            .collect();
-        let roots_pem = ca.roots_pem(self.now_s * 1000)?;
-        if self.has_current_trust_bundle(&ca) && roots_pem == self.files.trust.roots_pem {
-            return Ok(());
-        }
-        let version = &self.files.trust.version;
-        let is_known = |id: &[u8]| version.key_ids.contains(&format_key_id(id));
-        // Keeping the newer list would hide all later revocations, and it would expire.
-        if ca.crl_revision < version.crl_revision && ca.needed_keys(self.now_s * 1000).any(|key| is_known(&key.id)) {
-            (self.print)(
-                "warning: the cluster's revocation list is older than the one that it replaces here, so revoked \
-                 certificates may work again; if the cluster was restored, an operator must run: symbolon ca rekey --leaked",
-            );
-        }
-        let mut key_ids = Vec::new();
-        let mut crls_pem = String::new();
-        for key in ca.trusted_keys(self.now_s * 1000) {
-            let crl = self.client.issue_crl(&key.id, ca.crl_revision, self.now_s).await?;
-            faulty_node_warnings(&crl.faulty_nodes).for_each(|warning| (self.print)(&warning));
-            crls_pem += &to_pem("X509 CRL", &crl.der)?;
-            key_ids.push(format_key_id(&key.id));
-        }
-        let version = TrustVersion {
-            key_ids,
-            chains: ca.chains_pem(self.now_s * 1000)?,
-            crl_revision: ca.crl_revision,
-            signed_s: self.now_s,
-        };
-        self.files.trust = TrustBundle {
-            version,
-            roots_pem,
-            crls_pem,
-        };
-        self.unwritten = self.unwritten.max(Update::TrustBundle);
         Ok(())
     }
 
