@@ -130,3 +130,61 @@ async fn status_names_each_server_of_a_host_that_lacks_a_certificate() {
         "replica has no valid certificate for db",
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_cluster_that_denies_a_certificate_leaves_the_roots_alone() {
+    let (world, other) = tokio::join!(World::with_ca(), World::with_ca());
+    let get = format!(
+        "symbolon --identity bot cert --once --to {} --host",
+        world.path("tls").display()
+    );
+    world.expect_exit(0, &format!("{get} db; cp tls/ca.crt roots"));
+    other.expect_output(4, &format!("{get} denied"), "another cluster");
+    world.expect_exit(0, "cmp tls/ca.crt roots");
+    other.expect_exit(0, &format!("{get} db"));
+    world.expect_exit(1, "cmp tls/ca.crt roots");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reload_that_cannot_be_noted_is_not_repeated() {
+    let world = World::with_ca().await;
+    let get = "--identity bot cert --to tls --host db";
+    world.expect_exit(0, &format!("symbolon {get} --once; ln -s nowhere tls/current/reloaded"));
+    let _service = world.start(&format!("{get} --reload 'echo >>reloads'"), "cert.log");
+    world.wait_for_log("cert.log", "has loaded its files").await;
+    assert_eq!(fs::read_to_string(world.path("reloads")).unwrap(), "\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn allow_replaces_its_policy_whatever_the_order_of_its_options() {
+    let world = World::with_ca().await;
+    world.expect_exit(
+        0,
+        "symbolon allow billing-bot --host web --host pay --expires 90d
+        symbolon allow billing-bot --host pay --host web --expires 2d
+        symbolon allow billing-bot --host pay --host web --expires 1d",
+    );
+    assert_eq!(world.expect_exit(0, "grep -l hosts/pay policies/*").lines().count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renewal_keeps_its_purpose_and_notices_another_role() {
+    let world = World::with_tokens().await;
+    let add = "symbolon token add cloud --aws arn:aws:iam::123456789012:role";
+    let permit =
+        r#"permit(principal, action == Action::"issue", resource) when { context.statedPurpose == "nightly" };"#;
+    fs::write(world.path("policies/nightly.cedar"), permit).unwrap();
+    world.expect_exit(
+        0,
+        &format!("{add}/admin; symbolon policy apply policies; mkdir ~/.aws; touch ~/.aws/credentials"),
+    );
+    let run = "--identity bot run --purpose nightly --token cloud";
+    let program = "sh -c 'cat $AWS_CONFIG_FILE && echo $AWS_ROLE_ARN $AWS_SDK_LOAD_CONFIG >&2; exec cat'";
+    let _warned = world.start(&format!("{run} -- {program}"), "warned.log");
+    let _restarted = world.start(&format!("{run} --restart 1s -- {program}"), "restarted.log");
+    world.wait_for_log("warned.log", "role/admin 1").await;
+    world.wait_for_log("restarted.log", "role/admin 1").await;
+    world.expect_exit(0, &format!("{add}/reader --replace"));
+    world.wait_for_log("warned.log", "no longer names").await;
+    world.wait_for_log("restarted.log", "role/reader").await;
+}

@@ -39,7 +39,7 @@ pub(crate) async fn supervise(
     let reported_paths = if is_server { plan.watched_paths() } else { Vec::new() };
     let (renewed, approval_purpose) = (renewed(plan, access), plan.rule_sets.approval_purpose(&run.purpose));
     let outcome = tokio::select! {
-        outcome = run_while_intact(command, watched_files, plan) => outcome,
+        outcome = run_while_intact(command, watched_files, plan, access) => outcome,
         never = restart::report_changes(client, reported_paths) => match never {},
         never = renew::keep_keys_renewed(client, permissions, keys, run.proxied.schedule()) => match never {},
         never = leases.keep_renewed(permissions, run.proxied.ask_every, restarts.clone()) => match never {},
@@ -63,18 +63,20 @@ pub(crate) async fn supervise(
     Ok(outcome)
 }
 
-/// Awaits `command`, but stops it if one of `files` is replaced, or one of its secrets gets new rules. That is an
+/// Awaits `command`, but stops it if one of `files` is replaced, or its rules or its cloud role change. That is an
 /// error, unless the command may restart.
 async fn run_while_intact(
     command: impl Future<Output = Result<RunOutcome, Error>>,
     files: WatchedFiles,
     plan: &Plan<'_>,
+    access: &Access,
 ) -> Result<RunOutcome, Error> {
     let mut command = pin!(command);
     let loss = tokio::select! {
         outcome = &mut command => return outcome,
         loss = files.wait_for_loss() => loss,
         loss = attached_rules::wait_for_new_rules(plan) => loss,
+        loss = access.tokens.wait_for_new_target(plan.run.restart.is_some()) => loss,
     };
     let descendants = Descendants::of_this_process();
     let (outcome, ()) = tokio::join!(command, descendants.terminate(loss.grace_period));

@@ -13,7 +13,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures::future::{pending, select_all};
 use parking_lot::Mutex;
-use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::output::{printable, say};
 use symbolon_client::renewal::{Outcome, RETRY_PAUSE, Renewal, Schedule};
 use symbolon_client::voucher::marked;
@@ -31,6 +31,7 @@ use crate::bindings::check_variable_name;
 use crate::child::masks::ReplaceableValues;
 use crate::child::print_or_defer;
 use crate::files::{TempFiles, is_hidden};
+use crate::watched_files::{GRACE_PERIOD, Loss};
 
 /// How often a token is replaced. Azure's libraries reread the file only every ten minutes, so even a token with the
 /// shortest lifetime must have that long left.
@@ -69,6 +70,8 @@ impl FromStr for TokenRequest {
 struct TokenFile {
     path: PathBuf,
     first_token: Arc<IssuedToken>,
+    /// Whether the command's variables name what the token is exchanged for, such as a role.
+    names_target: bool,
 }
 
 /// The newest token of each audience, by its name. An audience has none while the nodes deny it.
@@ -150,6 +153,10 @@ impl Tokens {
             let token_file = TokenFile {
                 path: temp_files.secrets_dir()?.join(format!("token-{audience}.jwt")),
                 first_token: Arc::clone(&token),
+                names_target: !token.audience.platform.is_empty()
+                    && requests
+                        .iter()
+                        .any(|request| request.audience == *audience && request.variable.is_none()),
             };
             for request in requests.iter().filter(|request| request.audience == *audience) {
                 match &request.variable {
@@ -276,6 +283,36 @@ impl Tokens {
         select_all(tasks).await.0
     }
 
+    /// Waits until an audience has another target than the command's variables name. That only causes a warning, unless
+    /// the command `may_restart`.
+    pub(super) async fn wait_for_new_target(&self, may_restart: bool) -> Loss {
+        let files = self.files.iter().filter(|file| file.names_target);
+        let mut audiences: Vec<_> = files.map(|file| &file.first_token.audience).collect();
+        while !audiences.is_empty() {
+            tokio::time::sleep(FILE_CHECK_INTERVAL).await;
+            let current = self.current.lock();
+            let outdated = audiences.extract_if(.., |first| {
+                current
+                    .get(&first.name)
+                    .is_some_and(|token| token.audience.target != first.target)
+            });
+            for first in outdated {
+                let message = format!(
+                    "the command uses {}, which the audience {} no longer names",
+                    first.target, first.name
+                );
+                if may_restart {
+                    return Loss {
+                        error: local(message),
+                        grace_period: GRACE_PERIOD,
+                    };
+                }
+                print_or_defer(&printable(&format!("warning: {message}; restart it")));
+            }
+        }
+        pending().await
+    }
+
     async fn renew_file(
         &self,
         token_file: &TokenFile,
@@ -283,7 +320,7 @@ impl Tokens {
         permissions: Rights,
         purpose: &str,
     ) -> Infallible {
-        let TokenFile { path, first_token } = token_file;
+        let TokenFile { path, first_token, .. } = token_file;
         let audience = &first_token.audience.name;
         let mut renewal = Renewal::new(permissions, Schedule::every(RENEWAL_INTERVAL));
         renewal.set_pause(renewal_pause(first_token.expires_s, client.now_ms()));

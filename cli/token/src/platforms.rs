@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::settings::home;
 use symbolon_wire::v1;
 
 use crate::aws_config::AwsConfig;
@@ -170,22 +171,33 @@ impl<'a> Platform<'a> {
         let token_path = OsString::from(token_file);
         Ok(match self {
             Self::Aws { role, .. } => {
+                let has_credentials_file = home().is_some_and(|home| home.join(".aws/credentials").exists());
                 let (config_path, filtered_config) = match AwsConfig::read(is_hidden)? {
+                    // With AWS_SDK_LOAD_CONFIG, a missing file is an error.
+                    AwsConfig::Unchanged(path) if has_credentials_file && !path.exists() => {
+                        (token_file.with_added_extension("config"), Some(String::new()))
+                    }
                     AwsConfig::Unchanged(path) => (path, None),
                     AwsConfig::Filtered(text) => (token_file.with_added_extension("config"), Some(text)),
                 };
+                let mut variables = vec![
+                    ("AWS_WEB_IDENTITY_TOKEN_FILE", token_path),
+                    ("AWS_ROLE_ARN", role.into()),
+                    ("AWS_ROLE_SESSION_NAME", aws_session_name(subject).into()),
+                    // Some SDKs prefer the keys in ~/.aws/credentials to a token.
+                    ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null".into()),
+                    // This is always set, so that no other option can point to a file that was not checked.
+                    ("AWS_CONFIG_FILE", config_path.clone().into()),
+                ];
+                // Without this, version 2 of the JavaScript SDK ignores both files, and reads ~/.aws/credentials.
+                variables.extend(has_credentials_file.then(|| ("AWS_SDK_LOAD_CONFIG", "1".into())));
                 ClientSettings {
-                    variables: vec![
-                        ("AWS_WEB_IDENTITY_TOKEN_FILE", token_path),
-                        ("AWS_ROLE_ARN", role.into()),
-                        ("AWS_ROLE_SESSION_NAME", aws_session_name(subject).into()),
-                        // Some SDKs prefer the keys in ~/.aws/credentials to a token.
-                        ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null".into()),
-                        // This is always set, so that no other option can point to a file that was not checked.
-                        ("AWS_CONFIG_FILE", config_path.clone().into()),
-                    ],
+                    variables,
                     settings_file: filtered_config.map(|text| (config_path, text)),
                     overriding_variables: &[
+                        "AMAZON_ACCESS_KEY_ID",
+                        "AMAZON_SECRET_ACCESS_KEY",
+                        "AMAZON_SESSION_TOKEN",
                         "AWS_ACCESS_KEY",
                         "AWS_ACCESS_KEY_ID",
                         "AWS_SECRET_KEY",

@@ -9,6 +9,7 @@ use symbolon_policy::{
     Action, Context, Decision, Local, PolicySet, Principal, PrincipalKind, Request, Resource, Rights,
 };
 use symbolon_wire::ids::{PrincipalId, TenantId};
+use symbolon_wire::rights::original_purpose;
 use symbolon_wire::v1::Suspension;
 
 /// The name by which policies refer to the cluster's first tenant.
@@ -152,7 +153,7 @@ impl Access<'_> {
                 + extra_approvals,
             approving: None,
             suspending: None,
-            purpose: self.local.map_or("", |local| local.purpose),
+            purpose: self.local.map_or("", |local| original_purpose(local.purpose)),
             platform: &self.subject.job_groups,
             secrets: self.local.map_or(0, |local| local.secrets),
         };

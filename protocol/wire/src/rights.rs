@@ -49,6 +49,16 @@ pub fn has_mark(purpose: &str, mark: &str) -> bool {
     marks.any(|rest| rest.strip_prefix(mark).is_some_and(|rest| rest.starts_with(']')))
 }
 
+/// Returns a stated purpose without a last mark for a renewal or an extension, so that policies decide such a request
+/// like the first one.
+#[must_use]
+pub fn original_purpose(purpose: &str) -> &str {
+    match purpose.strip_suffix(']').and_then(|rest| rest.rsplit_once('[')) {
+        Some((words, RENEWAL_MARK | EXTENSION_MARK)) => words.strip_suffix(' ').unwrap_or(words),
+        _ => purpose,
+    }
+}
+
 fn is_below(path: &str, folder: &str) -> bool {
     path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'))
 }
