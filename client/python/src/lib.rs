@@ -144,4 +144,9 @@ impl Scope {
 mod _native {
     #[pymodule_export]
     use super::{Failure, Fake, Queue, Scope, Session, Value};
+
+    #[pyo3::pyfunction]
+    fn is_written_by_contributors(variable: &str) -> bool {
+        symbolon_sdk::host::is_written_by_contributors(variable)
+    }
 }

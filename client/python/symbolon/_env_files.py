@@ -1,6 +1,7 @@
 """Finds the references in pydantic's .env files. After python-dotenv has expanded `${NAME}`, their ends are lost."""
 
 import copy
+import itertools
 import os
 from collections import ChainMap
 from collections.abc import Mapping
@@ -10,6 +11,7 @@ from dotenv.parser import parse_stream
 from dotenv.variables import Variable, parse_variables
 from pydantic_settings import DotEnvSettingsSource
 
+from ._native import is_written_by_contributors
 from ._requests import is_reference
 
 
@@ -17,29 +19,49 @@ class Reference(str):
     """A piece of a value that stands for a secret, such as `symbolon:prod/key`."""
 
 
+class _Prose(str):
+    """A piece such as a commit's title, which is never a reference."""
+
+
 #: The pieces of a value, of which some may be references.
 Template = list[str]
 
 
-def read_templates(source: DotEnvSettingsSource) -> dict[str, Template]:
-    """Returns the variables of `source` that are references, or are built from some."""
+def read_templates(source: DotEnvSettingsSource, chosen: Mapping[str, str]) -> dict[str, Template]:
+    """Returns the variables of `source` that are references, or are built from some.
+
+    `chosen` has the values that earlier sources have given to fields, by the names of their variables.
+    """
     files = [_assignments(path, source.env_file_encoding) for path in _paths(source)]
-    environment = {name: [Reference(value) if is_reference(value) else value] for name, value in os.environ.items()}
-    # A path uses the values that the program gets, so the environment and later files take precedence.
-    overrides = dict(environment)
+    environment = {name: [_piece(name, value)] for name, value in os.environ.items()}
+    overrides = {spelling: [value] for name, value in chosen.items() for spelling in (name, name.upper())}
     templates: dict[str, Template] = {}
-    for assignments in reversed(files):
+    for_paths: dict[str, Template] = {}
+    for number, assignments in enumerate(files):
+        # A path uses the values that the program gets, so later files take precedence too.
+        later: dict[str, Template] = {}
+        for name, value in itertools.chain(*files[number + 1 :]):
+            later[name] = _expand(value, ChainMap(later, environment))
         above: dict[str, Template] = {}
-        for_paths: dict[str, Template] = {}
         for name, value in assignments:
-            for_paths[name] = _expand(value, ChainMap(overrides, for_paths))
+            for_paths[name] = _expand(value, ChainMap(overrides, environment, later, for_paths), skips_empty=True)
             if is_reference(value):
                 above[name] = [Reference("".join(for_paths[name]))]
             else:
                 above[name] = _expand(value, ChainMap(above, environment))
-        overrides = for_paths | overrides
-        templates = {source._apply_case_sensitive(name): pieces for name, pieces in above.items()} | templates
-    return {name: pieces for name, pieces in templates.items() if any(isinstance(one, Reference) for one in pieces)}
+        templates |= {source._apply_case_sensitive(name): pieces for name, pieces in above.items()}
+    return {name: pieces for name, pieces in templates.items() if _has_only_known_references(pieces)}
+
+
+def _piece(name: str, value: str) -> str:
+    if "symbolon:" in value and is_written_by_contributors(name):
+        return _Prose(value)
+    return Reference(value) if is_reference(value) else value
+
+
+def _has_only_known_references(pieces: Template) -> bool:
+    candidates = [piece for piece in pieces if "symbolon:" in piece]
+    return bool(candidates) and all(isinstance(piece, Reference | _Prose) for piece in candidates)
 
 
 def _paths(source: DotEnvSettingsSource) -> list[Path]:
@@ -62,8 +84,10 @@ def _assignments(path: Path, encoding: str | None) -> list[tuple[str, str]]:
         return [(binding.key, binding.value or "") for binding in parse_stream(file) if binding.key]
 
 
-def _expand(value: str, variables: Mapping[str, Template]) -> Template:
+def _expand(value: str, variables: Mapping[str, Template], skips_empty: bool = False) -> Template:
+    """Expands `${NAME}` as python-dotenv does. With `skips_empty`, a default also replaces an empty variable."""
     pieces = []
     for atom in parse_variables(value):
-        pieces += variables[atom.name] if isinstance(atom, Variable) and atom.name in variables else [atom.resolve({})]
+        known = variables.get(atom.name) if isinstance(atom, Variable) else None
+        pieces += [atom.resolve({})] if known is None or skips_empty and not any(known) else known
     return pieces

@@ -1,10 +1,10 @@
 """Fills pydantic settings from the secrets in a folder. It needs the package pydantic-settings."""
 
-import inspect
 import logging
 import os
 import re
 import sys
+from collections.abc import Iterable
 from typing import Any, ClassVar
 
 from pydantic.fields import FieldInfo
@@ -102,15 +102,34 @@ class _References(PydanticBaseSettingsSource):
         takes_all = isinstance(source, DotEnvSettingsSource) and self.config.get("extra") == "allow"
         needed = {name: value for name, value in variables.items() if takes_all or _is_needed(source, name, names)}
         references = list(filter(_is_whole_reference, [*variables.values(), *os.environ.values()]))
-        templates = {}
-        if type(source) is DotEnvSettingsSource and any("symbolon:" in (value or "") for value in needed.values()):
-            templates = {name: pieces for name, pieces in read_templates(source).items() if name in needed}
+        templates = {name: pieces for name, pieces in self._read_templates().items() if name in needed}
         others = {name: value for name, value in needed.items() if name not in templates}
         source.env_vars = dict(variables) | _fill(templates, self._client) | _resolve(others, references, self._client)
         try:
             return source()
         finally:
             source.env_vars = variables
+
+    def _read_templates(self) -> dict[str, Template]:
+        source = self._source
+        has_references = any("symbolon:" in str(value) for value in source.env_vars.values())
+        if type(source) is not DotEnvSettingsSource or not has_references:
+            return {}
+        chosen = {
+            variable: self.current_state[key]
+            for field_name, field in self.settings_cls.model_fields.items()
+            for key, variable, _ in source._extract_field_info(field, field_name)
+            if isinstance(self.current_state.get(key), str)
+        }
+        templates = read_templates(source, chosen)
+        for name, value in os.environ.items():
+            key = source._apply_case_sensitive(name)
+            if key in chosen and key in templates and value == source.env_vars[key] != "".join(templates[key]):
+                raise symbolon.UsageError(
+                    f"the path in {name} does not follow the environment, because another loader has expanded it",
+                    "remove its variable from the .env file, and write a default such as symbolon:${STAGE:-dev}/key",
+                )
+        return templates
 
 
 def _missing_names(source: EnvSettingsSource, state: dict[str, Any]) -> set[str]:
@@ -176,25 +195,38 @@ class Source(EnvSettingsSource):
                 )
 
 
-def _with_references(customise_sources: Any) -> Any:
-    """Wraps a class's own `settings_customise_sources`, which may not call that of `Settings`."""
+def _with_references(
+    sources: Iterable[PydanticBaseSettingsSource], client: symbolon.Client | None
+) -> list[PydanticBaseSettingsSource]:
+    kinds = (EnvSettingsSource, DotEnvSettingsSource)
+    return [
+        _References(source, client) if isinstance(source, EnvSettingsSource) and type(source) in kinds else source
+        for source in sources
+    ]
+
+
+def _complete_sources(owner: type["Settings"], names_folder: bool) -> None:
+    """Wraps the `settings_customise_sources` of a class, because an override may not call that of `Settings`.
+
+    The folder is added only if the class `names_folder` itself. A subclass for tests may omit it on purpose.
+    """
+    hook = "settings_customise_sources"
+    own = vars(owner).get(hook)
 
     def customise(cls: type["Settings"], *arguments: Any, **options: Any) -> tuple[PydanticBaseSettingsSource, ...]:
-        sources = tuple(customise_sources.__get__(None, cls)(*arguments, **options))
-        if cls._symbolon_folder and not any(isinstance(source, Source) for source in sources):
+        override = own.__get__(None, cls) if own else getattr(super(owner, cls), hook)
+        sources = _with_references(override(*arguments, **options), cls._symbolon_client)
+        if not cls._symbolon_folder or any(isinstance(source, Source) for source in sources):
+            return tuple(sources)
+        if names_folder:
+            return *sources, Source(cls, cls._symbolon_folder, cls._symbolon_client)
+        if cls is owner:
             logging.getLogger("symbolon").warning(
-                "symbolon: %s does not read %s; let its settings_customise_sources return the sources of super()",
-                cls.__name__,
-                cls._symbolon_folder,
+                "symbolon: %s does not read %s, because its %s omits it", cls.__name__, cls._symbolon_folder, hook
             )
-        return tuple(
-            _References(source, cls._symbolon_client)
-            if type(source) in (EnvSettingsSource, DotEnvSettingsSource)
-            else source
-            for source in sources
-        )
+        return tuple(sources)
 
-    return classmethod(customise)
+    setattr(owner, hook, classmethod(customise))
 
 
 class Settings(BaseSettings):
@@ -219,9 +251,7 @@ class Settings(BaseSettings):
             cls._symbolon_folder = folder
         if client is not None:
             cls._symbolon_client = client
-        hook = "settings_customise_sources"
-        if getattr(cls, hook).__module__ != __name__:
-            setattr(cls, hook, _with_references(inspect.getattr_static(cls, hook)))
+        _complete_sources(cls, names_folder=folder is not None)
 
     @classmethod
     def settings_customise_sources(

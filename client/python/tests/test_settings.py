@@ -198,17 +198,50 @@ class References(unittest.TestCase):
         os.environ.update(AT="prod/stripe", KEY="symbolon:prod/stripe/key")
         self.assertRaisesRegex(symbolon.UsageError, "path in KEY", symbolon.load_env_file, self.file)
 
+    def test_a_path_follows_the_field_from_any_source(self):
+        symbolon.put("py/stripe/key", "staging")
+        self.file.write_text("KEY=symbolon:${STAGE:-prod}/stripe/key")
+        base = self.file.with_suffix(".base")
+        base.write_text("STAGE=py")
+
+        class Shop(Settings, folder="prod/stripe", env_file=self.file):
+            stage: str
+            key: str
+
+        keys = [Shop(**options).key for options in [{"stage": "py"}, {"_env_file": [base, self.file]}, {"stage": ""}]]
+        self.assertEqual(keys, ["staging", "staging", KEY])
+        os.environ.update(stage="py", KEY="symbolon:prod/stripe/key")
+        self.assertRaisesRegex(symbolon.UsageError, "path in KEY", Shop)
+
+    def test_a_file_makes_no_reference_of_a_commit_title(self):
+        os.environ["CI_COMMIT_TITLE"] = title = "symbolon:prod/stripe/key"
+        self.file.write_text("LABEL=for ${CI_COMMIT_TITLE}")
+
+        class Shop(Settings, folder="prod/stripe", env_file=self.file):
+            label: str
+
+        self.assertEqual(Shop().label, f"for {title}")
+        symbolon.load_env_file(self.file)
+        self.assertEqual(os.environ["LABEL"], f"for {title}")
+
     def test_pydantic_resolves_references_in_the_sources_that_a_class_chooses(self):
         class Shop(Settings, folder="prod/stripe"):
             password: str
+            key: str = "default"
 
             @classmethod
             def settings_customise_sources(cls, settings_cls, env_settings, **others):
                 return (env_settings,)
 
+        class Offline(Shop):
+            @classmethod
+            def settings_customise_sources(cls, settings_cls, init_settings, **others):
+                return (init_settings,)
+
         os.environ["PASSWORD"] = "symbolon:prod/db#password"
+        self.assertEqual(Shop().model_dump(), {"password": "hunter2", "key": KEY})
         with self.assertLogs("symbolon") as logs:
-            self.assertEqual(Shop().password, "hunter2")
+            self.assertEqual(Offline(password="test").key, "default")
         self.assertIn("does not read prod/stripe", str(logs.output))
 
     def test_pydantic_treats_secrets_and_their_parts_like_variables(self):

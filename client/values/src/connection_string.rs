@@ -25,7 +25,10 @@ pub(crate) fn parse(line: &str) -> Option<Vec<Pair>> {
 /// `DSN=host=db user=app`.
 pub(crate) fn is_enclosing_variable((name, value): &Pair) -> bool {
     let starts_with_pair = split_name(value, ';').is_some_and(|(_, rest)| !["", "="].contains(&rest));
-    !name.contains(char::is_lowercase) && (starts_with_pair || value.starts_with("jdbc:"))
+    let is_credential = ["PASS", "PWD", "SECRET", "KEY", "TOKEN"]
+        .iter()
+        .any(|word| name.contains(word));
+    !name.contains(char::is_lowercase) && !is_credential && (starts_with_pair || value.starts_with("jdbc:"))
 }
 
 fn split(line: &str, separator: char) -> Option<Vec<Pair>> {

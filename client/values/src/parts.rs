@@ -61,7 +61,10 @@ fn parse_pairs(text: &str) -> Vec<Pair> {
     let Some(mut pairs) = connection_pairs(text) else {
         return variables.collect();
     };
-    if pairs.first().is_some_and(connection_string::is_enclosing_variable) && variables.len() == 1 {
+    let is_quoted = text
+        .split_once('=')
+        .is_some_and(|(_, value)| value.trim_start().starts_with('{'));
+    if pairs.first().is_some_and(connection_string::is_enclosing_variable) && variables.len() == 1 && !is_quoted {
         pairs.splice(..1, variables);
     }
     pairs
@@ -110,8 +113,10 @@ fn nested_member(text: &str, name: &str) -> Option<Zeroizing<String>> {
 fn credentials_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
     // Beside the URL of an SQL database, another login is ambiguous. A cache's URL yields to it.
     let has_login_url = |kind: &Kind| urls(text).any(|url| kind.matches_scheme(url.scheme()) && has_own_password(&url));
+    let is_in_url =
+        |login: &Login| urls(text).any(|url| percent_decode(url.username()).is_some_and(|user| *user == login.user));
     let credentials = match [Kind::Postgres, Kind::Mysql].into_iter().find(has_login_url) {
-        Some(kind) => Login::find(text, kind).ok(),
+        Some(kind) => Login::find(text, kind).ok().filter(is_in_url),
         None => KINDS.into_iter().find_map(|kind| Login::find(text, kind).ok()),
     }?;
     let (keywords, part): (&[&str], &str) = match name {
@@ -120,7 +125,9 @@ fn credentials_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
         _ => return None,
     };
     // A connection string has its own rules for quotes.
-    let mut pairs = connection_pairs(text).into_iter().flatten();
+    let follows_quote = |(at, _)| text.get(..at).is_some_and(|before: &str| before.ends_with(['"', '\'']));
+    let is_quoted = part.starts_with('{') || text.match_indices(part).any(follows_quote);
+    let mut pairs = connection_pairs(text).filter(|_| is_quoted).into_iter().flatten();
     let pair = pairs.rfind(|(key, _)| keywords.contains(&key.to_ascii_lowercase().as_str()));
     Some(pair.map_or_else(|| Zeroizing::new(part.to_owned()), |(_, value)| value))
 }
@@ -133,7 +140,9 @@ fn urls(text: &str) -> impl Iterator<Item = Url> {
 
 /// Returns whether a URL has a password, other than a variable such as `${PASSWORD}`.
 fn has_own_password(url: &Url) -> bool {
-    url.password().is_some_and(|password| !password.starts_with('$'))
+    let is_variable = |name: &str| name.starts_with("%7B") || !name.contains(char::is_lowercase);
+    url.password()
+        .is_some_and(|password| !password.strip_prefix('$').is_some_and(is_variable))
 }
 
 /// Returns the `host`, `port` or `database` that belongs to the credentials in `text`. A URL of some other service must
@@ -197,7 +206,7 @@ fn find_by_suffix(pairs: &[Pair], name: &str) -> Option<Zeroizing<String>> {
         suffixes.iter().any(|suffix| pair.ends_with(suffix))
     };
     // `transport` is no port.
-    let is_plausible = |pair: &&Pair| name != "port" || pair.1.starts_with(|first: char| first.is_ascii_digit());
+    let is_plausible = |pair: &&Pair| name != "port" || !pair.1.starts_with(char::is_alphabetic);
     let mut candidates = pairs.iter().filter(has_suffix).filter(is_plausible);
     candidates
         .next()
@@ -287,6 +296,12 @@ mod tests {
                 "AZURE",
                 Some("Protocol=https;Key=YQ=="),
             ),
+            ("PWD=ab=cd;UID=app", "PWD", Some("ab=cd")),
+            ("DSN={a=b};UID=app", "DSN", Some("a=b")),
+            ("Host=db;Username=app;Password=pw # prod", "password", Some("pw")),
+            ("URL=mysql://a:$ecret@db/x\nSMTP_USER=c\nSMTP_PASS=d", "password", None),
+            ("DB_PORT=\nSMTP_PORT=25", "port", None),
+            ("postgres://db/x?user=app&password=ab'cd", "password", Some("ab'cd")),
             ("KEY=YQ==;ID=7", "KEY", Some("YQ==")),
             ("Server=db;Uid=app;Pwd={a;b}", "password", Some("a;b")),
             (r#"Server=db;User Id=app;Password="a""b""#, "password", Some("a\"b")),

@@ -301,7 +301,7 @@ fn logins_in_urls(value: &str, kind: Kind) -> Vec<(&str, Login)> {
 }
 
 /// Returns the rest of the URL whose user or host begins at the offset `begin` of `text`. An apostrophe ends it, except in
-/// the credentials of a URL that is not in single quotes.
+/// the credentials or inside the query of a URL that is not in single quotes.
 #[must_use]
 pub fn url_from(text: &str, begin: usize) -> &str {
     let (before, rest) = text.split_at_checked(begin).unwrap_or_default();
@@ -310,7 +310,13 @@ pub fn url_from(text: &str, begin: usize) -> &str {
     let is_quoted = before.trim_end_matches(is_in_scheme).ends_with('\'');
     let authority = rest.split(['/', '?', '#']).next().filter(|_| !is_quoted);
     let host_start = authority.and_then(|authority| authority.find('@')).unwrap_or(0);
-    let mut quotes = rest.match_indices('\'').filter(|(at, _)| *at >= host_start);
+    let is_inside_query = |at: usize| {
+        let (start, end) = rest.split_at(at + 1);
+        !is_quoted && start.contains('?') && end.contains(char::is_alphanumeric)
+    };
+    let mut quotes = rest
+        .match_indices('\'')
+        .filter(|(at, _)| *at >= host_start && !is_inside_query(*at));
     quotes.next().and_then(|(at, _)| rest.get(..at)).unwrap_or(rest)
 }
 

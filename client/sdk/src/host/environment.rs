@@ -116,7 +116,7 @@ impl Assignments {
             references.extend(path.map(|path| check_reference(name, &path)).transpose()?);
         }
         // The file may build a value from a reference that only the environment has.
-        for (name, value) in &environment {
+        for (name, value) in environment.iter().filter(|(name, _)| !is_written_by_contributors(name)) {
             if let Some(path) =
                 path_in(value).filter(|_| ["}", ":-"].iter().any(|end| text.contains(&format!("${{{name}{end}"))))
             {
@@ -240,7 +240,8 @@ fn continues_path(letter: char) -> bool {
 
 /// Returns whether common CI systems put the text of a commit or a pull request into this variable. Its author must not be
 /// able to request a secret that way, or to stop the program.
-fn is_written_by_contributors(name: &str) -> bool {
+#[must_use]
+pub fn is_written_by_contributors(name: &str) -> bool {
     let prefixes = [
         "CI_COMMIT_",
         "CI_MERGE_REQUEST_",

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use symbolon_client::Error;
 use symbolon_crypto::secret::SecretBytes;
 
+pub use environment::is_written_by_contributors;
 pub use queue::{Completion, Queue};
 pub use requests::describe_error;
 pub use runtime::{Pause, pause};
