@@ -140,6 +140,9 @@ async fn another_cluster_that_denies_a_certificate_leaves_the_roots_alone() {
     );
     world.expect_exit(0, &format!("{get} db; cp tls/ca.crt roots"));
     other.expect_output(4, &format!("{get} denied"), "another cluster");
+    // Earlier builds did not store the cluster.
+    world.expect_exit(0, "sed -i s/cluster/unknown/ tls/current/state.json");
+    other.expect_output(4, &format!("{get} denied"), "another cluster");
     world.expect_exit(0, "cmp tls/ca.crt roots");
     other.expect_exit(0, &format!("{get} db"));
     world.expect_exit(1, "cmp tls/ca.crt roots");
@@ -187,4 +190,13 @@ async fn a_renewal_keeps_its_purpose_and_notices_another_role() {
     world.expect_exit(0, &format!("{add}/reader --replace"));
     world.wait_for_log("warned.log", "no longer names").await;
     world.wait_for_log("restarted.log", "role/reader").await;
+    world.expect_exit(0, "symbolon token remove cloud; symbolon token add cloud");
+    world.wait_for_log("warned.log", "deleted the token").await;
+    // The log reports only the first denial.
+    world.expect_exit(0, "sleep 3");
+    assert!(
+        !fs::read_to_string(world.path("warned.log"))
+            .unwrap()
+            .contains("renewed the token")
+    );
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use symbolon_cli_common::failure::{Error, local};
+use symbolon_client::Client;
 use symbolon_client::renewal::{Outcome, Renewal, Schedule};
-use symbolon_client::{Client, Code};
 use symbolon_data::{RuleSet, read_attached_rule_set};
 
 use crate::plan::Plan;
@@ -15,8 +15,6 @@ use crate::watched_files::Loss;
 
 /// How many intervals of `--ask-every` pass between two checks. Each check is an entry in the audit log.
 const INTERVALS_PER_CHECK: u32 = 10;
-/// The pause after a denial, unless permissions change. Repeated denials would look like an attack.
-const DENIED_PAUSE: Duration = Duration::from_secs(86_400);
 /// How long the command may take to exit. It still gets real data until then.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
@@ -27,8 +25,8 @@ pub(crate) async fn wait_for_new_rules(plan: &Plan<'_>) -> Loss {
     };
     let interval = plan.run.proxied.ask_every.saturating_mul(INTERVALS_PER_CHECK);
     let checks = plan.rule_sets.visible_secrets().map(|(path, applied)| {
-        let renewal = Renewal::new(permissions.clone(), Schedule::every(DENIED_PAUSE));
-        wait_for_other_rule_set(&plan.client, path, applied, renewal, interval)
+        let renewal = Renewal::new(permissions.clone(), Schedule::every(interval));
+        wait_for_other_rule_set(&plan.client, path, applied, renewal)
     });
     match checks.collect::<FuturesUnordered<_>>().next().await {
         Some(error) => Loss {
@@ -44,20 +42,17 @@ async fn wait_for_other_rule_set(
     path: &str,
     applied: Option<&RuleSet>,
     mut renewal: Renewal,
-    interval: Duration,
 ) -> Error {
-    renewal.set_pause(interval);
+    let interval = renewal.pause();
     loop {
-        match renewal.next(read_attached_rule_set(client, path)).await {
-            Outcome::Renewed(Some(attached)) if Some(&attached) != applied => {
-                return local(format!(
-                    "the command was stopped, because the rule set {attached} was attached to {path}"
-                ))
-                .next("start it again, so that the rules apply");
-            }
-            Outcome::Denied(error) if error.code != Code::NotFound => renewal.set_pause(DENIED_PAUSE),
-            // The renewal of the secret itself reports an outage, and metadata that is no name attaches nothing.
-            _ => renewal.set_pause(interval),
+        // The renewal of the secret itself reports denials and outages, and metadata that is no name attaches nothing.
+        if let Outcome::Renewed(Some(attached)) = renewal.next(read_attached_rule_set(client, path)).await
+            && Some(&attached) != applied
+        {
+            let message = format!("the command was stopped, because the rule set {attached} was attached to {path}");
+            return local(message).next("start it again, so that the rules apply");
         }
+        // Frequent denials would look like an attack.
+        renewal.set_pause(interval);
     }
 }

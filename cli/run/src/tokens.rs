@@ -17,7 +17,7 @@ use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::output::{printable, say};
 use symbolon_client::renewal::{Outcome, RETRY_PAUSE, Renewal, Schedule};
 use symbolon_client::voucher::marked;
-use symbolon_client::{Client, IssuedToken, Rights};
+use symbolon_client::{Client, Code, IssuedToken, Rights};
 use symbolon_proxy::mask::MaskedValues;
 use symbolon_settings::files::replace_private_file;
 use symbolon_token::TokenSettings;
@@ -332,6 +332,11 @@ impl Tokens {
             }
             let renew = async {
                 let token = symbolon_token::reissue(client, first_token, purpose).await?;
+                // The command would send it to the first platform.
+                if token_file.names_target && token.audience.platform != first_token.audience.platform {
+                    let message = "the audience is for another service now; restart the command";
+                    return Err(Error::new(Code::Denied, message));
+                }
                 let expires_s = token.expires_s;
                 self.store(token_file, Arc::new(token)).map(|()| expires_s)
             };

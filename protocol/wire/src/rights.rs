@@ -49,12 +49,11 @@ pub fn has_mark(purpose: &str, mark: &str) -> bool {
     marks.any(|rest| rest.strip_prefix(mark).is_some_and(|rest| rest.starts_with(']')))
 }
 
-/// Returns a stated purpose without a last mark for a renewal or an extension, so that policies decide such a request
-/// like the first one.
+/// Returns a stated purpose without a last mark for a renewal, so that policies decide that like the first request.
 #[must_use]
 pub fn original_purpose(purpose: &str) -> &str {
     match purpose.strip_suffix(']').and_then(|rest| rest.rsplit_once('[')) {
-        Some((words, RENEWAL_MARK | EXTENSION_MARK)) => words.strip_suffix(' ').unwrap_or(words),
+        Some((words, RENEWAL_MARK)) => words.strip_suffix(' ').unwrap_or(words),
         _ => purpose,
     }
 }

@@ -19,7 +19,6 @@ use symbolon_wire::Code;
 use symbolon_wire::certificates::{LISTED_AFTER_END_S, SHORT_LIFETIME_S, Serial};
 use symbolon_wire::jwt::format_key_id;
 
-use self::trust::cluster_id;
 use crate::directory::Directory;
 use crate::files::{Credential, Description, Files, Snapshot};
 use crate::{CaSettings, chain, pem_blocks};
@@ -82,25 +81,10 @@ pub struct Renewer {
 impl Renewer {
     /// Prepares to maintain `directory`. A service continues with the files that are there. `print` shows a message.
     pub fn new(client: Client, directory: Directory, holder: Holder, print: fn(&str)) -> Result<Self, Error> {
-        let mut files = match holder {
+        let files = match holder {
             Holder::Service { .. } => Files::load(&directory)?,
             Holder::Command => None,
         };
-        // Without a certificate, nothing is written, so a mistyped address cannot replace a server's roots.
-        let is_foreign = |files: &mut Files| {
-            files
-                .trust
-                .version
-                .cluster
-                .as_ref()
-                .is_some_and(|id| *id != cluster_id(&client))
-        };
-        if files.take_if(is_foreign).is_some() {
-            print(&printable(&format!(
-                "warning: {} has the files of another cluster; they are replaced once this one issues a certificate",
-                directory.path().display()
-            )));
-        }
         Ok(Self {
             client,
             directory,

@@ -1,19 +1,20 @@
 //! Follows the CA's roots and revocation lists.
 
 use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::printable;
 use symbolon_client::{Client, Code};
 use symbolon_token::faulty_node_warnings;
 use symbolon_wire::jwt::format_key_id;
 use symbolon_wire::x509::Issuer;
 
 use super::{Renewer, Update};
-use crate::files::{TrustBundle, TrustVersion};
-use crate::{CaSettings, to_pem};
+use crate::files::{Files, TrustBundle, TrustVersion};
+use crate::{CaSettings, pem_blocks, to_pem};
 
 /// The age in seconds at which revocation lists are replaced, even if their entries are the same.
 const CRL_AGE_S_MAX: u64 = 86_400;
 
-pub(super) fn cluster_id(client: &Client) -> String {
+fn cluster_id(client: &Client) -> String {
     hex::encode(client.roster().cluster.bytes())
 }
 
@@ -36,6 +37,21 @@ impl Renewer {
         Ok(ca)
     }
 
+    fn has_files_of_another_cluster(&self, ca: &CaSettings) -> bool {
+        if let Some(id) = &self.files.trust.version.cluster {
+            return *id != cluster_id(&self.client);
+        }
+        let roots = pem_blocks(&self.files.trust.roots_pem).concat();
+        let published = ca
+            .authority
+            .keys
+            .iter()
+            .filter_map(Issuer::of)
+            .map(|issuer| issuer.name());
+        let mut names = published.chain(ca.authority.destroyed_issuers.iter().map(|name| name.to_vec()));
+        !roots.is_empty() && !names.any(|name| roots.windows(name.len().max(1)).any(|part| part == name))
+    }
+
     pub(super) fn has_current_trust_bundle(&self, ca: &CaSettings) -> bool {
         let version = &self.files.trust.version;
         let needed_ids = ca
@@ -46,6 +62,7 @@ impl Renewer {
             && ca
                 .chains_pem(self.now_s * 1000)
                 .is_ok_and(|chains| chains == version.chains)
+            && version.cluster.is_some()
             && version.crl_revision == ca.crl_revision
             && self.now_s.abs_diff(version.signed_s) < CRL_AGE_S_MAX
     }
@@ -54,6 +71,14 @@ impl Renewer {
     /// list, because servers would reject all of its certificates.
     pub(super) async fn fetch_trust_bundle(&mut self) -> Result<(), Error> {
         let ca = self.without_destroyed_keys(CaSettings::fetch_existing(&self.client).await?)?;
+        if self.has_files_of_another_cluster(&ca) {
+            // Without a certificate, nothing is written, so a mistyped address cannot replace a server's roots.
+            self.files = Files::default();
+            (self.print)(&printable(&format!(
+                "warning: {} has the files of another cluster; they are replaced once this one issues a certificate",
+                self.directory.path().display()
+            )));
+        }
         let destroyed_issuers = ca.authority.destroyed_issuers.iter().map(|name| name.to_vec());
         self.files.trust.version.destroyed_issuers.extend(destroyed_issuers);
         let roots_pem = ca.roots_pem(self.now_s * 1000)?;
