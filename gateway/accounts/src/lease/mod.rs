@@ -352,7 +352,10 @@ fn check_holder(account: &Account, holder: &Holder) -> Result<(), AccountError> 
         false => Err(AccountError {
             category: ErrorCategory::LeaseOver,
             ..AccountError::new(
-                format!("lease {} has a different holder or role", account.id),
+                format!(
+                    "lease {} has a different holder or role, or its holder has another key",
+                    account.id
+                ),
                 "symbolon lease list",
             )
         }),
