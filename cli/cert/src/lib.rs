@@ -122,6 +122,14 @@ impl CaSettings {
     }
 }
 
+/// Returns the certificates of all registered principals. A cluster that is too old for a CA has none.
+pub async fn recorded_certificates(client: &Client) -> Result<Vec<v1::CertificateRecord>, Error> {
+    match client.certificates(false).await {
+        Err(error) if error.code == Code::UnknownVersion => Ok(Vec::new()),
+        result => result,
+    }
+}
+
 /// Parses the value of `--host`. Names are not case-sensitive, and may end with a dot.
 pub fn parse_host(text: &str) -> Result<String, String> {
     let host = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use symbolon_audit::labels::parse_permit;
-use symbolon_client::{Client, Code, Error};
+use symbolon_client::{Code, Error};
 use symbolon_policy::narrow::{NARROWED_ACTIONS, Proposal, Usage, narrow};
 use symbolon_policy::{Action, Effect, PolicySet, Resource, Source};
 use symbolon_wire::certificates::paths_for;
@@ -68,12 +68,7 @@ impl UsageReview {
     }
 
     /// Counts each valid certificate as a use, because its holder revokes it once it is no longer permitted.
-    pub async fn add_certificates(&mut self, client: &Client) -> Result<(), Error> {
-        let certificates = match client.certificates(false).await {
-            // The cluster is too old to have any.
-            Err(error) if error.code == Code::UnknownVersion => Vec::new(),
-            result => result?,
-        };
+    pub fn add_certificates(&mut self, certificates: &[v1::CertificateRecord]) -> Result<(), Error> {
         for certificate in certificates.iter().filter(|certificate| certificate.revoked_ms == 0) {
             for resource in paths_for(&certificate.hosts) {
                 let request = v1::AuditLeaf {

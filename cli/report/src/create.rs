@@ -81,7 +81,7 @@ pub async fn create(client: &Client, report: &Path, options: &Options<'_>) -> Re
     gaps.retain(|gap| subjects.insert(gap.description.split(": ").next().map(str::to_owned)));
     let policy_history = changes.policy_history(threshold);
     let mut review = UsageReview::new(&policies, principals.clone())?;
-    review.add_certificates(client).await?;
+    review.add_certificates(&symbolon_cert::recorded_certificates(client).await?)?;
     let mut detector = Detector::new(threshold, options.network_names.clone());
     let table = UseTable {
         report,

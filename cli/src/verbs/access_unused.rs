@@ -90,7 +90,9 @@ pub(super) async fn propose(
         .await?
         .principals;
     let mut review = UsageReview::new(&policies, principals)?;
-    while_waiting("fetching certificates", review.add_certificates(client)).await?;
+    review.add_certificates(
+        &while_waiting("fetching certificates", symbolon_cert::recorded_certificates(client)).await?,
+    )?;
     let mut first_ms = now_ms()?;
     let span = ScanRange {
         since_ms,
