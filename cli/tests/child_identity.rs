@@ -47,6 +47,7 @@ async fn a_command_never_gets_a_stronger_identity_than_its_run() {
             elsewhere.replace("cd /", "cd ..")
         ),
     );
+    std::fs::remove_file(world.path(".symbolon.toml")).unwrap();
     let printed = world.expect_exit(0, &format!("{text} {run} -- printenv SYMBOLON_IDENTITY"));
     assert!(printed.len() < 400, "the identity is masked");
     world.expect_output(
