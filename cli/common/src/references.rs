@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal};
 use std::path::{Component, Path, PathBuf};
 
 use symbolon_crypto::enc::sha256;
-pub use symbolon_values::references::{PREFIX, PROXY, Surroundings, expanded_target, target};
+pub use symbolon_values::references::{PREFIX, PROXY, PathExpander, Surroundings, target};
 
 use crate::confirmation::read_answer;
 use crate::consent::Consents;

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use symbolon_cli_common::failure::{Error, local};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::references::{MARK, PROXY, Surroundings, expanded_target, has_references};
+use symbolon_cli_common::references::{MARK, PROXY, PathExpander, Surroundings, has_references};
 use symbolon_cli_common::session::secret_path;
 use symbolon_client::Client;
 use symbolon_crypto::secret::SecretBytes;
@@ -166,9 +166,10 @@ pub fn from_dotenv_text(text: &str, path: &FilePath, surroundings: &Surroundings
         );
     }
 
+    let expander = PathExpander::new(text, surroundings)?;
     for variable in &variables {
         let name = variable.name.clone();
-        let target = expanded_target(variable, text, surroundings).map_err(&file_error)?;
+        let target = expander.target(variable).map_err(&file_error)?;
         bindings.variables.retain(|earlier| earlier.name != name);
         if let Some(api) = target.as_ref().and_then(|target| target.strip_prefix(PROXY)) {
             let api: ProxySpec = api.parse().map_err(|reason| file_error(format!("{name}: {reason}")))?;

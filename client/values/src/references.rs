@@ -1,5 +1,8 @@
 //! Recognizes values that refer to secrets, such as `STRIPE_KEY=symbolon:prod/shop/stripe_key`.
 
+use std::collections::HashMap;
+
+use symbolon_client::Error;
 use zeroize::Zeroizing;
 
 use crate::dotenv::{Definitions, Variable, expand_references, parse_with_defaults};
@@ -32,45 +35,60 @@ pub struct Surroundings {
     pub overrides: Vec<Variable>,
 }
 
-impl Surroundings {
-    /// Returns what `${NAME}` can stand for in the value of `variable`, in ascending precedence.
-    fn visible_to(&self, variable: &Variable, text: &str) -> Result<Definitions, String> {
-        let copy = |all: &[Variable]| -> Vec<Variable> {
-            all.iter().map(|one| Variable::new(&one.name, &one.value)).collect()
+/// Expands the variables in the paths of one `.env` file.
+pub struct PathExpander<'a> {
+    text: &'a str,
+    /// The definitions of each name, in ascending precedence. Those from outside the file have the position 0.
+    definitions: HashMap<String, Vec<Variable>>,
+}
+
+impl<'a> PathExpander<'a> {
+    /// Parses the `text` of a file.
+    pub fn new(text: &'a str, surroundings: &Surroundings) -> Result<Self, Error> {
+        let defaults = || surroundings.defaults.iter().map(copy);
+        let overrides = || surroundings.overrides.iter().map(copy);
+        let (own, _) = parse_with_defaults(text, defaults().collect(), overrides().collect())?;
+        let mut definitions: HashMap<String, Vec<Variable>> = HashMap::new();
+        for variable in defaults().chain(own).chain(overrides()) {
+            definitions.entry(variable.name.clone()).or_default().push(variable);
+        }
+        Ok(Self { text, definitions })
+    }
+
+    /// Like [`target`], for a path that may depend on variables, as in `symbolon:${STAGE}/key`.
+    ///
+    /// # Errors
+    /// A message, if the value is a reference only by a default such as `${KEY:-symbolon:prod/key}`. The program would
+    /// otherwise take that text for its secret.
+    pub fn target(&self, variable: &Variable) -> Result<Option<Zeroizing<String>>, String> {
+        let (quote, raw) = variable.raw_value(self.text);
+        let value = match ["", "\""].contains(&quote) && raw.contains("${") && raw.contains(PREFIX) {
+            true => expand_references(raw, &self.visible_to(variable, raw)),
+            false => variable.value.clone(),
         };
-        let parsed = parse_with_defaults(text, copy(&self.defaults), copy(&self.overrides));
-        let (mut above, _) = parsed.map_err(|error| error.message.clone())?;
-        above.retain(|other| other.value_range.start < variable.value_range.start);
-        Ok([copy(&self.defaults), above, copy(&self.overrides)]
-            .into_iter()
-            .flatten()
-            .collect())
+        match path_in(&value) {
+            Some(path) if raw.starts_with(PREFIX) => Ok(Some(Zeroizing::new(path.to_owned()))),
+            Some(path) if raw.contains(&format!(":-{PREFIX}{path}")) => Err(format!(
+                "{} has a reference as its default, which is not resolved; a variable that is set takes precedence anyway",
+                variable.name
+            )),
+            _ => Ok(None),
+        }
+    }
+
+    /// Returns what each `${NAME}` stands for in the `raw` value of `variable`.
+    fn visible_to(&self, variable: &Variable, raw: &str) -> Definitions {
+        let names = raw.split("${").skip(1).filter_map(|rest| rest.split([':', '}']).next());
+        let is_above = |other: &&Variable| other.value_range.start < variable.value_range.start;
+        names
+            .filter_map(|name| self.definitions.get(name)?.iter().rfind(is_above))
+            .map(copy)
+            .collect()
     }
 }
 
-/// Like [`target`], for a path that may depend on variables, as in `symbolon:${STAGE}/key`.
-///
-/// # Errors
-/// A message, if the value is a reference only by a default such as `${KEY:-symbolon:prod/key}`. The program would
-/// otherwise take that text for its secret.
-pub fn expanded_target(
-    variable: &Variable,
-    text: &str,
-    surroundings: &Surroundings,
-) -> Result<Option<Zeroizing<String>>, String> {
-    let (quote, raw) = variable.raw_value(text);
-    let value = match ["", "\""].contains(&quote) && raw.contains("${") && raw.contains(PREFIX) {
-        true => expand_references(raw, &surroundings.visible_to(variable, text)?),
-        false => variable.value.clone(),
-    };
-    match path_in(&value) {
-        Some(path) if raw.starts_with(PREFIX) => Ok(Some(Zeroizing::new(path.to_owned()))),
-        Some(path) if raw.contains(&format!(":-{PREFIX}{path}")) => Err(format!(
-            "{} has a reference as its default, which is not resolved; a variable that is set takes precedence anyway",
-            variable.name
-        )),
-        _ => Ok(None),
-    }
+fn copy(variable: &Variable) -> Variable {
+    Variable::new(&variable.name, &variable.value)
 }
 
 #[cfg(test)]
@@ -83,7 +101,9 @@ mod tests {
         let own = crate::dotenv::parse(text).unwrap();
         for (overrides, expected) in [(vec![], "a/key"), (vec![Variable::new("P", "b")], "b/key")] {
             let defaults = vec![Variable::new("P", "default")];
-            let path = expanded_target(&own[1], text, &Surroundings { defaults, overrides });
+            let path = PathExpander::new(text, &Surroundings { defaults, overrides })
+                .unwrap()
+                .target(&own[1]);
             assert_eq!(path.unwrap().unwrap().as_str(), expected);
         }
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use symbolon_client::Error;
 use symbolon_settings::errors::usage;
 use symbolon_values::dotenv::{self, Variable};
-use symbolon_values::references::{PREFIX, PROXY, Surroundings, expanded_target, path_in};
+use symbolon_values::references::{PREFIX, PROXY, PathExpander, Surroundings, path_in};
 use zeroize::Zeroizing;
 
 use super::earlier_loader::EarlierLoader;
@@ -107,11 +107,12 @@ impl Assignments {
             defaults: to_variables(&replaced),
             overrides: to_variables(&environment),
         };
+        let expander = PathExpander::new(&text, &surroundings)?;
         let mut references = BTreeMap::new();
         for (name, variable) in &defined {
             let path = match environment.get(*name) {
                 Some(value) => path_in(value).map(|path| Zeroizing::new(path.to_owned())),
-                None => expanded_target(variable, &text, &surroundings).map_err(|reason| name_file(usage(reason)))?,
+                None => expander.target(variable).map_err(|reason| name_file(usage(reason)))?,
             };
             references.extend(path.map(|path| check_reference(name, &path)).transpose()?);
         }
