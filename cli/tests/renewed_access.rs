@@ -192,8 +192,7 @@ async fn a_renewal_keeps_its_purpose_and_notices_another_role() {
     world.wait_for_log("restarted.log", "role/reader").await;
     world.expect_exit(0, "symbolon token remove cloud; symbolon token add cloud");
     world.wait_for_log("warned.log", "deleted the token").await;
-    // The log reports only the first denial.
-    world.expect_exit(0, "sleep 3");
+    world.wait_for_log("restarted.log", "has no platform").await;
     assert!(
         !fs::read_to_string(world.path("warned.log"))
             .unwrap()

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -72,6 +73,8 @@ struct TokenFile {
     first_token: Arc<IssuedToken>,
     /// Whether the command's variables name what the token is exchanged for, such as a role.
     names_target: bool,
+    /// Whether the audience has had another target since.
+    has_new_target: AtomicBool,
 }
 
 /// The newest token of each audience, by its name. An audience has none while the nodes deny it.
@@ -153,6 +156,7 @@ impl Tokens {
             let token_file = TokenFile {
                 path: temp_files.secrets_dir()?.join(format!("token-{audience}.jwt")),
                 first_token: Arc::clone(&token),
+                has_new_target: AtomicBool::new(false),
                 names_target: !token.audience.platform.is_empty()
                     && requests
                         .iter()
@@ -286,17 +290,11 @@ impl Tokens {
     /// Waits until an audience has another target than the command's variables name. That only causes a warning, unless
     /// the command `may_restart`.
     pub(super) async fn wait_for_new_target(&self, may_restart: bool) -> Loss {
-        let files = self.files.iter().filter(|file| file.names_target);
-        let mut audiences: Vec<_> = files.map(|file| &file.first_token.audience).collect();
-        while !audiences.is_empty() {
+        let mut files: Vec<_> = self.files.iter().filter(|file| file.names_target).collect();
+        while !files.is_empty() {
             tokio::time::sleep(FILE_CHECK_INTERVAL).await;
-            let current = self.current.lock();
-            let outdated = audiences.extract_if(.., |first| {
-                current
-                    .get(&first.name)
-                    .is_some_and(|token| token.audience.target != first.target)
-            });
-            for first in outdated {
+            for file in files.extract_if(.., |file| file.has_new_target.load(Ordering::Relaxed)) {
+                let first = &file.first_token.audience;
                 let message = format!(
                     "the command uses {}, which the audience {} no longer names",
                     first.target, first.name
@@ -332,6 +330,8 @@ impl Tokens {
             }
             let renew = async {
                 let token = symbolon_token::reissue(client, first_token, purpose).await?;
+                let is_new_target = token.audience.target != first_token.audience.target;
+                token_file.has_new_target.fetch_or(is_new_target, Ordering::Relaxed);
                 // The command would send it to the first platform.
                 if token_file.names_target && token.audience.platform != first_token.audience.platform {
                     let message = "the audience is for another service now; restart the command";

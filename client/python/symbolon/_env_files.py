@@ -34,7 +34,9 @@ def read_templates(source: DotEnvSettingsSource, chosen: Mapping[str, str]) -> d
     """
     files = [_assignments(path, source.env_file_encoding) for path in _paths(source)]
     environment = {name: [_piece(name, value)] for name, value in os.environ.items()}
-    overrides = {spelling: [value] for name, value in chosen.items() for spelling in (name, name.upper())}
+    overrides = {name: pieces for name, pieces in environment.items() if any(pieces) or not source.env_ignore_empty}
+    for name, value in chosen.items():
+        overrides[name] = overrides[name if source.case_sensitive else name.upper()] = [value]
     templates: dict[str, Template] = {}
     for_paths: dict[str, Template] = {}
     for number, assignments in enumerate(files):
@@ -44,13 +46,13 @@ def read_templates(source: DotEnvSettingsSource, chosen: Mapping[str, str]) -> d
             later[name] = _expand(value, ChainMap(later, environment))
         above: dict[str, Template] = {}
         for name, value in assignments:
-            for_paths[name] = _expand(value, ChainMap(overrides, environment, later, for_paths), skips_empty=True)
+            for_paths[name] = _expand(value, ChainMap(overrides, later, for_paths), skips_empty=True)
             if is_reference(value):
                 above[name] = [Reference("".join(for_paths[name]))]
             else:
                 above[name] = _expand(value, ChainMap(above, environment))
         templates |= {source._apply_case_sensitive(name): pieces for name, pieces in above.items()}
-    return {name: pieces for name, pieces in templates.items() if _has_only_known_references(pieces)}
+    return {name: pieces for name, pieces in templates.items() if _needs_template(pieces)}
 
 
 def _piece(name: str, value: str) -> str:
@@ -59,9 +61,8 @@ def _piece(name: str, value: str) -> str:
     return Reference(value) if is_reference(value) else value
 
 
-def _has_only_known_references(pieces: Template) -> bool:
-    candidates = [piece for piece in pieces if "symbolon:" in piece]
-    return bool(candidates) and all(isinstance(piece, Reference | _Prose) for piece in candidates)
+def _needs_template(pieces: Template) -> bool:
+    return any(isinstance(piece, Reference | _Prose) for piece in pieces)
 
 
 def _paths(source: DotEnvSettingsSource) -> list[Path]:

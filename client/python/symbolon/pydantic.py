@@ -5,6 +5,7 @@ import os
 import re
 import sys
 from collections.abc import Iterable
+from enum import Enum
 from typing import Any, ClassVar
 
 from pydantic.fields import FieldInfo
@@ -22,9 +23,13 @@ from . import _requests
 from ._calls import run
 from ._client import _default_session
 from ._env_files import Reference, Template, read_templates
+from ._native import is_written_by_contributors
 
 # The function is in another module in each version of pydantic-settings, but always known to this one.
 _parse_variables = sys.modules[EnvSettingsSource.__module__].parse_env_vars
+
+# The start of a reference, unlike the host and the port in `symbolon:8080/`.
+_REFERENCE_START = re.compile(r"symbolon:(?!\d+/)[\w.-]+/")
 
 
 def _is_whole_reference(value: object) -> bool:
@@ -41,6 +46,11 @@ def _content(secret: symbolon.Secret) -> Any:
         return value
 
 
+def _stray_reference(name: str) -> symbolon.UsageError:
+    message = f"{name} contains a reference that no variable holds"
+    return symbolon.UsageError(message, "define it in the same file as the variables that it uses")
+
+
 def _resolve(values: dict[str, Any], references: list[Any], client: symbolon.Client | None) -> dict[str, Any]:
     """Returns `values`, in which each `symbolon:PATH` is replaced with that secret.
 
@@ -51,11 +61,9 @@ def _resolve(values: dict[str, Any], references: list[Any], client: symbolon.Cli
     used = {reference for reference in references if any(reference in text for text in derived)}
     # The variable that held a reference may have been redefined, as by a second .env file.
     for name, text in texts.items():
-        # `symbolon:8080/` is a host and its port.
-        found = re.finditer(r"(?<=.)symbolon:(?!\d+/)[\w.-]+/", text)
+        found = _REFERENCE_START.finditer(text, 1)
         if not all(text.startswith(tuple(used), match.start()) for match in found):
-            message = f"{name} contains a reference that no variable holds"
-            raise symbolon.UsageError(message, "define it in the same file as the variables that it uses")
+            raise _stray_reference(name)
     if not used and not any(map(_requests.is_reference, texts.values())):
         return values
     call = _requests.resolve(texts | {reference: reference for reference in used}, "", None, fills_derived=True)
@@ -67,6 +75,9 @@ def _fill(templates: dict[str, Template], client: symbolon.Client | None) -> dic
     """Returns the value of each template, with the secrets in place of its references."""
     if not templates:
         return {}
+    for name, pieces in templates.items():
+        if any(type(piece) is str and _REFERENCE_START.search(piece) for piece in pieces):
+            raise _stray_reference(name)
     # An error names a reference by this label.
     labels = {
         piece: f"{name} (piece {number})" if len(pieces) > 1 else name
@@ -101,7 +112,12 @@ class _References(PydanticBaseSettingsSource):
         # With this option, every variable of a .env file becomes a field.
         takes_all = isinstance(source, DotEnvSettingsSource) and self.config.get("extra") == "allow"
         needed = {name: value for name, value in variables.items() if takes_all or _is_needed(source, name, names)}
-        references = list(filter(_is_whole_reference, [*variables.values(), *os.environ.values()]))
+        prose = {source._apply_case_sensitive(name) for name in os.environ if is_written_by_contributors(name)}
+        references = [
+            value
+            for name, value in [*variables.items(), *os.environ.items()]
+            if _is_whole_reference(value) and source._apply_case_sensitive(name) not in prose
+        ]
         templates = {name: pieces for name, pieces in self._read_templates().items() if name in needed}
         others = {name: value for name, value in needed.items() if name not in templates}
         source.env_vars = dict(variables) | _fill(templates, self._client) | _resolve(others, references, self._client)
@@ -116,10 +132,10 @@ class _References(PydanticBaseSettingsSource):
         if type(source) is not DotEnvSettingsSource or not has_references:
             return {}
         chosen = {
-            variable: self.current_state[key]
+            variable: str(getattr(self.current_state[key], "value", self.current_state[key]))
             for field_name, field in self.settings_cls.model_fields.items()
             for key, variable, _ in source._extract_field_info(field, field_name)
-            if isinstance(self.current_state.get(key), str)
+            if isinstance(self.current_state.get(key), str | int | Enum)
         }
         templates = read_templates(source, chosen)
         for name, value in os.environ.items():
@@ -195,6 +211,15 @@ class Source(EnvSettingsSource):
                 )
 
 
+def _source_like(environment: PydanticBaseSettingsSource, folder: str, client: symbolon.Client | None) -> Source:
+    """Returns the source for `folder`. Arguments such as `_env_prefix` have reached only pydantic's `environment`."""
+    secrets = Source(environment.settings_cls, folder, client)
+    for option, value in vars(environment).items():
+        if option == "case_sensitive" or option.startswith("env_") and option != "env_vars":
+            setattr(secrets, option, value)
+    return secrets
+
+
 def _with_references(
     sources: Iterable[PydanticBaseSettingsSource], client: symbolon.Client | None
 ) -> list[PydanticBaseSettingsSource]:
@@ -208,18 +233,21 @@ def _with_references(
 def _complete_sources(owner: type["Settings"], names_folder: bool) -> None:
     """Wraps the `settings_customise_sources` of a class, because an override may not call that of `Settings`.
 
-    The folder is added only if the class `names_folder` itself. A subclass for tests may omit it on purpose.
+    The folder is added if the class `names_folder` itself, and only rearranges pydantic's own sources. Any other
+    override may omit it on purpose, as for tests.
     """
     hook = "settings_customise_sources"
     own = vars(owner).get(hook)
 
     def customise(cls: type["Settings"], *arguments: Any, **options: Any) -> tuple[PydanticBaseSettingsSource, ...]:
         override = own.__get__(None, cls) if own else getattr(super(owner, cls), hook)
-        sources = _with_references(override(*arguments, **options), cls._symbolon_client)
+        chosen = tuple(override(*arguments, **options))
+        sources = _with_references(chosen, cls._symbolon_client)
         if not cls._symbolon_folder or any(isinstance(source, Source) for source in sources):
             return tuple(sources)
-        if names_folder:
-            return *sources, Source(cls, cls._symbolon_folder, cls._symbolon_client)
+        environment = next((source for source in chosen if type(source) is EnvSettingsSource), None)
+        if names_folder and environment:
+            return *sources, _source_like(environment, cls._symbolon_folder, cls._symbolon_client)
         if cls is owner:
             logging.getLogger("symbolon").warning(
                 "symbolon: %s does not read %s, because its %s omits it", cls.__name__, cls._symbolon_folder, hook
@@ -269,9 +297,4 @@ class Settings(BaseSettings):
             _References(source, client) if isinstance(source, EnvSettingsSource) else source
             for source in (env_settings, dotenv_settings)
         ]
-        secrets = Source(cls, folder, client)
-        # Arguments such as `_env_prefix` have reached only pydantic's own sources.
-        for option, value in vars(env_settings).items():
-            if option == "case_sensitive" or option.startswith("env_") and option != "env_vars":
-                setattr(secrets, option, value)
-        return init_settings, *variables, file_secret_settings, secrets
+        return init_settings, *variables, file_secret_settings, _source_like(env_settings, folder, client)

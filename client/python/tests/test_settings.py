@@ -223,6 +223,19 @@ class References(unittest.TestCase):
         self.assertEqual(Shop().label, f"for {title}")
         symbolon.load_env_file(self.file)
         self.assertEqual(os.environ["LABEL"], f"for {title}")
+        self.assertRaisesRegex(symbolon.UsageError, "contains a reference", Shop)
+
+    def test_a_built_value_follows_its_field_beside_text_that_resembles_a_reference(self):
+        symbolon.put("py/shard2/key", "second")
+        self.file.write_text("SHARD=2\nKEY=symbolon:py/shard${SHARD:-1}/key\nURL=db://symbolon:${KEY}@db")
+        os.environ["SHARD"] = ""
+
+        class Shop(Settings, folder="prod/stripe", env_file=self.file, extra="ignore", env_ignore_empty=True):
+            shard: int
+            url: str
+
+        self.assertEqual(Shop().url, "db://symbolon:second@db")
+        self.assertRaisesRegex(symbolon.NotFound, "shard3", Shop, shard=3)
 
     def test_pydantic_resolves_references_in_the_sources_that_a_class_chooses(self):
         class Shop(Settings, folder="prod/stripe"):
@@ -233,10 +246,10 @@ class References(unittest.TestCase):
             def settings_customise_sources(cls, settings_cls, env_settings, **others):
                 return (env_settings,)
 
-        class Offline(Shop):
+        class Offline(Shop, folder="prod/stripe"):
             @classmethod
-            def settings_customise_sources(cls, settings_cls, init_settings, **others):
-                return (init_settings,)
+            def settings_customise_sources(cls, settings_cls, **sources):
+                return super().settings_customise_sources(settings_cls, **sources)[:-1]
 
         os.environ["PASSWORD"] = "symbolon:prod/db#password"
         self.assertEqual(Shop().model_dump(), {"password": "hunter2", "key": KEY})

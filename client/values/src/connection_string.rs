@@ -25,9 +25,9 @@ pub(crate) fn parse(line: &str) -> Option<Vec<Pair>> {
 /// `DSN=host=db user=app`.
 pub(crate) fn is_enclosing_variable((name, value): &Pair) -> bool {
     let starts_with_pair = split_name(value, ';').is_some_and(|(_, rest)| !["", "="].contains(&rest));
-    let is_credential = ["PASS", "PWD", "SECRET", "KEY", "TOKEN"]
+    let is_credential = ["PASS", "PASSWORD", "PWD", "SECRET", "KEY", "TOKEN"]
         .iter()
-        .any(|word| name.contains(word));
+        .any(|word| name.ends_with(word));
     !name.contains(char::is_lowercase) && !is_credential && (starts_with_pair || value.starts_with("jdbc:"))
 }
 

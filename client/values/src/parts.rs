@@ -112,7 +112,8 @@ fn nested_member(text: &str, name: &str) -> Option<Zeroizing<String>> {
 
 fn credentials_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
     // Beside the URL of an SQL database, another login is ambiguous. A cache's URL yields to it.
-    let has_login_url = |kind: &Kind| urls(text).any(|url| kind.matches_scheme(url.scheme()) && has_own_password(&url));
+    let has_login_url =
+        |kind: &Kind| urls(text).any(|url| kind.matches_scheme(url.scheme()) && has_own_login(&url, text));
     let is_in_url =
         |login: &Login| urls(text).any(|url| percent_decode(url.username()).is_some_and(|user| *user == login.user));
     let credentials = match [Kind::Postgres, Kind::Mysql].into_iter().find(has_login_url) {
@@ -138,11 +139,16 @@ fn urls(text: &str) -> impl Iterator<Item = Url> {
     lines.flat_map(|line| line.match_indices("://").filter_map(|(colon, _)| url_at(line, colon)))
 }
 
-/// Returns whether a URL has a password, other than a variable such as `${PASSWORD}`.
-fn has_own_password(url: &Url) -> bool {
-    let is_variable = |name: &str| name.starts_with("%7B") || !name.contains(char::is_lowercase);
+/// Returns whether a URL in `text` has its own user and password, and no variable such as `${PASSWORD}` for either.
+fn has_own_login(url: &Url, text: &str) -> bool {
+    let is_name = |name: &str| {
+        name.starts_with("%7B")
+            || !name.contains(char::is_lowercase)
+            || text.lines().any(|line| line.split('=').next() == Some(name))
+    };
+    let is_variable = |part: &str| part.strip_prefix('$').is_some_and(is_name);
     url.password()
-        .is_some_and(|password| !password.strip_prefix('$').is_some_and(is_variable))
+        .is_some_and(|password| !is_variable(password) && !is_variable(url.username()))
 }
 
 /// Returns the `host`, `port` or `database` that belongs to the credentials in `text`. A URL of some other service must
@@ -152,7 +158,7 @@ fn address_part(text: &str, pairs: &[Pair], name: &str) -> Option<Zeroizing<Stri
     let has_password = |url: &Url| password.is_some() && url.password().and_then(percent_decode) == password;
     let is_database = |url: &Url| KINDS.iter().any(|kind| kind.matches_scheme(url.scheme()));
     let has_host_field = find_by_suffix(pairs, "host").is_some();
-    let may_share_login = |url: &Url| password.is_none() || !has_own_password(url);
+    let may_share_login = |url: &Url| password.is_none() || !has_own_login(url, text);
     let database_url = || {
         urls(text)
             .filter(is_database)
@@ -206,7 +212,9 @@ fn find_by_suffix(pairs: &[Pair], name: &str) -> Option<Zeroizing<String>> {
         suffixes.iter().any(|suffix| pair.ends_with(suffix))
     };
     // `transport` is no port.
-    let is_plausible = |pair: &&Pair| name != "port" || !pair.1.starts_with(char::is_alphabetic);
+    let is_plausible = |pair: &&Pair| {
+        name != "port" || pair.1.starts_with(char::is_numeric) || pair.0.to_ascii_lowercase().ends_with("_port")
+    };
     let mut candidates = pairs.iter().filter(has_suffix).filter(is_plausible);
     candidates
         .next()
@@ -302,6 +310,19 @@ mod tests {
             ("URL=mysql://a:$ecret@db/x\nSMTP_USER=c\nSMTP_PASS=d", "password", None),
             ("DB_PORT=\nSMTP_PORT=25", "port", None),
             ("postgres://db/x?user=app&password=ab'cd", "password", Some("ab'cd")),
+            ("KEYCLOAK_DSN=host=db user=a", "KEYCLOAK_DSN", Some("host=db user=a")),
+            (
+                "db_user=a\ndb_pass=pw\nurl=mysql://$db_user:$db_pass@db",
+                "password",
+                Some("pw"),
+            ),
+            (
+                "DB_USER=a\nDB_PASS=pw\nURL=mysql://${DB_USER}:pw@db",
+                "password",
+                Some("pw"),
+            ),
+            ("['--url=mysql://db/x?user=a&password=pw','-v']", "password", Some("pw")),
+            ("DB_PORT=5432\nREPORT=/tmp/r", "port", Some("5432")),
             ("KEY=YQ==;ID=7", "KEY", Some("YQ==")),
             ("Server=db;Uid=app;Pwd={a;b}", "password", Some("a;b")),
             (r#"Server=db;User Id=app;Password="a""b""#, "password", Some("a\"b")),

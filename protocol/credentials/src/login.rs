@@ -312,7 +312,7 @@ pub fn url_from(text: &str, begin: usize) -> &str {
     let host_start = authority.and_then(|authority| authority.find('@')).unwrap_or(0);
     let is_inside_query = |at: usize| {
         let (start, end) = rest.split_at(at + 1);
-        !is_quoted && start.contains('?') && end.contains(char::is_alphanumeric)
+        !is_quoted && start.contains('?') && end.starts_with(char::is_alphanumeric)
     };
     let mut quotes = rest
         .match_indices('\'')

@@ -85,7 +85,7 @@ impl Renewer {
             Holder::Service { .. } => Files::load(&directory)?,
             Holder::Command => None,
         };
-        Ok(Self {
+        let mut renewer = Self {
             client,
             directory,
             holder,
@@ -97,7 +97,9 @@ impl Renewer {
             certificates_of_key: Vec::new(),
             unloaded_s: BTreeMap::new(),
             print,
-        })
+        };
+        renewer.check_cluster();
+        Ok(renewer)
     }
 
     /// Returns the directory with the files.

@@ -37,10 +37,24 @@ impl Renewer {
         Ok(ca)
     }
 
-    fn has_files_of_another_cluster(&self, ca: &CaSettings) -> bool {
-        if let Some(id) = &self.files.trust.version.cluster {
-            return *id != cluster_id(&self.client);
+    /// Forgets the loaded files if they name another cluster.
+    pub(super) fn check_cluster(&mut self) {
+        let stored_id = self.files.trust.version.cluster.as_ref();
+        if stored_id.is_some_and(|id| *id != cluster_id(&self.client)) {
+            self.forget_foreign_files();
         }
+    }
+
+    /// Continues without a certificate. Nothing is written then, so a mistyped address cannot replace a server's roots.
+    fn forget_foreign_files(&mut self) {
+        self.files = Files::default();
+        (self.print)(&printable(&format!(
+            "warning: {} has the files of another cluster; they are replaced once this one issues a certificate",
+            self.directory.path().display()
+        )));
+    }
+
+    fn has_only_unknown_roots(&self, ca: &CaSettings) -> bool {
         let roots = pem_blocks(&self.files.trust.roots_pem).concat();
         let published = ca
             .authority
@@ -71,13 +85,9 @@ impl Renewer {
     /// list, because servers would reject all of its certificates.
     pub(super) async fn fetch_trust_bundle(&mut self) -> Result<(), Error> {
         let ca = self.without_destroyed_keys(CaSettings::fetch_existing(&self.client).await?)?;
-        if self.has_files_of_another_cluster(&ca) {
-            // Without a certificate, nothing is written, so a mistyped address cannot replace a server's roots.
-            self.files = Files::default();
-            (self.print)(&printable(&format!(
-                "warning: {} has the files of another cluster; they are replaced once this one issues a certificate",
-                self.directory.path().display()
-            )));
+        // Earlier builds did not store the cluster's id.
+        if self.files.trust.version.cluster.is_none() && self.has_only_unknown_roots(&ca) {
+            self.forget_foreign_files();
         }
         let destroyed_issuers = ca.authority.destroyed_issuers.iter().map(|name| name.to_vec());
         self.files.trust.version.destroyed_issuers.extend(destroyed_issuers);
