@@ -45,7 +45,7 @@ async fn wait_for_other_rule_set(
 ) -> Error {
     let interval = renewal.pause();
     loop {
-        // The renewal of the secret itself reports denials and outages, and metadata that is no name attaches nothing.
+        // The renewal of the secret itself reports denials and outages, and an invalid name attaches no rules.
         if let Outcome::Renewed(Some(attached)) = renewal.next(read_attached_rule_set(client, path)).await
             && Some(&attached) != applied
         {

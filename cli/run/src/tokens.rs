@@ -73,7 +73,7 @@ struct TokenFile {
     first_token: Arc<IssuedToken>,
     /// Whether the command's variables name what the token is exchanged for, such as a role.
     names_target: bool,
-    /// Whether the audience has had another target since.
+    /// Whether the audience's target has changed since the command started.
     has_new_target: AtomicBool,
 }
 

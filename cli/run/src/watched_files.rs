@@ -16,7 +16,7 @@ use crate::child::print_or_defer;
 use crate::sandbox::Isolation;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a command may take to exit if it has nothing that it must not have.
+/// How long a command may take to exit when stopping it is not urgent.
 pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(20);
 
 /// The reason why the command must be stopped.

@@ -49,7 +49,7 @@ pub fn has_mark(purpose: &str, mark: &str) -> bool {
     marks.any(|rest| rest.strip_prefix(mark).is_some_and(|rest| rest.starts_with(']')))
 }
 
-/// Returns a stated purpose without a last mark for a renewal, so that policies decide that like the first request.
+/// Returns a stated purpose without a trailing `[renewal]`, so that policies decide a renewal like the first request.
 #[must_use]
 pub fn original_purpose(purpose: &str) -> &str {
     match purpose.strip_suffix(']').and_then(|rest| rest.rsplit_once('[')) {
