@@ -8,6 +8,12 @@ use zeroize::Zeroizing;
 /// A name and its value.
 pub(crate) type Pair = (String, Zeroizing<String>);
 
+/// The names with which connection strings usually begin.
+const KEYWORDS: [&str; 16] = [
+    "DRIVER", "DSN", "PROVIDER", "SERVER", "HOST", "HOSTNAME", "PORT", "DATABASE", "DBNAME", "DBQ", "UID", "USER",
+    "USERNAME", "PWD", "PASSWORD", "ENDPOINT",
+];
+
 /// Returns the pairs in `line`, which are separated either by semicolons or by spaces. Returns `None` if there are
 /// fewer than two, and no pairs if the line could be read in both ways.
 pub(crate) fn parse(line: &str) -> Option<Vec<Pair>> {
@@ -23,12 +29,19 @@ pub(crate) fn parse(line: &str) -> Option<Vec<Pair>> {
 
 /// Returns whether the first pair of a line is a variable whose value is the whole connection string, as in
 /// `DSN=host=db user=app`.
-pub(crate) fn is_enclosing_variable((name, value): &Pair) -> bool {
+pub(crate) fn starts_with_enclosing_variable(pairs: &[Pair]) -> bool {
+    let Some(((name, value), others)) = pairs.split_first() else {
+        return false;
+    };
+    // Names that belong to one list are written in one style, unless they are keywords, whose case does not matter.
+    let has_own_style =
+        !KEYWORDS.contains(&name.as_str()) && others.iter().all(|(other, _)| other.contains(char::is_lowercase));
     let starts_with_pair = split_name(value, ';').is_some_and(|(_, rest)| !["", "="].contains(&rest));
     let is_credential = ["PASS", "PASSWORD", "PWD", "SECRET", "KEY", "TOKEN"]
         .iter()
         .any(|word| name.ends_with(word));
-    !name.contains(char::is_lowercase) && !is_credential && (starts_with_pair || value.starts_with("jdbc:"))
+    !name.contains(char::is_lowercase)
+        && (has_own_style || !is_credential && (starts_with_pair || value.starts_with("jdbc:")))
 }
 
 fn split(line: &str, separator: char) -> Option<Vec<Pair>> {

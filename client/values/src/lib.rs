@@ -7,5 +7,6 @@ pub mod dotenv;
 pub mod folder;
 pub mod names;
 pub mod parts;
+mod prefixes;
 pub mod references;
 pub mod versions;

@@ -7,7 +7,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use symbolon_client::Error;
 use symbolon_credentials::address::Kind;
-use symbolon_credentials::login::{Login, url_from};
+use symbolon_credentials::login::{Login, field_prefix, url_from};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_settings::errors::local;
 use symbolon_wire::path::Path;
@@ -16,6 +16,7 @@ use zeroize::Zeroizing;
 
 use crate::connection_string::{self, Pair};
 use crate::dotenv;
+use crate::prefixes::{may_share_account, may_share_service};
 
 const KINDS: [Kind; 3] = [Kind::Postgres, Kind::Mysql, Kind::Redis];
 
@@ -64,7 +65,7 @@ fn parse_pairs(text: &str) -> Vec<Pair> {
     let is_quoted = text
         .split_once('=')
         .is_some_and(|(_, value)| value.trim_start().starts_with('{'));
-    if pairs.first().is_some_and(connection_string::is_enclosing_variable) && variables.len() == 1 && !is_quoted {
+    if connection_string::starts_with_enclosing_variable(&pairs) && variables.len() == 1 && !is_quoted {
         pairs.splice(..1, variables);
     }
     pairs
@@ -110,16 +111,23 @@ fn nested_member(text: &str, name: &str) -> Option<Zeroizing<String>> {
     json_to_text(member?)
 }
 
-fn credentials_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
+/// Returns the only login in `text`.
+fn find_login(text: &str) -> Option<Login> {
     // Beside the URL of an SQL database, another login is ambiguous. A cache's URL yields to it.
     let has_login_url =
         |kind: &Kind| urls(text).any(|url| kind.matches_scheme(url.scheme()) && has_own_login(&url, text));
     let is_in_url =
         |login: &Login| urls(text).any(|url| percent_decode(url.username()).is_some_and(|user| *user == login.user));
-    let credentials = match [Kind::Postgres, Kind::Mysql].into_iter().find(has_login_url) {
+    let login = match [Kind::Postgres, Kind::Mysql].into_iter().find(has_login_url) {
         Some(kind) => Login::find(text, kind).ok().filter(is_in_url),
         None => KINDS.into_iter().find_map(|kind| Login::find(text, kind).ok()),
     }?;
+    let [user_prefix, password_prefix] = &login.prefixes;
+    may_share_account(&login.user, user_prefix, password_prefix).then_some(login)
+}
+
+fn credentials_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
+    let credentials = find_login(text)?;
     let (keywords, part): (&[&str], &str) = match name {
         "username" | "user" => (&["user", "username", "user id", "uid"], &credentials.user),
         "password" => (&["password", "pwd"], credentials.password.expose()),
@@ -157,7 +165,13 @@ fn address_part(text: &str, pairs: &[Pair], name: &str) -> Option<Zeroizing<Stri
     let password = credentials_part(text, "password");
     let has_password = |url: &Url| password.is_some() && url.password().and_then(percent_decode) == password;
     let is_database = |url: &Url| KINDS.iter().any(|kind| kind.matches_scheme(url.scheme()));
-    let has_host_field = find_by_suffix(pairs, "host").is_some();
+    let service = match urls(text).find(has_password).filter(is_database) {
+        Some(url) => url.scheme().split('+').take(1).collect(),
+        None => find_login(text)
+            .map(|login| login.prefixes[1].clone())
+            .unwrap_or_default(),
+    };
+    let has_host_field = find_by_suffix(pairs, "host", &service).is_some();
     let may_share_login = |url: &Url| password.is_none() || !has_own_login(url, text);
     let database_url = || {
         urls(text)
@@ -168,7 +182,7 @@ fn address_part(text: &str, pairs: &[Pair], name: &str) -> Option<Zeroizing<Stri
     let own_url = urls(text).find(has_password).or_else(database_url);
     own_url
         .and_then(|url| url_part(&url, name))
-        .or_else(|| find_by_suffix(pairs, name))
+        .or_else(|| find_by_suffix(pairs, name, &service))
         .or_else(|| url_part(&urls(text).next().filter(|_| password.is_none())?, name))
 }
 
@@ -204,8 +218,8 @@ fn url_part(url: &Url, name: &str) -> Option<Zeroizing<String>> {
 }
 
 /// Finds the `host`, `port` or `database` among name-value pairs by the suffix of a name, such as `PGHOST` for `host`.
-/// The match must be unique.
-fn find_by_suffix(pairs: &[Pair], name: &str) -> Option<Zeroizing<String>> {
+/// The match must be unique, and its prefix must fit `service`, which is that of the login.
+fn find_by_suffix(pairs: &[Pair], name: &str, service: &str) -> Option<Zeroizing<String>> {
     let (_, suffixes) = NAME_SUFFIXES.iter().find(|(part, _)| *part == name)?;
     let has_suffix = |pair: &&Pair| {
         let pair = pair.0.to_ascii_lowercase();
@@ -219,6 +233,7 @@ fn find_by_suffix(pairs: &[Pair], name: &str) -> Option<Zeroizing<String>> {
     candidates
         .next()
         .filter(|_| candidates.next().is_none())
+        .filter(|(key, _)| field_prefix(key, suffixes).is_none_or(|prefix| may_share_service(&prefix, service)))
         .map(|(_, value)| value.clone())
 }
 
@@ -349,6 +364,26 @@ mod tests {
             (r#"{"a": [1, 2]}"#, "a", Some("[1,2]")),
             (&format!("{other_service}DB_HOST=db"), "host", Some("db")),
             (other_service, "host", None),
+            (&format!("{other_service}SMTP_HOST=mail"), "host", None),
+            (&format!("{other_service}REDIS_PORT=6379"), "port", None),
+            (&format!("{other_service}RDS_HOSTNAME=db"), "host", Some("db")),
+            ("URL=postgres://a:b@db/x\nSMTP_PORT=25", "port", None),
+            ("SHOP_USER=a\nSHOP_PASS=b\nSHOP_DB_HOST=db", "host", Some("db")),
+            ("DB_USER=app\nSMTP_PASSWORD=x", "password", None),
+            (r#"{"user":"app","admin_password":"x"}"#, "password", None),
+            ("MYSQL_USER=app\nMYSQL_ROOT_PASSWORD=x", "password", None),
+            ("MYSQL_USER=root\nMYSQL_ROOT_PASSWORD=x", "password", Some("x")),
+            ("DB_USER=app\nPGPASSWORD=x", "password", Some("x")),
+            (
+                "URL=sqlserver://db;encrypt=true",
+                "URL",
+                Some("sqlserver://db;encrypt=true"),
+            ),
+            ("DB_DSN=pgsql:host=db;port=1", "DB_DSN", Some("pgsql:host=db;port=1")),
+            ("JAVA_OPTS=-Xmx1g -Da=b", "JAVA_OPTS", Some("-Xmx1g -Da=b")),
+            ("API_KEY=ab;cd=ef", "API_KEY", Some("ab;cd=ef")),
+            ("DB_USER=a DB_PASS=b", "DB_USER", Some("a")),
+            ("SERVER=db;Database=x", "SERVER", Some("db")),
             (
                 &format!("{other_service}DB_HOST=db\nCACHE=redis://cache:6379/0"),
                 "port",

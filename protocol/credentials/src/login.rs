@@ -26,6 +26,9 @@ pub struct Login {
     pub user: String,
     /// The account's password.
     pub password: Password,
+    /// The prefixes of the names of the user's and the password's fields, as [`field_prefix`] returns them. They are empty
+    /// for a URL.
+    pub prefixes: [String; 2],
     occurrences: Vec<Occurrence>,
     /// The kind of database server that the credentials are for.
     kind: Kind,
@@ -355,6 +358,7 @@ fn login_at(
             user => user.to_owned(),
         },
         password: Password::new(&text(&password).filter(|password| !password.is_empty())?),
+        prefixes: Default::default(),
         occurrences: Vec::new(),
         kind,
         host_and_port: None,
@@ -429,24 +433,26 @@ fn logins_in_pairs(value: &str, kind: Kind) -> Vec<Login> {
             Escaping::Plain
         }
     };
+    let login_of = |(user_prefix, user): &(String, Range<usize>),
+                    (password_prefix, password): &(String, Range<usize>)| {
+        Some(Login {
+            prefixes: [user_prefix.clone(), password_prefix.clone()],
+            ..login_at(value, (user.clone(), password.clone()), escaping, kind)?
+        })
+    };
     let mut logins = Vec::new();
     for group in groups {
         let with_suffix = |suffixes: &[&str]| -> Vec<(String, Range<usize>)> {
-            let strip_suffix = |(name, at): &(String, Range<usize>)| {
-                let name: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
-                let name = name.to_lowercase();
-                let prefix = suffixes.iter().find_map(|suffix| name.strip_suffix(suffix))?;
-                Some((prefix.to_owned(), at.clone()))
-            };
+            let strip_suffix = |(name, at): &(String, Range<usize>)| Some((field_prefix(name, suffixes)?, at.clone()));
             group.iter().filter_map(strip_suffix).collect()
         };
         let users = with_suffix(&USER_KEY_SUFFIXES);
         let passwords = with_suffix(&PASSWORD_KEY_SUFFIXES);
-        if let ([(_, user)], [(_, password)]) = (users.as_slice(), passwords.as_slice()) {
-            logins.extend(login_at(value, (user.clone(), password.clone()), escaping, kind));
+        if let ([user], [password]) = (users.as_slice(), passwords.as_slice()) {
+            logins.extend(login_of(user, password));
             continue;
         }
-        for (number, (prefix, user)) in users.iter().enumerate() {
+        for (number, user @ (prefix, _)) in users.iter().enumerate() {
             let earlier = users.iter().take(number).filter(|(other, _)| other == prefix).count();
             let mut matching_passwords = passwords.iter().filter(|(other, _)| other == prefix);
             // One password for several names of the user, or one for each, as in a file with sections.
@@ -454,12 +460,24 @@ fn logins_in_pairs(value: &str, kind: Kind) -> Vec<Login> {
                 .clone()
                 .nth(earlier)
                 .or_else(|| matching_passwords.next_back());
-            logins.extend(
-                password.and_then(|(_, password)| login_at(value, (user.clone(), password.clone()), escaping, kind)),
-            );
+            logins.extend(password.and_then(|password| login_of(user, password)));
         }
     }
     logins
+}
+
+/// Returns what comes before one of `suffixes` in a field's name, in lowercase and without punctuation.
+#[must_use]
+pub fn field_prefix(name: &str, suffixes: &[&str]) -> Option<String> {
+    let name: String = name
+        .to_lowercase()
+        .chars()
+        .filter(char::is_ascii_alphanumeric)
+        .collect();
+    suffixes
+        .iter()
+        .find_map(|suffix| name.strip_suffix(suffix))
+        .map(str::to_owned)
 }
 
 /// Collects the string members of a JSON object, and of each nested object, as one group for each object.
