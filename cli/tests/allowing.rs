@@ -28,4 +28,9 @@ async fn allow_never_guesses_the_wider_meaning_or_drops_an_approval() {
     world.expect_output(0, &allow("prod/"), "approval");
     world.expect_exit(0, &get("prod/db"));
     world.expect_exit(5, &get("prod/pay/key"));
+
+    for path in ["prod", "prod/db/password", "prod/db --read prod/db", "leases/"] {
+        let shorten = format!("symbolon allow billing-bot --expires 1h --dry-run --read {path}");
+        world.expect_output(0, &shorten, "for longer");
+    }
 }

@@ -122,7 +122,7 @@ pub(crate) fn rules_of_job(
 ) -> Result<Vec<Rule>, Error> {
     let subject = Principal {
         kind: PrincipalKind::Job,
-        id: &[0; 16],
+        id: &Principal::ANY_ID,
         name: group,
         groups: &[group.to_owned()],
         owner: "",

@@ -234,7 +234,7 @@ pub(super) fn differences(before: &[v1::PolicySource], after: &[Source]) -> Stri
 fn lockout_warning(set: &PolicySet) -> Result<Option<String>, Error> {
     let operator = Principal {
         kind: PrincipalKind::Operator,
-        id: &[0; 16],
+        id: &Principal::ANY_ID,
         name: "spiffe://operators/any",
         groups: &["operators".to_owned()],
         owner: "",

@@ -37,9 +37,14 @@ impl Rule {
     }
 }
 
+impl Principal<'_> {
+    /// The id with which a principal stands for any member of its groups in [`PolicySet::rules`].
+    pub const ANY_ID: [u8; 16] = [0; 16];
+}
+
 impl PolicySet {
     /// Returns the policies that permit or forbid an action to a principal, on one resource or on any, in the order of
-    /// files and lines. A principal whose id is all zeros stands for any member of its groups.
+    /// files and lines.
     ///
     /// # Errors
     /// [`DecisionError`] if the request is malformed, Cedar rejects it, or a policy cannot be evaluated.
@@ -75,7 +80,7 @@ impl PolicySet {
         };
         let prepared = PreparedRequest::new(&request, AttributeSet::ALL).map_err(to_decision_error)?;
         let is_satisfied = prepared.evaluator();
-        let is_known = *request.principal.id != [0; 16];
+        let is_known = *request.principal.id != Principal::ANY_ID;
         let is_for_others =
             |checked: &CheckedPolicy| is_known && excludes_principal(&checked.expression, &is_satisfied);
         if resource.is_none() {

@@ -11,14 +11,13 @@ use symbolon_wire::v1;
 
 use super::Allow;
 use super::certificates::Lifetimes;
-use super::scope::Scope;
+use super::scope::{Scope, sample_paths};
 
 /// A comparison of a new policy with the active policies. It finds conflicts over whether access to a secret needs
 /// someone's approval.
 pub(super) struct ApprovalReview<'a> {
+    /// The active policies, except for those that the new one replaces.
     pub(super) policies: &'a PolicySet,
-    /// The name of the new policy's file. It replaces any existing policy file of that name.
-    pub(super) file: &'a str,
     /// The agent that gets access.
     pub(super) holder: &'a v1::Principal,
     /// The action that the new policy permits.
@@ -30,16 +29,8 @@ impl ApprovalReview<'_> {
     /// Returns the warnings for a new policy that requires no approval, because `--if-approved-by` was not given. The
     /// warnings name the other policies that do require an approval for the same secrets.
     pub(super) fn warnings_without_approval(&self) -> Result<BTreeSet<String>, Error> {
-        let named_paths = self.policies.names().filter_map(|name| match name.kind {
-            "Secret" => Some(name.id),
-            "Folder" => Some(format!("{}/any", name.id)),
-            _ => None,
-        });
-        let mut secrets: BTreeSet<String> = self.scopes.iter().map(Scope::sample_path).collect();
-        secrets.extend(named_paths.filter(|path| self.scopes.iter().any(|scope| scope.contains(path))));
-
         let mut warnings = BTreeSet::new();
-        for path in secrets {
+        for path in sample_paths(self.scopes, self.policies) {
             let mut approval_policies = self.other_policies(self.holder, self.action, &path)?;
             approval_policies.retain(|policy| {
                 self.policies
@@ -145,13 +136,11 @@ impl ApprovalReview<'_> {
         Ok(permits.iter().map(location).collect())
     }
 
-    /// Returns the policies that apply when `principal` performs `action` on the secret at `path`. Leaves out those in
-    /// the file that `symbolon allow` is generating.
+    /// Returns the policies that apply when `principal` performs `action` on the secret at `path`.
     fn other_policies(&self, principal: &v1::Principal, action: Action, path: &str) -> Result<Vec<PolicyRef>, Error> {
         let secret = Resource::Secret { tenant: TENANT, path };
         let matching_rules = applicable_rules(self.policies, principal, action, Some(secret))?;
-        let policies = matching_rules.into_iter().map(|rule| rule.policy);
-        Ok(policies.filter(|policy| !policy.file.ends_with(self.file)).collect())
+        Ok(matching_rules.into_iter().map(|rule| rule.policy).collect())
     }
 }
 

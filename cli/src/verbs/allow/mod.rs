@@ -3,6 +3,7 @@
 
 mod approvals;
 mod certificates;
+mod expiry;
 mod file_names;
 mod policy_text;
 mod scope;
@@ -24,7 +25,7 @@ use symbolon_cli_common::times::{Expiry, format_timestamp, parse_expiry, timesta
 use symbolon_client::Client;
 use symbolon_logins::job::group_name;
 use symbolon_monitor::access::compile_active;
-use symbolon_policy::Action;
+use symbolon_policy::{Action, PolicySet};
 use symbolon_settings::text::shell_join;
 use symbolon_token::audiences::parse_name;
 use symbolon_wire::certificates::OWN_PATH;
@@ -131,8 +132,13 @@ struct Subject {
     conditions: Vec<String>,
     /// The principal id of a job. It is `None` for an agent, and if the policy covers jobs with different ids.
     job_id: Option<PrincipalId>,
-    /// The principal id of an agent, in hexadecimal.
-    agent_id: Option<String>,
+    holder: Holder,
+}
+
+/// Who gets access, as other policies see them.
+enum Holder {
+    Agent(Box<v1::Principal>),
+    Jobs { groups: Vec<String> },
 }
 
 /// Runs `symbolon allow`, which grants an agent, a CI job or a pod access through a policy. Returns the exit code.
@@ -166,13 +172,17 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     let needs_level = allow.is_for_certificates() || allow.if_approved_by.is_some() || allow.for_people.is_some();
     let is_outdated = needs_level && active_level(&client).await < LIMITED_PERMITS_LEVEL;
     let lifetimes = Lifetimes::choose(allow, previous);
+    let holder_id = match &subject.holder {
+        Holder::Agent(agent) if !is_outdated => Some(hex::encode(&agent.id)),
+        _ => None,
+    };
     let policy_file = PolicyFile {
         name: &name,
         subject: &subject,
         resources: &scopes,
         expires_ms,
         lifetimes,
-        holder_id: subject.agent_id.as_deref().filter(|_| !is_outdated),
+        holder_id: holder_id.as_deref(),
     };
     let text = policy_file.text(allow)?;
     let mut files = vec![(name.clone(), text.clone())];
@@ -182,28 +192,31 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     }
 
     scopes.retain(|scope| allow.if_approved_by.is_none() || !allow.is_implied(scope));
-    let mut warnings = approval_warnings(allow, &client, &subject, (&current, &name), (&scopes, &lifetimes)).await?;
+    let is_replaced = |source: &v1::PolicySource| files.iter().any(|(name, _)| source.name.ends_with(name));
+    let (replaced, sources): (Vec<_>, Vec<_>) = current.sources.iter().cloned().partition(is_replaced);
+    let others = compile_active(&v1::PoliciesReply {
+        sources,
+        ..current.clone()
+    })?;
+    let mut warnings = approval_warnings(allow, &client, &subject, &others, (&scopes, &lifetimes)).await?;
+    scopes.retain(|scope| !allow.is_implied(scope));
+    warnings.extend(expiry::warnings(
+        &others,
+        &subject,
+        (allow.action(), &scopes),
+        expires_ms,
+    )?);
     warnings.extend(Lifetimes::warning(allow, &subject, previous, is_outdated));
     if is_outdated && allow.for_people.is_some() {
         warnings.insert(format!(
             "below feature level {LIMITED_PERMITS_LEVEL}, people can also consent for a later agent with this name"
         ));
     }
-    if previous.matches("forbid(").count() > text.matches("forbid(").count() && allow.if_approved_by.is_some() {
-        warnings.insert(
-            "other policies can now permit certificates without a host; add --cert to keep requiring an approval"
-                .to_owned(),
-        );
-    }
-    if allow.if_approved_by.is_none() && previous.contains("context.approvals") {
-        warnings.insert(
-            "this previously required an approval and no longer does; add --if-approved-by to keep the requirement"
-                .to_owned(),
-        );
-    }
-    if allow.for_people.is_none() && previous.contains(ACT_FOR) {
-        warnings.insert("people can no longer let it act for them; add --for-people to keep that".to_owned());
-    }
+    warnings.extend(
+        replaced
+            .iter()
+            .flat_map(|previous| replacement_warnings(allow, &previous.text, &text)),
+    );
     let policy_change = PolicyChange::new(&allow.policies, current, files)?;
     say(&policy_change.differences());
     for warning in warnings {
@@ -241,33 +254,50 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
         .await
 }
 
-/// Returns warnings about conflicts between the new policy in `file` and the approval requirements of the current
-/// policies.
+/// Returns warnings about what a policy file loses if `text` replaces its `previous` text.
+fn replacement_warnings(allow: &Allow, previous: &str, text: &str) -> BTreeSet<String> {
+    let mut warnings = BTreeSet::new();
+    if previous.matches("forbid(").count() > text.matches("forbid(").count() && allow.if_approved_by.is_some() {
+        warnings.insert(
+            "other policies can now permit certificates without a host; add --cert to keep requiring an approval"
+                .to_owned(),
+        );
+    }
+    if allow.if_approved_by.is_none() && previous.contains("context.approvals") {
+        warnings.insert(
+            "this previously required an approval and no longer does; add --if-approved-by to keep the requirement"
+                .to_owned(),
+        );
+    }
+    if allow.for_people.is_none() && previous.contains(ACT_FOR) {
+        warnings.insert("people can no longer let it act for them; add --for-people to keep that".to_owned());
+    }
+    warnings
+}
+
+/// Returns warnings about conflicts between the new policy and the approval requirements of the `others`.
 async fn approval_warnings(
     allow: &Allow,
     client: &Client,
     subject: &Subject,
-    (current, file): (&v1::PoliciesReply, &str),
+    others: &PolicySet,
     (scopes, lifetimes): (&[Scope], &Lifetimes),
 ) -> Result<BTreeSet<String>, Error> {
-    let principals = while_waiting("fetching principals", client.principals()).await?;
-    let principals = principals.principals;
     // Jobs are not registered principals, and get no approvals.
-    let Some(holder) = principals
-        .iter()
-        .find(|principal| principal.name == subject.identity.name)
-    else {
+    let Holder::Agent(holder) = &subject.holder else {
         return Ok(BTreeSet::new());
     };
     let review = ApprovalReview {
-        policies: &compile_active(current)?,
-        file,
+        policies: others,
         holder,
         action: allow.action(),
         scopes,
     };
     let mut warnings = match &allow.if_approved_by {
-        Some(group) => return review.warnings_with_approval(group, &principals),
+        Some(group) => {
+            let principals = while_waiting("fetching principals", client.principals()).await?;
+            return review.warnings_with_approval(group, &principals.principals);
+        }
         None => review.warnings_without_approval()?,
     };
     if allow.is_for_certificates() {
@@ -302,7 +332,7 @@ async fn agent_subject(allow: &Allow, client: &Client) -> Result<Subject, Error>
         scope,
         conditions: vec![id_condition],
         job_id: None,
-        agent_id: Some(id.clone()),
+        holder: Holder::Agent(Box::new(principal.clone())),
         identity: SubjectClaims {
             name: principal.name,
             claims: vec![("id".to_owned(), id)],
@@ -481,13 +511,18 @@ async fn job_subject(allow: &Allow, client: &Client, platform: &str, job_name: &
     let display_name = format!("{platform}:{}", identity.name);
     let ids = identity.claims.iter().map(|(claim, value)| format!("{claim} {value}"));
     say(&format!("{display_name} is {}", Vec::from_iter(ids).join(", ")));
+    let groups_of = |(claim, value): &(String, String)| {
+        [false, true].map(|by_outsiders| group_name(&issuer.name, claim, value, by_outsiders))
+    };
     Ok(Subject {
         label: display_name.clone(),
         display_name,
         scope: format!("principal is Job in Group::{}", in_group(first)?),
         conditions,
         job_id: tokens::job_id(issuer, &identity),
-        agent_id: None,
+        holder: Holder::Jobs {
+            groups: identity.claims.iter().flat_map(groups_of).collect(),
+        },
         identity,
     })
 }

@@ -1,5 +1,6 @@
 //! Decides whether a path of `allow --read` means a secret or a folder.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::IsTerminal as _;
 
@@ -10,6 +11,7 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::secret_path;
 use symbolon_client::Client;
 use symbolon_leases::roles::LEASES;
+use symbolon_policy::PolicySet;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
@@ -87,7 +89,7 @@ impl Scope {
     }
 
     /// Returns whether the secret at this path is within the scope.
-    pub(super) fn contains(&self, secret: &str) -> bool {
+    fn contains(&self, secret: &str) -> bool {
         match self {
             Self::Secret(path) => path.as_str() == secret,
             Self::Folder(path) => secret
@@ -95,6 +97,17 @@ impl Scope {
                 .is_some_and(|rest| rest.starts_with('/')),
         }
     }
+}
+
+/// Returns paths within `scopes` against which to evaluate `policies`: one for each scope, and those that they name.
+pub(super) fn sample_paths(scopes: &[Scope], policies: &PolicySet) -> BTreeSet<String> {
+    let named_paths = policies.names().filter_map(|name| match name.kind {
+        "Secret" => Some(name.id),
+        "Folder" => Some(format!("{}/any", name.id)),
+        _ => None,
+    });
+    let inner_paths = named_paths.filter(|path| scopes.iter().any(|scope| scope.contains(path)));
+    inner_paths.chain(scopes.iter().map(Scope::sample_path)).collect()
 }
 
 /// Writes the resource part of a Cedar policy's scope.
