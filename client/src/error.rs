@@ -199,6 +199,12 @@ impl Error {
         Self(Box::new(report), Cause::Other)
     }
 
+    /// Returns whether the nodes run a build that does not know the request. The earliest builds call it malformed.
+    #[must_use]
+    pub fn is_unknown_request(&self) -> bool {
+        matches!(self.code, Code::UnknownVersion | Code::Malformed)
+    }
+
     /// Returns whether a read has failed because so many nodes lack their fragments that the version cannot be repaired.
     #[must_use]
     pub fn are_fragments_lost(&self) -> bool {

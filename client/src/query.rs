@@ -178,7 +178,7 @@ impl Client {
         let reply = match self.inner().ask_quorum("show the operators", build_request).await {
             Ok(reply) => reply,
             // Nodes of earlier builds know only the operators of the genesis roster.
-            Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => v1::OperatorsReply::default(),
+            Err(error) if error.is_unknown_request() => v1::OperatorsReply::default(),
             Err(error) => return Err(error),
         };
         let operators = Operators::follow(genesis, &reply.changes, &AwsLc).map_err(|error| {

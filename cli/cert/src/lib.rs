@@ -125,7 +125,7 @@ impl CaSettings {
 /// Returns the certificates of all registered principals. A cluster that is too old for a CA has none.
 pub async fn recorded_certificates(client: &Client) -> Result<Vec<v1::CertificateRecord>, Error> {
     match client.certificates(false).await {
-        Err(error) if error.code == Code::UnknownVersion => Ok(Vec::new()),
+        Err(error) if error.is_unknown_request() => Ok(Vec::new()),
         result => result,
     }
 }

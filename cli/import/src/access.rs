@@ -189,7 +189,7 @@ fn with_signature_advice(error: Error) -> Error {
 async fn warn_about_audiences(old: &Client) -> Result<(), Error> {
     let audiences = match old.authorities().await {
         // Nodes of an earlier build issue no tokens.
-        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => return Ok(()),
+        Err(error) if error.is_unknown_request() => return Ok(()),
         result => result?.audiences.unwrap_or_default().audiences,
     };
     for audience in audiences.into_iter().filter_map(|stored| stored.audience) {
@@ -206,7 +206,7 @@ async fn warn_about_audiences(old: &Client) -> Result<(), Error> {
 async fn warn_about_ca(old: &Client) -> Result<(), Error> {
     let authority = match old.ca().await {
         // Nodes of an earlier build issue no certificates.
-        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => return Ok(()),
+        Err(error) if error.is_unknown_request() => return Ok(()),
         result => result?.authority.unwrap_or_default(),
     };
     if let Some(key) = authority.signing_key() {

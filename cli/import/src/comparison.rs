@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use symbolon_cli_common::failure::Error;
 use symbolon_client::Client;
-use symbolon_wire::Code;
 
 use crate::differences::Differences;
 use crate::last_import::LastImport;
@@ -72,7 +71,7 @@ impl Comparison<'_> {
 /// Returns those of `ids` that a cluster has revoked, or `None` if its nodes run a build that cannot tell.
 pub(super) async fn revoked(client: &Client, ids: Vec<Bytes>) -> Result<Option<BTreeSet<Bytes>>, Error> {
     match client.revoked(&ids).await {
-        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => Ok(None),
+        Err(error) if error.is_unknown_request() => Ok(None),
         result => result.map(Some),
     }
 }

@@ -4,8 +4,8 @@
 use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, v1};
 use symbolon_recovery::revocation::Revocation;
+use symbolon_wire::Message as _;
 use symbolon_wire::v1::command_body::Payload;
-use symbolon_wire::{Code, Message as _};
 
 use crate::comparison::{Comparison, revoked};
 use crate::last_import::Changed;
@@ -14,7 +14,7 @@ use crate::last_import::Changed;
 pub(super) async fn issuers_of(client: &Client) -> Result<Vec<(v1::SetIssuer, u64)>, Error> {
     let issuers = match client.issuers().await {
         // Builds without logins do not know this request.
-        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => Vec::new(),
+        Err(error) if error.is_unknown_request() => Vec::new(),
         result => result?.issuers,
     };
     let with_revision = |issuer: v1::Issuer| {

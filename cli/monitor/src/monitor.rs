@@ -428,7 +428,7 @@ impl Monitor {
 /// Treats the error with which nodes of an earlier build reject a request for a newer feature as an empty answer.
 fn empty_if_unsupported<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
     match result {
-        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => Ok(T::default()),
+        Err(error) if error.is_unknown_request() => Ok(T::default()),
         result => result,
     }
 }
