@@ -296,3 +296,58 @@ async fn an_agent_keeps_no_new_group_whose_policies_are_rejected() {
     new.expect_output(8, &format!("{{ {answer}; }} | {import}"), "is suspended");
     assert!(!new.can_read(&old.path("joiner"), "prod/key"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_of_the_other_cluster_s_disks_takes_nothing_back_here() {
+    let (mut old, new) = old_and_new().await;
+    old.add_bots(&["bot"]);
+    old.put("prod/key", b"value");
+    old.wait_for_replication();
+    for node in 1..=3 {
+        old.copy_disk(node).await;
+    }
+    old.ok(&["agent", "change", "bot", "--leave", "bots"]);
+    new.expect_exit(0, IMPORT);
+    (1..=3).for_each(|node| old.put_old_disk_back(node));
+    old.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    for _ in 0..2 {
+        new.expect_exit(8, IMPORT);
+        assert!(!new.can_read(&old.path("bot"), "prod/key"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_completes_settings_and_brings_back_no_value_person_or_host() {
+    let (old, new) = old_and_new().await;
+    new.expect_exit(0, IMPORT);
+    old.add_patient();
+    for path in ["prod/leaked", "prod/leaked", "prod/interrupted"] {
+        old.put(path, b"value");
+    }
+    new.put("prod/interrupted", b"value");
+    old.expect_exit(
+        0,
+        "symbolon metadata set prod/interrupted hosts=a.example,b.example --max-versions 3; \
+         symbolon delete data/clinic/people/$(basename $(symbolon list data/clinic/people --field name)) --all",
+    );
+    new.expect_output(0, IMPORT, "becomes version 1");
+    new.expect_output(0, IMPORT, "already up to date");
+    let hide = format!("symbolon data hide clinic {:?} 2>/dev/null", old.path("patients.csv"));
+    assert_eq!(new.expect_exit(0, &hide), "id,name\n");
+
+    new.expect_exit(0, "symbolon destroy prod/leaked --all --yes");
+    old.put("prod/leaked", b"value");
+    new.expect_exit(8, IMPORT);
+    new.expect_exit(7, "symbolon get prod/leaked --reveal");
+    old.put("prod/leaked", b"replacement");
+    new.expect_exit(0, IMPORT);
+
+    let forbid = r#"forbid(principal, action == Action::"read", resource == Secret::"prod/leaked");"#;
+    fs::write(old.path("policies/hidden.cedar"), forbid).unwrap();
+    old.expect_exit(
+        0,
+        "symbolon policy apply policies; symbolon metadata set prod/interrupted hosts=a.example",
+    );
+    new.expect_exit(4, IMPORT);
+    assert!(!new.ok(&["metadata", "get", "prod/interrupted"]).contains("b.example"));
+}

@@ -26,6 +26,8 @@ pub struct ImportItem {
     pub expires_ms: u64,
     /// The metadata to set, if any.
     pub metadata: Option<MetadataChange>,
+    /// Whether even an existing secret gets the settings in `metadata`.
+    pub replaces_settings: bool,
     /// The version that must still be the latest when the value is written, if the caller depends on it.
     pub expected_version: Option<u64>,
 }
@@ -39,6 +41,7 @@ impl ImportItem {
             content_type: None,
             expires_ms: 0,
             metadata: None,
+            replaces_settings: false,
             expected_version: None,
         }
     }
@@ -72,6 +75,11 @@ pub enum Change {
 }
 
 impl Change {
+    /// Returns whether a new version is written.
+    pub fn writes_value(&self) -> bool {
+        matches!(self, Self::New | Self::Changed { .. })
+    }
+
     /// Returns the label, such as `new` or `changed`, that tells the user how a secret differs from its stored version.
     pub fn label(&self) -> &'static str {
         match self {
@@ -216,7 +224,7 @@ async fn write_metadata<'a>(client: &Client, item: &'a ImportItem, change: &Chan
         set: metadata.set.clone(),
         ..MetadataChange::default()
     };
-    let metadata = if *change == Change::New {
+    let metadata = if *change == Change::New || item.replaces_settings {
         metadata
     } else {
         &entries_only

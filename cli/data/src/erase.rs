@@ -166,6 +166,17 @@ pub fn is_erased(key: &v1::MetadataReply) -> bool {
     first.is_none_or(|version| version.destroyed)
 }
 
+/// Returns whether a person's key is deleted. That hides the person like an erasure, but it can be undone.
+pub fn is_hidden(key: &v1::MetadataReply) -> bool {
+    key.versions.first().is_some_and(|version| version.deleted)
+}
+
+/// Deletes the person's key at `key_path`. It creates the key first, so that no program can.
+pub async fn hide_key(client: &Client, key_path: &str) -> Result<(), Error> {
+    create_key(client, key_path).await?;
+    client.delete(key_path, &[]).await.map(drop)
+}
+
 /// Destroys the person's key at `key_path` and their stored values, also for the other spellings of their id. It can be
 /// repeated if it is interrupted.
 pub async fn erase_key(client: &Client, key_path: &str) -> Result<(), Error> {

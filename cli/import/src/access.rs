@@ -14,7 +14,7 @@ use symbolon_wire::Code;
 use crate::comparison::{Comparison, revoked};
 use crate::differences::Differences;
 use crate::last_import::LastImport;
-use crate::{agents, issuers, policies};
+use crate::{agents, authorities, issuers, policies};
 
 /// The policies, OIDC issuers and agents to import: those that the source cluster has and the destination cluster
 /// lacks.
@@ -29,8 +29,7 @@ impl AccessImport {
     /// Returns the policies, issuers and agents to write, and all other differences.
     pub(super) async fn compare(comparison: Comparison<'_>) -> Result<(Self, Differences), Error> {
         if comparison.may_add {
-            warn_about_audiences(comparison.old).await?;
-            warn_about_ca(comparison.old).await?;
+            authorities::warn_of_differences(comparison.old, comparison.new).await?;
         }
         let (access, differences) = Self::compare_once(comparison.clone()).await?;
         if !differences.has_outdated_permissions {
@@ -183,44 +182,6 @@ fn with_signature_advice(error: Error) -> Error {
         ),
         _ => error,
     }
-}
-
-/// Names the token audiences of the source cluster. They are not migrated, because no signing key can leave a cluster.
-async fn warn_about_audiences(old: &Client) -> Result<(), Error> {
-    let audiences = match old.authorities().await {
-        // Nodes of an earlier build issue no tokens.
-        Err(error) if error.is_unknown_request() => return Ok(()),
-        result => result?.audiences.unwrap_or_default().audiences,
-    };
-    for audience in audiences.into_iter().filter_map(|stored| stored.audience) {
-        say(&format!(
-            "warning: the token audience {} is not migrated; after symbolon token setup, add it again ({})",
-            audience.name,
-            audience.describe()
-        ));
-    }
-    Ok(())
-}
-
-/// Names the CA of the source cluster, which is not migrated for the same reason.
-async fn warn_about_ca(old: &Client) -> Result<(), Error> {
-    let authority = match old.ca().await {
-        // Nodes of an earlier build issue no certificates.
-        Err(error) if error.is_unknown_request() => return Ok(()),
-        result => result?.authority.unwrap_or_default(),
-    };
-    if let Some(key) = authority.signing_key() {
-        let chain = if key.chain.is_empty() {
-            ""
-        } else {
-            ", and get a new chain: symbolon ca csr"
-        };
-        say(&format!(
-            "warning: the CA is not migrated; unless this cluster has one, run symbolon ca setup {} --for {}s{chain}",
-            authority.trust_domain, authority.lifetime_s
-        ));
-    }
-    Ok(())
 }
 
 /// Returns whether `new` has an agent or issuer from `old`. It is false if this user may not see them.

@@ -8,7 +8,7 @@ use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, MetadataChange, Opened, v1};
-use symbolon_data::erase::{is_erased, values_folder_of_key};
+use symbolon_data::erase::{is_erased, is_hidden, values_folder_of_key};
 use symbolon_recovery::revocation::Revocation;
 use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::Code;
@@ -20,11 +20,13 @@ use crate::differences::Differences;
 use crate::metadata::{self, renumber_leak_marks};
 use crate::origin::{self, Origin};
 use crate::source_cluster::{Source, SourceSecret};
-use crate::versions::{carry_revocations, describe_harm, is_copy_of, is_superseded};
+use crate::versions::{carry_revocations, describe_harm, is_copy_of, is_superseded, revoked_copy_of};
 
 /// What is known about a secret that may have to be written.
 struct Candidate {
     origin: Origin,
+    source_path: Path,
+    source_settings: v1::SecretSettings,
     /// The version in the other cluster.
     source_version: u64,
     stored: Option<v1::MetadataReply>,
@@ -32,23 +34,15 @@ struct Candidate {
     is_latest_revoked: bool,
 }
 
-/// The secrets to import.
-#[derive(Default)]
-pub(super) struct Writes {
-    pub(super) items: Vec<ImportItem>,
-    /// What writing each item changes.
-    pub(super) changes: Vec<Change>,
-    /// The secrets that have no readable value between this import's revocations and its writes.
-    pub(super) replacements: Vec<Path>,
-}
-
-/// Returns the secrets to import, and adds everything else to `differences`. `client` is `None` if this
-/// cluster has no policies yet, so that it can neither have nor show a secret.
+/// Returns the secrets to import from `old`, each with what that changes, and adds everything else to `differences`. `client`
+/// is `None` if this cluster has no policies yet, so that it can neither have nor show a secret. If values are held
+/// back, only the metadata that restricts them is imported.
 pub(super) async fn compare(
-    client: Option<&Client>,
+    (old, client): (&Client, Option<&Client>),
     source: Source,
+    is_held_back: bool,
     differences: &mut Differences,
-) -> Result<Writes, Error> {
+) -> Result<Vec<(ImportItem, Change)>, Error> {
     let Source {
         cluster,
         restored_ms,
@@ -62,6 +56,7 @@ pub(super) async fn compare(
     let mut selection = Selection {
         cluster,
         restored_ms,
+        is_held_back,
         ..Selection::default()
     };
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
@@ -97,11 +92,11 @@ pub(super) async fn compare(
         Some(client) => while_waiting("comparing", bulk_write::compare(client, &items)).await?,
         None => vec![Change::New; items.len()],
     };
-    let mut writes = Writes {
-        changes: vec![Change::Metadata; metadata_items.len()],
-        items: metadata_items,
-        ..Writes::default()
-    };
+    let mut writes: Vec<_> = metadata_items
+        .into_iter()
+        .map(|item| (item, Change::Metadata))
+        .collect();
+    let mut renumbered_count = 0;
     // The keys come first among the secrets of a rule set.
     for ((mut item, mut change), candidate) in items.into_iter().zip(changes).zip(candidates) {
         skipped_rule_sets.extend(report_own_rule_set((&item, &change), &candidate, differences));
@@ -111,12 +106,28 @@ pub(super) async fn compare(
         {
             continue;
         }
-        writes
-            .replacements
-            .extend(candidate.is_latest_revoked.then(|| item.path.clone()));
-        decide_write((&mut item, &mut change), candidate, differences);
-        writes.items.push(item);
-        writes.changes.push(change);
+        if let Some(stored) = candidate.stored.as_ref().filter(|_| change.writes_value())
+            && let Some(version) =
+                revoked_copy_of(&item.value, (old, &candidate.source_path), stored, &candidate.origin).await?
+        {
+            differences.conflict(format!(
+                "{} is skipped, because the other cluster has stored the value again that was deleted or destroyed here as \
+                 version {version}; replace it there, or if it is still good, store it here",
+                item.path
+            ));
+            continue;
+        }
+        let is_renumbered = candidate.stored.is_none() && candidate.source_version != 1;
+        if decide_write((&mut item, &mut change), candidate, differences) && !is_held_back {
+            renumbered_count += usize::from(is_renumbered);
+            writes.push((item, change));
+        }
+    }
+    if renumbered_count > 0 {
+        say(&format!(
+            "note: the latest version of {} becomes version 1 here, so change any program that names a version",
+            format_count(renumbered_count, "secret", "secrets")
+        ));
     }
     Ok(writes)
 }
@@ -127,6 +138,9 @@ fn report_hidden(secret: &SourceSecret, differences: &mut Differences) {
     // An erasure can be repeated, and without it the imported rule set would show this person.
     match values_folder_of_key(path).is_some() && is_erased(&secret.metadata) {
         true => differences.revocations.push(Revocation::erase(path)),
+        false if values_folder_of_key(path).is_some() && is_hidden(&secret.metadata) => {
+            differences.revocations.push(Revocation::hide(path))
+        }
         false => differences.conflict(format!(
             "{path} is skipped, because you may not see it in this cluster; once the policies allow that, import again"
         )),
@@ -156,6 +170,8 @@ struct Selection {
     cluster: String,
     /// See [`Source::restored_ms`].
     restored_ms: Option<u64>,
+    /// Whether no value may be written.
+    is_held_back: bool,
     /// The folders of the rule sets whose keys are not imported. Their other secrets are of no use without those.
     skipped_rule_sets: Vec<String>,
     items: Vec<ImportItem>,
@@ -187,16 +203,31 @@ impl Selection {
         if stored.as_ref().is_some_and(is_own_copy) || self.erased_folders.contains(secret.target.split().0) {
             return;
         }
+        if self.is_held_back && is_latest_revoked {
+            differences.note(format!(
+                "{path} will have no readable value here until an import succeeds, because the imported one was revoked"
+            ));
+        }
+        let source_settings = secret.metadata.settings.unwrap_or_default();
         let versions = (&secret.metadata, stored.as_ref());
         let merged = metadata::merge(&secret.target, versions, (&mut origin, self.restored_ms), differences);
         let mut metadata = merged.change;
+        let restricts = !origin.source_versions.is_empty()
+            && stored
+                .as_ref()
+                .is_some_and(|stored| metadata::restricts(&metadata, stored));
         if let Some(stored) = &stored
-            && (is_superseded((path, latest), stored, (&origin, self.restored_ms), differences) || merged.has_conflict)
+            && (is_superseded((path, latest), stored, (&origin, self.restored_ms), differences)
+                || merged.has_conflict
+                || self.is_held_back && restricts)
         {
             if merged.has_conflict {
                 differences.note(format!("{path} gets no new value while its metadata is in conflict"));
             }
-            if metadata::prepare_without_value((&secret.target, stored), &mut metadata, &origin, differences) {
+            metadata::compare_settings(&secret.target, source_settings, stored, differences);
+            if (restricts || !self.is_held_back)
+                && metadata::prepare_without_value((&secret.target, stored), &mut metadata, &origin, differences)
+            {
                 self.metadata_items
                     .push(import_item(secret, latest, Some(stored), metadata));
             }
@@ -205,6 +236,8 @@ impl Selection {
         self.items.push(import_item(secret, latest, stored.as_ref(), metadata));
         self.candidates.push(Candidate {
             origin,
+            source_path: secret.path.clone(),
+            source_settings,
             source_version: latest.version,
             stored,
             is_latest_revoked,
@@ -249,7 +282,7 @@ impl Selection {
         self.skipped_rule_sets.extend(folder);
     }
 
-    /// Returns whether `secret` is the key of a person whom either cluster has erased.
+    /// Returns whether `secret` is the key of a person whom either cluster has erased, or whom the other one hides.
     fn carry_erasure(
         &mut self,
         secret: &SourceSecret,
@@ -261,6 +294,12 @@ impl Selection {
             return false;
         };
         match (is_erased(&secret.metadata), stored.is_some_and(is_erased)) {
+            // Without a deleted key, this cluster would create one, and show the person.
+            (false, false) if is_hidden(&secret.metadata) => {
+                differences
+                    .revocations
+                    .extend((!stored.is_some_and(is_hidden)).then(|| Revocation::hide(path)));
+            }
             (false, false) => return false,
             (false, true) => {
                 differences.note(format!(
@@ -297,8 +336,13 @@ fn report_own_rule_set(
     Some(format!("data/{name}/"))
 }
 
-/// Corrects `change`, which so far compares only the latest values, and completes the metadata of `item`.
-fn decide_write((item, change): (&mut ImportItem, &mut Change), candidate: Candidate, differences: &mut Differences) {
+/// Corrects `change`, which so far compares only the latest values, and completes the metadata of `item`. Returns false
+/// if the secret is skipped.
+fn decide_write(
+    (item, change): (&mut ImportItem, &mut Change),
+    candidate: Candidate,
+    differences: &mut Differences,
+) -> bool {
     // The stored version has the right value, but it is about to be deleted or destroyed.
     if candidate.is_latest_revoked && matches!(change, Change::None | Change::Metadata) {
         *change = Change::Changed {
@@ -306,7 +350,17 @@ fn decide_write((item, change): (&mut ImportItem, &mut Change), candidate: Candi
             content_type: item.content_type.clone().unwrap_or_default(),
         };
     }
-    let writes_value = matches!(change, Change::New | Change::Changed { .. });
+    let writes_value = change.writes_value();
+    match (&candidate.stored, &mut item.metadata) {
+        // An interrupted import has written only the value.
+        (Some(stored), Some(metadata)) if !writes_value && stored.latest == 1 && stored.metadata_version == 0 => {
+            let settings = candidate.source_settings;
+            (metadata.max_versions, metadata.cas_required) = (Some(settings.max_versions), Some(settings.cas_required));
+            item.replaces_settings = true;
+        }
+        (Some(stored), _) => metadata::compare_settings(&item.path, candidate.source_settings, stored, differences),
+        (None, _) => {}
+    }
     if let Some(stored) = candidate.stored.as_ref().filter(|_| writes_value)
         && let Some(conflict) = describe_harm(&item.path, stored, &candidate.origin, candidate.source_version)
     {
@@ -325,13 +379,11 @@ fn decide_write((item, change): (&mut ImportItem, &mut Change), candidate: Candi
         }
         let prepare =
             |metadata| metadata::prepare_without_value((&item.path, stored), metadata, &candidate.origin, differences);
-        *change = match was_imported && item.metadata.as_mut().is_some_and(prepare) {
-            true => Change::Metadata,
-            false => Change::None,
-        };
-        return;
+        *change = Change::Metadata;
+        return was_imported && item.metadata.as_mut().is_some_and(prepare);
     }
     record_origin((item, change), candidate, differences);
+    true
 }
 
 /// Returns the metadata that each of `secrets` has in this cluster, if it exists here.
@@ -359,6 +411,7 @@ fn import_item(
         content_type: Some(latest.content_type.clone()),
         expires_ms: version.map_or(0, |version| version.expires_ms),
         metadata: Some(metadata),
+        replaces_settings: false,
         // The recorded origin names the next version, so nobody else may write that one.
         expected_version: Some(stored.map_or(0, |stored| stored.latest)),
     }

@@ -3,16 +3,14 @@
 //! only what the two clusters' histories prove, and reports the rest as conflicts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
-use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use symbolon_cli_common::failure::{Error, file};
-use symbolon_cli_common::output::say;
+use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::Client;
 use symbolon_crypto::enc::sha256;
-use symbolon_settings::files::{Readers, replace_file};
+
+use crate::record_file::RecordFile;
 
 /// In which cluster a value has changed since the last import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,7 +73,7 @@ struct Record {
 /// The values that were the same in both clusters after the last import.
 #[derive(Clone, Default)]
 pub(super) struct LastImport {
-    path: PathBuf,
+    file: RecordFile,
     record: Record,
     /// The values that an import which did not finish may have written.
     unfinished: BTreeMap<String, String>,
@@ -92,18 +90,12 @@ fn hash(value: &[u8]) -> String {
 impl LastImport {
     /// Reads the record of the imports from `old` into `new`, which is empty before the first one.
     pub(super) fn read(old: &Client, new: &Client, settings: &Settings) -> Result<Self, Error> {
-        let name = format!("{}-from-{}.json", new.roster().cluster, old.roster().cluster);
-        let path = settings.user_file.with_file_name("imports").join(name);
-        let record = match std::fs::read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Record::default()),
-            result => result.and_then(|text| Ok(serde_json::from_slice(&text)?)),
-        };
-        let advice = "delete it; without it, more differences count as conflicts";
-        let mut record = record.map_err(|error| file(&path, &error).next(advice))?;
+        let file = RecordFile::of(old, new, settings, "json");
+        let mut record: Record = file.read()?;
         Ok(Self {
             unfinished: std::mem::take(&mut record.planned),
             record,
-            path,
+            file,
             ..Self::default()
         })
     }
@@ -207,15 +199,9 @@ impl LastImport {
         self.record.planned.retain(|subject, _| !subject.starts_with(prefix));
     }
 
-    /// Stores the record with its plan. Call this before writing. A failure loses nothing, so it is only a warning.
+    /// Stores the record with its plan. Call this before writing.
     pub(super) fn save(&self) {
-        let text = serde_json::to_vec_pretty(&self.record).map_err(|error| file(&self.path, &error.into()));
-        if let Err(error) = text.and_then(|text| replace_file(&self.path, &text, Readers::Owner)) {
-            say(&format!(
-                "warning: the next import may report conflicts, because this one cannot be recorded: {}",
-                error.message
-            ));
-        }
+        self.file.save(&self.record);
     }
 
     /// Stores that everything that was planned is written.

@@ -4,6 +4,7 @@
 
 mod access;
 mod agents;
+mod authorities;
 pub mod batch;
 mod cluster;
 mod comparison;
@@ -19,6 +20,8 @@ mod move_secrets;
 mod origin;
 mod other_files;
 mod policies;
+mod record_file;
+mod rollback;
 mod source;
 mod source_cluster;
 mod versions;
@@ -36,6 +39,7 @@ use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::timestamp_json;
 use symbolon_client::{Client, Code};
+use symbolon_monitor::nodes::Answer;
 use symbolon_monitor::restore::ClusterRestore;
 use symbolon_recovery::revocation::{self, Revocation};
 
@@ -43,6 +47,7 @@ use access::AccessImport;
 use comparison::Comparison;
 use differences::Differences;
 use last_import::LastImport;
+use rollback::SourcePosition;
 
 /// The arguments of `symbolon import`.
 #[derive(Debug, Args)]
@@ -120,6 +125,7 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
         }
         return plan.secrets_error.map_or(Ok(DONE), Err);
     }
+    plan.source_position.iter().for_each(SourcePosition::save);
     execute(plan, &client, import.yes).await.map(|()| DONE)
 }
 
@@ -135,28 +141,10 @@ struct Plan {
     secret_differences: Differences,
     /// Why the secrets could not be read or compared. That holds back no revocation, and new policies may remove the cause.
     secrets_error: Option<Error>,
+    source_position: Option<SourcePosition>,
 }
 
 impl Plan {
-    /// Adds the secrets to write, unless permissions are in conflict or some secret could not be read.
-    fn add_writes(&mut self, writes: Result<cluster::Writes, Error>, read_error: Option<Error>) -> Result<(), Error> {
-        let read_result = read_error.map_or(Ok(()), Err);
-        let writes = match writes {
-            Ok(writes) => writes,
-            Err(error) => return first_error(Err(error), read_result),
-        };
-        if read_result.is_ok() && !self.access_differences.has_outdated_permissions {
-            (self.items, self.changes) = (writes.items, writes.changes);
-            return Ok(());
-        }
-        for path in writes.replacements {
-            self.secret_differences.note(format!(
-                "{path} will have no readable value here until an import succeeds, because the imported one was revoked"
-            ));
-        }
-        read_result
-    }
-
     fn show(&self, settings: &Settings) -> Result<(), Error> {
         let differences = [&self.access_differences, &self.secret_differences];
         let mut tables = vec![
@@ -207,7 +195,10 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
                 "import the folder with --secrets-only, and apply policies for its new paths: symbolon policy apply",
             ));
     }
-    let restored_ms = require_finished_restore(&old).await?;
+    let statuses = while_waiting("querying every node", old.status()).await;
+    let restored_ms = require_finished_restore(&statuses)?;
+    let mut position = SourcePosition::check((&old, client), &statuses, old_settings).await?;
+    let restored_ms = restored_ms.max(position.rolled_back_ms());
     visibility::warn_of_hidden_secrets(&old, folder).await?;
     let mut plan = Plan::default();
     let mut is_first = false;
@@ -249,11 +240,17 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
         if let Some(client) = readable_client {
             missing_originals::report(client, folder, &source, differences).await?;
         }
-        cluster::compare(readable_client, source, differences).await
+        let is_held_back = read_error.is_some() || plan.access_differences.has_outdated_permissions;
+        let writes = cluster::compare((&old, readable_client), source, is_held_back, differences).await?;
+        (plan.items, plan.changes) = writes.into_iter().unzip();
+        Ok(())
     };
-    let writes = compare_secrets.await;
-    match plan.add_writes(writes, read_error) {
-        Err(error) if is_first || plan.access.is_none() && plan.secret_differences.revocations.is_empty() => {
+    let compared = compare_secrets.await;
+    position.advance(&old).await;
+    plan.source_position = Some(position);
+    let has_restrictions = !plan.secret_differences.revocations.is_empty() || !plan.items.is_empty();
+    match first_error(compared, read_error.map_or(Ok(()), Err)) {
+        Err(error) if is_first || plan.access.is_none() && !has_restrictions => {
             return Err(error);
         }
         result => plan.secrets_error = result.err(),
@@ -263,9 +260,8 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
 
 /// Fails if the cluster to import from was restored, and operators have not repeated its lost revocations yet.
 /// Otherwise, returns the time of its restore, if there was one.
-async fn require_finished_restore(old: &Client) -> Result<Option<u64>, Error> {
-    let statuses = while_waiting("querying every node", old.status()).await;
-    let restore = match ClusterRestore::of(&statuses) {
+fn require_finished_restore(statuses: &[Answer]) -> Result<Option<u64>, Error> {
+    let restore = match ClusterRestore::of(statuses) {
         Some(restore) if !restore.is_confirmed => restore,
         restore => return Ok(restore.map(|restore| restore.time_ms)),
     };
@@ -289,7 +285,7 @@ async fn execute(plan: Plan, client: &Client, is_confirmed: bool) -> Result<(), 
     let require_no_conflicts = || match &plan.secrets_error {
         Some(error) => Err(error
             .clone()
-            .because("no secret was written; if this import has changed the policies, run it again")),
+            .because("no value was written; if this import has changed the policies, run it again")),
         None => differences.into_iter().try_for_each(Differences::require_no_conflicts),
     };
 
@@ -331,7 +327,7 @@ async fn execute(plan: Plan, client: &Client, is_confirmed: bool) -> Result<(), 
     };
     // No failure may keep a secret from being revoked, and no such revocation keeps other secrets from being imported.
     let secret_revocations = plan.secret_differences.revocations.iter().cloned();
-    let (erasures, others): (Vec<_>, Vec<_>) = secret_revocations.partition(Revocation::is_erasure);
+    let (erasures, others): (Vec<_>, Vec<_>) = secret_revocations.partition(Revocation::hides_person);
     let erasure_result = revocation::apply_all(client, &erasures).await;
     // With a rule set, an agent would get the records of a person whose erasure is missing.
     let is_safe = |(item, _): &(ImportItem, Change)| erasure_result.is_ok() || !item.path.as_str().starts_with("data/");

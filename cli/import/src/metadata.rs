@@ -73,7 +73,6 @@ pub(super) fn merge(
             has_conflict: false,
         };
     };
-    compare_settings(path, source, stored, differences);
     // Each cluster's gateway derives these entries from the value, and notices if they are outdated.
     if is_rotation_record(path.as_str()) {
         return Merged::default();
@@ -168,6 +167,24 @@ fn find_imported<'a>(ours: &Entries<'a>, theirs: &Entries<'a>, imported_hash: &s
     candidates.find(|entries| hash(entries) == imported_hash)
 }
 
+fn hosts_in(text: &str) -> BTreeSet<String> {
+    let hosts = text.split([',', ' ']).filter(|host| !host.is_empty());
+    hosts.map(str::to_ascii_lowercase).collect()
+}
+
+/// Returns whether `change` takes a host from `stored`, gives it a rule set, or marks a leak.
+pub(super) fn restricts(change: &MetadataChange, stored: &v1::MetadataReply) -> bool {
+    let ours = comparable_entries(stored);
+    change
+        .set
+        .iter()
+        .any(|(key, text)| match (key.as_str(), ours.get(key.as_str())) {
+            (HOSTS_KEY, Some(own)) => !hosts_in(own).is_subset(&hosts_in(text)),
+            (RULE_SET_KEY, None) | (LEAKED_KEY | LEAKED_BEFORE_KEY, _) => true,
+            _ => false,
+        })
+}
+
 /// Completes `change` for a secret that keeps its value in this cluster, because metadata may restrict how that value is
 /// used. Returns whether it must be written.
 pub(super) fn prepare_without_value(
@@ -180,10 +197,6 @@ pub(super) fn prepare_without_value(
         return false;
     }
     renumber_leak_marks(change, origin, stored);
-    let hosts_in = |text: &str| -> BTreeSet<String> {
-        let hosts = text.split([',', ' ']).filter(|host| !host.is_empty());
-        hosts.map(str::to_ascii_lowercase).collect()
-    };
     let ours = comparable_entries(stored);
     let own_hosts = hosts_in(ours.get(HOSTS_KEY).unwrap_or(&""));
     let hosts = hosts_in(change.set.get(HOSTS_KEY).map_or("", String::as_str));
@@ -233,14 +246,14 @@ pub(super) fn is_applied(change: &MetadataChange, stored: &v1::MetadataReply) ->
     change.set.iter().all(is_stored)
 }
 
-/// Names the settings that differ, which an import does not overwrite. An interrupted import leaves such differences too.
-fn compare_settings(
+/// Names the settings that differ, which an import does not overwrite.
+pub(super) fn compare_settings(
     path: &Path,
-    source: &v1::MetadataReply,
+    theirs: v1::SecretSettings,
     stored: &v1::MetadataReply,
     differences: &mut Differences,
 ) {
-    let (theirs, ours) = (source.settings.unwrap_or_default(), stored.settings.unwrap_or_default());
+    let ours = stored.settings.unwrap_or_default();
     let keeps_more = theirs.max_versions != 0 && (ours.max_versions == 0 || ours.max_versions > theirs.max_versions);
     let text = format!(
         "{path} has other settings than in the other cluster (max versions {}, CAS required {}): symbolon metadata set",

@@ -11,10 +11,12 @@ use symbolon_data::erase::values_folder_of_key;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
-const READ_PURPOSE: &str = "import into another cluster";
+pub(super) const READ_PURPOSE: &str = "import into another cluster";
 
 /// A secret of the other cluster.
 pub(super) struct SourceSecret {
+    /// Its path in the other cluster.
+    pub(super) path: Path,
     /// Its path in this cluster.
     pub(super) target: Path,
     pub(super) metadata: v1::MetadataReply,
@@ -71,6 +73,7 @@ pub(super) async fn read(
         };
         targets.insert(target.clone());
         secrets.extend(metadata.map(|metadata| SourceSecret {
+            path: path.clone(),
             target,
             metadata,
             latest: result.ok(),

@@ -1,7 +1,8 @@
 //! Compares the versions of one secret in two clusters: which imported ones must be revoked, and whether a new one may be
 //! imported on top of them.
 
-use symbolon_client::{Opened, v1};
+use symbolon_cli_common::failure::Error;
+use symbolon_client::{Client, Code, Opened, v1};
 use symbolon_data::erase::values_folder_of_key;
 use symbolon_recovery::revocation::{Revocation, describe_versions};
 use symbolon_wire::path::Path;
@@ -9,7 +10,7 @@ use symbolon_wire::path::Path;
 use crate::differences::Differences;
 use crate::metadata;
 use crate::origin::{self, CHECKED_KEY, Origin};
-use crate::source_cluster::SourceSecret;
+use crate::source_cluster::{READ_PURPOSE, SourceSecret};
 
 /// How far the dates of a copy and its original may be off, because each cluster has its own log time.
 const CLOCK_TOLERANCE_MS: u64 = 60_000;
@@ -217,6 +218,32 @@ fn superseded_copy<'a>(latest: &Opened, stored: &'a v1::MetadataReply, origin: &
         }
         None => Some(current),
     }
+}
+
+/// Returns an imported version of `stored` that had `value`, and that only this cluster has deleted or destroyed.
+pub(super) async fn revoked_copy_of(
+    value: &[u8],
+    (old, source_path): (&Client, &Path),
+    stored: &v1::MetadataReply,
+    origin: &Origin,
+) -> Result<Option<u64>, Error> {
+    for copy in stored.versions.iter().filter(|version| version.deleted) {
+        let Some(&original) = origin
+            .source_versions
+            .get(&copy.version)
+            .filter(|original| **original != 0)
+        else {
+            continue;
+        };
+        match old.get(source_path.as_str(), Some(original), READ_PURPOSE).await {
+            Ok(original) if original.value.expose() == value => return Ok(Some(copy.version)),
+            Err(error) if error.code != Code::NotFound && !error.are_fragments_lost() => {
+                return Err(error.because(format!("{source_path} cannot be compared")));
+            }
+            _ => {}
+        }
+    }
+    Ok(None)
 }
 
 /// Explains why no new version may be imported on top of `stored`, if that would lose data of either cluster.

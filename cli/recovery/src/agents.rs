@@ -8,7 +8,7 @@ use symbolon_cli_common::times::format_timestamp;
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use crate::lost_changes::LostChanges;
-use crate::plan::Plan;
+use crate::plan::{Plan, describe};
 use crate::revocation::{Revocation, active_suspensions, describe_suspension};
 
 /// What a series of changes has done to the agent that had a name when the series began.
@@ -21,6 +21,8 @@ struct History<'a> {
     change: AgentChange,
     /// The last registration of another agent under this name.
     registration: Option<&'a Change>,
+    /// What was done to that agent afterwards.
+    successor_changes: Vec<&'a Change>,
     /// Whether such another agent was removed, suspended or given new keys.
     is_successor_revoked: bool,
 }
@@ -29,8 +31,9 @@ fn histories(changes: &[Change]) -> BTreeMap<&str, History<'_>> {
     let mut histories: BTreeMap<&str, History<'_>> = BTreeMap::new();
     for change in changes.iter().filter(|change| is_about_agent(change)) {
         let history = histories.entry(&change.subject).or_default();
+        history.successor_changes.extend(history.registration.map(|_| change));
         match change.effect() {
-            Effect::AgentRegistered => history.registration = Some(change),
+            Effect::AgentRegistered => (history.registration, history.successor_changes) = (Some(change), Vec::new()),
             Effect::AgentChanged(AgentChange {
                 has_new_keys: false,
                 is_cut_off: false,
@@ -79,26 +82,8 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
     let unchanged = History::default();
     for (name, lost) in histories(&changes.lost) {
         let later = later_histories.get(name).unwrap_or(&unchanged);
-        let was_revoked =
-            lost.is_removed || lost.change.has_new_keys || lost.change.is_cut_off || !lost.suspensions.is_empty();
-        if later.registration.is_some() {
-            if was_revoked || lost.is_successor_revoked {
-                let advice = "an agent of this name was revoked, and the name was registered again since; check that it \
-                              has a new key";
-                plan.advise(name, advice);
-            }
-            continue;
-        }
-        match lost.registration {
-            Some(_) if lost.is_successor_revoked => plan.advise(
-                name,
-                "an agent of this name was registered, and then removed, suspended or rekeyed; register it again only \
-                 with a new key",
-            ),
-            Some(registration) => plan.report(registration, "repeat it if the agent is still needed"),
-            None => {}
-        }
-        if let Some(agent) = agents.get(name) {
+        advise_on_registration(name, (&lost, later), plan);
+        if let Some(agent) = agents.get(name).filter(|_| later.registration.is_none()) {
             plan_agent(agent, &lost, later, context, plan);
         }
     }
@@ -109,23 +94,58 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
         matches!(change.effect(), Effect::AgentChanged(_))
             && parts.any(|part| part.starts_with("owner ") || part.starts_with("purpose "))
     };
-    for change in changes.lost.iter().filter(changes_description) {
+    let still_exists = |change: &&Change| agents.contains_key(change.subject.as_str());
+    for change in changes.lost.iter().filter(changes_description).filter(still_exists) {
         plan.report(change, "policies may depend on it, so repeat it: symbolon agent change");
     }
 
     // Joining is not logged, so the key of an invitation that was used may work again.
     let is_reopened = |agent: &&&v1::Principal| {
         let later = later_histories.get(agent.name.as_str());
-        agent.invited_until_ms > context.now_ms
+        agent.invited_until_ms != 0
             && later
                 .and_then(|later| later.registration)
                 .is_none_or(|registration| changes.lost.iter().any(|lost| lost.is_same_request(registration)))
     };
     for agent in agents.values().filter(is_reopened) {
-        let advice = "its invitation is open, even if it was used since the backup; if so, remove the agent, and invite \
-                      it again";
+        let state = match agent.invited_until_ms > context.now_ms {
+            true => "its invitation is open, even if it was used since the backup",
+            false => "its invitation has expired, so it has no access if it joined after the backup",
+        };
+        let advice = format!("{state}; if so, remove the agent, and invite it again");
         plan.advise(&agent.name, advice);
     }
+}
+
+/// Says what became of an agent whose registration is lost, or whose name was registered again since.
+fn advise_on_registration(name: &str, (lost, later): (&History<'_>, &History<'_>), plan: &mut Plan) {
+    let was_revoked =
+        lost.is_removed || lost.change.has_new_keys || lost.change.is_cut_off || !lost.suspensions.is_empty();
+    if later.registration.is_some() && (was_revoked || lost.is_successor_revoked) {
+        let advice =
+            "an agent of this name was revoked, and the name was registered again since; check that it has a new key";
+        plan.advise(name, advice);
+    }
+    let Some(registration) = lost.registration else { return };
+    let is_removed = lost
+        .successor_changes
+        .last()
+        .is_some_and(|last| last.effect() == Effect::AgentRemoved);
+    let changes: Vec<String> = lost.successor_changes.iter().copied().map(describe).collect();
+    let changes = changes.join(", then ");
+    let key_advice = if lost.is_successor_revoked {
+        ", only with a new key"
+    } else {
+        ""
+    };
+    let advice = match later.registration {
+        Some(_) if is_removed || changes.is_empty() => return,
+        Some(_) => format!("the name was registered again since, so check that against what followed: {changes}"),
+        None if is_removed => "it was removed afterwards, so never register its key again".to_owned(),
+        None if changes.is_empty() => format!("repeat it if the agent is still needed{key_advice}"),
+        None => format!("repeat it if the agent is still needed{key_advice}, together with what followed: {changes}"),
+    };
+    plan.report(registration, &advice);
 }
 
 fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, context: Context, plan: &mut Plan) {
@@ -222,8 +242,20 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
             plan.advise(name, advice);
         }
     }
-    if lost.change.is_resumed && lost.suspensions.is_empty() && agent.suspended && !needs_full_suspension {
-        plan.advise(name, format!("it had been resumed: symbolon agent resume {name}"));
+    let was_lifted = |active: &v1::Suspension| {
+        // Entries show the end of a suspension only to the second.
+        let active = v1::Suspension {
+            until_ms: active.until_ms / 1000 * 1000,
+            ..active.clone()
+        };
+        let mut wanted = lost.suspensions.iter().chain(&later.suspensions);
+        active.lasts(context.now_ms) && !wanted.any(|wanted| wanted.includes(&active))
+    };
+    if lost.change.is_resumed && !needs_full_suspension && active_suspensions(agent).iter().any(was_lifted) {
+        plan.advise(
+            name,
+            format!("a suspension that had been lifted is back; check it, {resumption}"),
+        );
     }
 
     let is_changed_since = later.change.groups.is_some() || later.change.has_unknown_groups;
@@ -234,7 +266,8 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
 fn describe_resumption(agent: &v1::Principal, (lost, later): (&History<'_>, &History<'_>), now_ms: u64) -> String {
     let name = &agent.name;
     let mut wanted = active_suspensions(agent);
-    wanted.retain(|suspension| !lost.change.is_resumed || later.suspensions.contains(suspension));
+    wanted.retain(|_| !lost.change.is_resumed);
+    wanted.extend(later.suspensions.iter().cloned());
     // The logs do not show whether an operator or an earlier run of this command has suspended it.
     let is_suspended_since = later.suspensions.contains(&v1::Suspension::default());
     wanted.retain(|suspension| *suspension != v1::Suspension::default() || !is_suspended_since);

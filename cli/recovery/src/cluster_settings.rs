@@ -1,5 +1,7 @@
 //! Plans what to do about all other lost changes: those of policies, operators, issuers, audiences and certificates.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use symbolon_audit::changes::{Change, Effect};
 use symbolon_cli_common::failure::Error;
 use symbolon_client::Client;
@@ -26,10 +28,18 @@ pub(crate) async fn plan(
     let lost: Vec<&Change> = changes.lost.iter().filter(is_other).collect();
     let later: Vec<&Change> = changes.later.iter().filter(is_other).collect();
     let mut serials = Vec::new();
+    let last_changes: BTreeMap<_, &Change> = lost.iter().map(|change| (topic(change), *change)).collect();
+    let later_topics: BTreeSet<_> = later.iter().map(|change| topic(change)).collect();
     for change in &lost {
-        // If its subject was set up again since, that was a decision of the operators.
-        let may_remove = may_change && later.iter().all(|later| later.subject != change.subject);
+        let sequel = Sequel {
+            is_superseded: last_changes.get(&topic(change)) != Some(change),
+            is_changed_since: later_topics.contains(&topic(change)),
+        };
         match change.effect() {
+            Effect::OperatorsSet(_) if sequel.is_superseded => plan.report(
+                change,
+                "a later list has replaced this one, so repeat it only if it replaced an operator's key",
+            ),
             // Entries do not show keys, so an equal change may have replaced another operator's.
             Effect::OperatorsSet(_) if later.iter().any(|other| is_same(change, other)) => plan.report(
                 change,
@@ -42,19 +52,17 @@ pub(crate) async fn plan(
             Effect::OperatorsSet(_) => plan.report(change, "repeat it, even if it only replaced an operator's key"),
             Effect::IssuerRemoved(name) => {
                 let removal = issuer_removal(client, name).await?;
-                add_removal(change, removal, may_remove, plan);
+                add_removal(change, removal, (sequel, may_change), plan);
             }
             Effect::AudienceRemoved(name) => {
                 let removal = audience_removal(client, name).await?;
-                add_removal(change, removal, may_remove, plan);
+                add_removal(change, removal, (sequel, may_change), plan);
             }
             Effect::CertificateRevoked(serial) => serials.push((*change, serial)),
             _ if change.action == "writeMetadata" => {
                 // One step is enough for each secret. Entries do not show what was set, so a later change may be unrelated.
-                let is_like = |other: &&Change| (&other.action, &other.subject) == (&change.action, &change.subject);
-                let is_last = lost.iter().rfind(|other| is_like(other)) == Some(change);
-                if is_last && !secrets::is_rotation_record(&change.subject) {
-                    let step = match later.iter().any(is_like) {
+                if !sequel.is_superseded && !secrets::is_rotation_record(&change.subject) {
+                    let step = match sequel.is_changed_since {
                         true => "unless the later change of its metadata has repeated it, do so",
                         false => "repeat it",
                     };
@@ -68,23 +76,27 @@ pub(crate) async fn plan(
                  --withdraw), or suspend the agent until it ends",
             ),
             _ if BOOKKEEPING_ACTIONS.contains(&change.action.as_str()) => {}
+            _ if change.action == "approve" => {
+                plan.report(change, "the agent asks again if it still needs the approval")
+            }
+            _ if ["setIssuer", "setAudience"].contains(&change.action.as_str()) => match sequel {
+                Sequel {
+                    is_superseded: true, ..
+                } => {}
+                Sequel {
+                    is_changed_since: true, ..
+                } => plan.report(change, "check that its later change includes this"),
+                _ => plan.report(change, "repeat it, because it may have replaced keys or limited access"),
+            },
+            _ if ["dealSigningKey", "dealCaKey"].contains(&change.action.as_str()) => plan.report(
+                change,
+                "that key is gone, and the one that it replaced is back, so replace the key as symbolon status says",
+            ),
             _ => plan.report(change, "repeat it if it is still needed"),
         }
     }
 
-    let last_operators = lost.iter().rev().find_map(|change| match change.effect() {
-        Effect::OperatorsSet(names) => Some(names),
-        _ => None,
-    });
-    if let Some(names) = last_operators.flatten() {
-        let current_names = operators.list.iter().map(|operator| operator.name.as_str());
-        for name in current_names.filter(|name| !names.contains(name)) {
-            plan.advise(
-                name,
-                format!("this operator was removed, and is back: symbolon operator remove {name}"),
-            );
-        }
-    }
+    advise_on_operators((&lost, &later), operators, plan);
     match serials.is_empty() {
         true => Ok(()),
         false => plan_certificates(client, &serials, changes.is_certain, plan).await,
@@ -95,14 +107,68 @@ fn is_same(first: &Change, second: &Change) -> bool {
     (&first.action, &first.subject, &first.details) == (&second.action, &second.subject, &second.details)
 }
 
-fn add_removal(change: &Change, removal: Option<Payload>, may_remove: bool, plan: &mut Plan) {
-    let is_planned = plan.revocations.iter().any(|planned| planned.subject == change.subject);
-    match removal.filter(|_| !is_planned) {
-        Some(payload) if may_remove => plan
-            .revocations
-            .push(Revocation::command(&change.subject, "remove", payload)),
-        Some(_) => plan.report(change, "it exists again, so remove it"),
-        None => {}
+/// What has followed a lost change of the same topic.
+#[derive(Clone, Copy)]
+struct Sequel {
+    /// Whether another lost change has.
+    is_superseded: bool,
+    /// Whether a change since the loss has. That was a decision of the operators.
+    is_changed_since: bool,
+}
+
+/// Returns what a change is about. A secret may have the same path as an issuer or an audience.
+fn topic(change: &Change) -> (bool, &str) {
+    (change.action == "writeMetadata", &change.subject)
+}
+
+fn advise_on_operators((lost, later): (&[&Change], &[&Change]), operators: &Operators, plan: &mut Plan) {
+    fn lists<'a>(changes: &[&'a Change]) -> Vec<Option<Vec<&'a str>>> {
+        let list = |change: &&'a Change| match change.effect() {
+            Effect::OperatorsSet(names) => Some(names),
+            _ => None,
+        };
+        changes.iter().filter_map(list).collect()
+    }
+    let (Some(Some(wanted)), later_lists) = (lists(lost).pop(), lists(later)) else {
+        return;
+    };
+    for name in operators.list.iter().map(|operator| operator.name.as_str()) {
+        let is_added_since = later_lists.iter().flatten().any(|names| !names.contains(&name));
+        if !wanted.contains(&name) && !is_added_since {
+            // An entry shows only the new list, so the first one does not show whom it has added.
+            let condition = if later_lists.is_empty() {
+                ""
+            } else {
+                ", unless you have added them since the restore"
+            };
+            plan.advise(
+                name,
+                format!("this operator was removed, and is back{condition}: symbolon operator remove {name}"),
+            );
+        }
+    }
+}
+
+fn add_removal(change: &Change, removal: Option<Payload>, (sequel, may_change): (Sequel, bool), plan: &mut Plan) {
+    if plan.revocations.iter().any(|planned| planned.subject == change.subject) {
+        return;
+    }
+    match (removal, sequel.is_changed_since) {
+        (Some(payload), false) if may_change => {
+            plan.revocations
+                .push(Revocation::command(&change.subject, "remove", payload))
+        }
+        (Some(_), false) => plan.report(change, "it exists again, so remove it"),
+        _ if sequel.is_superseded => {}
+        (Some(_), true) => plan.report(
+            change,
+            "it was changed or added since; unless that was meant to keep it, remove it",
+        ),
+        (None, false) => plan.report(
+            change,
+            "it does not exist now, so do not add it again from your own records",
+        ),
+        (None, true) => {}
     }
 }
 

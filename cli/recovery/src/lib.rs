@@ -4,6 +4,7 @@
 
 mod agents;
 mod cluster_settings;
+mod exports;
 mod lost_changes;
 mod plan;
 pub mod revocation;

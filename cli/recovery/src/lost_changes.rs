@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use symbolon_audit::changes::{Change, Effect, Tally};
-use symbolon_audit::gap::describe_loss;
-use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanCounts, ScanRange, find_exports, scan, scan_export};
+use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanRange, find_exports, scan, scan_export};
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -13,7 +12,7 @@ use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Client, Code};
 use symbolon_wire::v1::AuditGap;
 
-use crate::secrets::is_about_secret;
+use crate::exports::{self, WHOLE_LOG, warn_of_missing_entries};
 
 /// How far back from its last change a frozen node's log is compared with the others by default, in milliseconds.
 const FROZEN_HISTORY_MS: u64 = 7 * 24 * 3_600_000;
@@ -22,7 +21,8 @@ const FROZEN_HISTORY_MS: u64 = 7 * 24 * 3_600_000;
 #[derive(Default)]
 pub(crate) struct LostChanges {
     pub(crate) lost: Vec<Change>,
-    /// Whether t logs have each change in `lost`. Otherwise one node may have invented them.
+    /// Whether t logs have each change in `lost`, and it followed the history that has survived. Otherwise one node may have
+    /// invented it, or it may be about another agent or version.
     pub(crate) is_certain: bool,
     /// The changes for which too few logs show whether they happened, or whether they are lost.
     pub(crate) unconfirmed: Vec<Change>,
@@ -54,21 +54,36 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
         Loss::Restore { surviving_index, .. } => change.log_index > surviving_index,
         Loss::Since(since_ms) => change.log_time_ms.saturating_add(CLOCK_SKEW_MAX_MS) >= since_ms,
     };
-    let mut exported: Vec<_> = read_exports(client, directories, is_wanted)?.into_changes().collect();
+    let mut exports = exports::read(client, directories, is_wanted)?;
+    if let Loss::Restore { .. } = loss {
+        exports.add_changes_after_forgotten_gaps(client).await?;
+    }
+    let mut exported: Vec<_> = exports.changes.into_changes().collect();
     // One node can understate what has survived, so the cluster's logs must cover the same changes.
     let since_ms = exported
         .first()
         .map_or(since_ms, |(first, _)| first.log_time_ms.min(since_ms));
     let (live, _) = read_logs(client, since_ms, |_| true).await?;
-    let live = live.into_changes().filter(|(_, nodes)| nodes.len() >= threshold);
+    let live: BTreeMap<Change, BTreeSet<u16>> = live.into_changes().collect();
+    // Only the log of the newest backup has all changes that have survived.
+    exported.retain(|(change, _)| is_wanted(change) || !live.contains_key(change));
+    let is_forked = exported
+        .iter()
+        .any(|(change, nodes)| !is_wanted(change) && nodes.len() >= threshold);
+    let live = live.into_iter().filter(|(_, nodes)| nodes.len() >= threshold);
     let (mut live, surviving): (BTreeSet<Change>, BTreeSet<Change>) =
         live.map(|(change, _)| change).partition(is_wanted);
-    if let (Loss::Restore { .. }, Some(last)) = (loss, surviving.last()) {
+    if is_forked {
+        say(
+            "warning: some of these changes followed a restore from older backups, so their names and versions may mean \
+             something else now. This command therefore only suspends and deletes, and lists the rest",
+        );
+    } else if let (Loss::Restore { .. }, Some(last)) = (loss, surviving.last()) {
         leave_out_earlier_loss(&mut exported, last.log_time_ms);
     }
 
     let mut changes = LostChanges {
-        is_certain: true,
+        is_certain: !is_forked,
         ..LostChanges::default()
     };
     let mut shared = Vec::new();
@@ -103,88 +118,6 @@ fn leave_out_earlier_loss(exported: &mut Vec<(Change, BTreeSet<u16>)>, last_surv
              --since {} --dry-run",
             format_timestamp(first_ms)
         ));
-    }
-}
-
-/// Verifies and reads exported logs, and reports up to which time they are complete.
-fn read_exports(client: &Client, directories: &[PathBuf], is_wanted: impl Fn(&Change) -> bool) -> Result<Tally, Error> {
-    let threshold = usize::from(client.roster().threshold);
-    let mut tally = Tally::default();
-    let mut ends: Vec<(u64, u16)> = Vec::new();
-    let mut first_damage: Option<Error> = None;
-    let mut has_secret_change = false;
-    for directory in directories {
-        let exports = if directory.is_file() {
-            Vec::new()
-        } else {
-            find_exports(directory)?
-        };
-        if exports.is_empty() {
-            return Err(usage(format!("{} holds no exported audit log", directory.display()))
-                .because("exports as JSON lines or for a SIEM have no signatures, so they cannot be verified")
-                .next("pass a directory that symbolon audit export --to DIRECTORY has written"));
-        }
-        for export in exports {
-            let mut end_ms = 0;
-            let scanned = scan_export(&export, client.endpoint().genesis(), from_time(0), |entry| {
-                end_ms = end_ms.max(entry.leaf.log_time_ms);
-                has_secret_change = has_secret_change || Change::of(&entry.leaf).as_ref().is_some_and(is_about_secret);
-                tally.add(&entry, &is_wanted);
-                Ok(())
-            });
-            let (node, counts) = match scanned.map_err(|error| error.because(format!("in {}", export.display()))) {
-                // A log is verified before any of its entries is counted, and the other logs may be enough.
-                Err(error) if error.code == Code::AuditBroken => {
-                    say(&format!("warning: {} is left out: {}", export.display(), error.message));
-                    first_damage.get_or_insert(error);
-                    continue;
-                }
-                result => result?,
-            };
-            warn_of_missing_entries(&export.display().to_string(), &counts);
-            ends.push((end_ms, node));
-        }
-    }
-
-    if !has_secret_change && !ends.is_empty() {
-        say(
-            "warning: these logs have no change of any secret, which earlier builds did not log; repeat deletions, \
-             destructions and erasures from your own records",
-        );
-    }
-
-    // Only the longest log of each node counts.
-    ends.sort_unstable_by(|first, second| second.cmp(first));
-    let mut nodes = BTreeSet::new();
-    ends.retain(|(_, node)| nodes.insert(*node));
-    let Some((end_ms, _)) = ends.get(threshold - 1) else {
-        if let Some(error) = first_damage {
-            return Err(error.next("add an earlier export with another --from; nothing was changed"));
-        }
-        let found = format_count(nodes.len(), "node", "nodes");
-        return Err(usage(format!(
-            "these are the logs of {found}, but {threshold} are needed; nothing was changed"
-        ))
-        .because("a single node could have invented what its log says")
-        .next("add the exports of other nodes with further --from options"));
-    };
-    say(&format!(
-        "the last entry that {threshold} of these logs reach is from {}; changes after the export are unknown, so repeat \
-         them from your own records",
-        format_timestamp(*end_ms)
-    ));
-    Ok(tally)
-}
-
-fn warn_of_missing_entries(name: &str, counts: &ScanCounts) {
-    if counts.unavailable > 0 {
-        say(&format!(
-            "warning: {name} has only the hashes of {} entries, so changes among them are unknown",
-            counts.unavailable
-        ));
-    }
-    for gap in &counts.gaps {
-        say(&format!("note: in {name}, {}", describe_loss(gap)));
     }
 }
 
@@ -234,7 +167,7 @@ pub(crate) async fn from_frozen_node(
         );
     }
     let mut exported = Tally::default();
-    let (frozen, counts) = scan_export(export, client.endpoint().genesis(), from_time(0), |entry| {
+    let (frozen, counts) = scan_export(export, client.endpoint().genesis(), WHOLE_LOG, |entry| {
         exported.add(&entry, |_| true);
         Ok(())
     })?;

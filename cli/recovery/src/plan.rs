@@ -29,15 +29,16 @@ impl Plan {
 
     /// Adds a step that describes a lost change in the words of its audit entry, followed by `advice`.
     pub(crate) fn report(&mut self, change: &Change, advice: &str) {
-        let details = match change.details.as_str() {
-            "" => String::new(),
-            details => format!(" ({details})"),
-        };
         let time = format_timestamp(change.log_time_ms);
-        let text = format!(
-            "{}{details} by {} at {time} is lost; {advice}",
-            change.action, change.author
-        );
+        let text = format!("{} by {} at {time} is lost; {advice}", describe(change), change.author);
         self.advise(&change.subject, text);
+    }
+}
+
+/// Describes a change in the words of its audit entry.
+pub(crate) fn describe(change: &Change) -> String {
+    match change.details.as_str() {
+        "" => change.action.clone(),
+        details => format!("{} ({details})", change.action),
     }
 }

@@ -25,6 +25,7 @@ enum Operation {
     Delete(Vec<u64>),
     Destroy(Vec<u64>),
     Erase,
+    Hide,
 }
 
 impl Revocation {
@@ -75,9 +76,14 @@ impl Revocation {
         Self::new(key_path, "erase the person".to_owned(), Operation::Erase)
     }
 
-    /// Returns whether this erases a person.
-    pub fn is_erasure(&self) -> bool {
-        matches!(self.operation, Operation::Erase)
+    /// Creates the deletion of the person's key at `key_path`, which need not exist yet.
+    pub fn hide(key_path: &str) -> Self {
+        Self::new(key_path, "delete the person's key".to_owned(), Operation::Hide)
+    }
+
+    /// Returns whether this erases or hides a person.
+    pub fn hides_person(&self) -> bool {
+        matches!(self.operation, Operation::Erase | Operation::Hide)
     }
 
     fn new(subject: &str, action: String, operation: Operation) -> Self {
@@ -104,6 +110,7 @@ impl Revocation {
                     client.destroy(path, versions).await?;
                 }
             }
+            Operation::Hide => symbolon_data::erase::hide_key(client, path).await?,
             Operation::Erase => symbolon_data::erase::erase_key(client, path).await?,
         }
         Ok(())

@@ -8,7 +8,7 @@ use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::format_count;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, Code};
-use symbolon_data::erase::{is_erased, values_folder_of_key};
+use symbolon_data::erase::{is_erased, is_hidden, values_folder_of_key};
 use symbolon_wire::limits::VERSIONS_MAX;
 use symbolon_wire::v1;
 
@@ -51,7 +51,9 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         let later = later_by_path.get(path).map_or(&[][..], Vec::as_slice);
         let values_folder = values_folder_of_key(path);
         let is_write = |change: &&Change| matches!(change.effect(), Effect::Written(_));
-        let undeleted = undeleted_versions(&lost, later);
+        let mut undeleted = undeleted_versions(&lost, later);
+        // The number of a lost version may be given to another value.
+        undeleted.retain(|version| lost.iter().all(|change| change.effect() != Effect::Written(*version)));
         if !undeleted.is_empty() {
             let versions: Vec<String> = undeleted.iter().map(u64::to_string).collect();
             let command = format!("symbolon undelete {path} --versions {}", versions.join(","));
@@ -90,9 +92,13 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             if values_folder.is_some() {
                 new_people += 1;
             } else if !is_stored_values(path) && !later.iter().any(is_write) && !is_rotation_record(path) {
+                let step = match path.split('/').next() {
+                    Some("leases" | "rotation" | "data") => "repeat the command that changed it",
+                    _ => "store it again",
+                };
                 plan.advise(
                     path,
-                    "its newest version is lost, so it has an older value or none; store it again",
+                    format!("its newest version is lost, so it has an older value or none; {step}"),
                 );
             }
         }
@@ -127,17 +133,14 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                     plan.revocations.push(Revocation::erase(path));
                 } else {
                     plan.advise(path, ERASE_AGAIN);
-                    // A deleted key hides the person, and unlike an erasure, that can be undone.
-                    let versions = stored
-                        .iter()
-                        .flat_map(|key| &key.versions)
-                        .filter(|version| !version.deleted);
-                    plan.revocations.extend(Revocation::delete(
-                        path,
-                        versions.map(|version| version.version).collect(),
-                    ));
+                    plan.revocations
+                        .extend((!stored.as_ref().is_some_and(is_hidden)).then(|| Revocation::hide(path)));
                 }
                 erased_folders.insert(values_folder);
+            }
+            // Otherwise, the next program would create a new key.
+            None if stored.is_none() && !is_value_lost && values_folder_of_key(path).is_some() => {
+                plan.revocations.push(Revocation::hide(path))
             }
             _ => {
                 let certainty = Certainty {
@@ -261,6 +264,12 @@ fn fate_of(version: &v1::VersionInfo, limit: u64, lost: &[&Change], later: &[&Ch
         Effect::Undeleted(versions) if versions.includes(number) => Fate::Kept,
         _ => fate,
     });
+    // After a restore from older backups, another value may have had this number.
+    let is_other_write = |change: &&Change| change.effect() == Effect::Written(number) && change.log_index != index;
+    let fate = match lost.iter().any(is_other_write) {
+        true => fate.min(Fate::PossiblyDestroyed),
+        false => fate,
+    };
     let undeletes =
         |change: &&Change| matches!(change.effect(), Effect::Undeleted(versions) if versions.includes(number));
     match fate != Fate::Destroyed && later.iter().filter(is_new).any(undeletes) {

@@ -2,6 +2,7 @@
 //! a false leader.
 
 mod frozen_node;
+mod lost_steps;
 mod one_node;
 mod whole_cluster;
 
@@ -136,16 +137,16 @@ impl World {
         )
     }
 
-    async fn copy_disk(&mut self, node: u16) {
+    pub(crate) async fn copy_disk(&mut self, node: u16) {
         let data = self.cluster.paths().data(node);
         self.cluster.pause(node).unwrap();
-        self.expect_exit(0, &format!("cp -a {data:?} old-disk"));
+        self.expect_exit(0, &format!("cp -a {data:?} old-disk-{node}"));
         self.cluster.resume(node).unwrap();
     }
 
-    fn put_old_disk_back(&mut self, node: u16) {
+    pub(crate) fn put_old_disk_back(&mut self, node: u16) {
         self.cluster.kill(node).unwrap();
         let data = self.cluster.paths().data(node);
-        self.expect_exit(0, &format!("rm -r {data:?}; mv old-disk {data:?}"));
+        self.expect_exit(0, &format!("rm -r {data:?}; mv old-disk-{node} {data:?}"));
     }
 }

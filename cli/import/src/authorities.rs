@@ -1,0 +1,103 @@
+//! Names the differences in token audiences and CAs. They are not migrated, because no signing key can leave a cluster.
+
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{printable, say};
+use symbolon_client::{Client, v1};
+
+async fn audiences_of(client: &Client) -> Result<Vec<v1::Audience>, Error> {
+    let audiences = match client.authorities().await {
+        // Nodes of an earlier build issue no tokens.
+        Err(error) if error.is_unknown_request() => Vec::new(),
+        result => result?.audiences.unwrap_or_default().audiences,
+    };
+    Ok(audiences.into_iter().filter_map(|stored| stored.audience).collect())
+}
+
+/// Prints a warning for each difference.
+pub(super) async fn warn_of_differences(old: &Client, new: &Client) -> Result<(), Error> {
+    let warnings = audience_warnings(&audiences_of(old).await?, &audiences_of(new).await?);
+    for warning in warnings.into_iter().chain(ca_warning(old, new).await?) {
+        say(&printable(&format!("warning: {warning}")));
+    }
+    Ok(())
+}
+
+fn audience_warnings(theirs: &[v1::Audience], ours: &[v1::Audience]) -> Vec<String> {
+    let has_name = |audiences: &[v1::Audience], name: &str| audiences.iter().any(|audience| audience.name == name);
+    let missing = theirs
+        .iter()
+        .filter(|audience| !ours.contains(audience))
+        .map(|audience| {
+            let step = match has_name(ours, &audience.name) {
+                true => "has other settings here; to take those of the other cluster",
+                false => "is not migrated; after symbolon token setup",
+            };
+            format!(
+                "the token audience {} {step}, add it again ({})",
+                audience.name,
+                audience.describe()
+            )
+        });
+    let own = ours.iter().filter(|audience| !has_name(theirs, &audience.name)).map(|audience| {
+        format!(
+            "the token audience {0} exists only in this cluster; if the other one has removed it: symbolon token remove {0}",
+            audience.name
+        )
+    });
+    missing.chain(own).collect()
+}
+
+async fn ca_warning(old: &Client, new: &Client) -> Result<Option<String>, Error> {
+    let ca_of = async |client: &Client| match client.ca().await {
+        // Nodes of an earlier build issue no certificates.
+        Err(error) if error.is_unknown_request() => Ok(None),
+        result => result.map(|reply| reply.authority),
+    };
+    let (theirs, ours) = (
+        ca_of(old).await?.unwrap_or_default(),
+        ca_of(new).await?.unwrap_or_default(),
+    );
+    let Some(key) = theirs.signing_key() else {
+        return Ok(None);
+    };
+    let (domain, lifetime_s) = (&theirs.trust_domain, theirs.lifetime_s);
+    let lacks_chain = !key.chain.is_empty() && ours.signing_key().is_none_or(|own| own.chain.is_empty());
+    let chain = if lacks_chain {
+        ", and get a new chain: symbolon ca csr"
+    } else {
+        ""
+    };
+    Ok(match ours.signing_key() {
+        None => Some(format!(
+            "the CA is not migrated; run symbolon ca setup {domain} --for {lifetime_s}s{chain}"
+        )),
+        Some(_) if ours.trust_domain == *domain && ours.lifetime_s == lifetime_s && !lacks_chain => None,
+        Some(_) => Some(format!(
+            "this cluster's CA differs; compare it with the other's trust domain {domain} and lifetime {lifetime_s}s{chain}"
+        )),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_audience_that_differs_is_named() {
+        let audience = |(name, lifetime_s): (&str, u32)| v1::Audience {
+            name: name.to_owned(),
+            lifetime_s,
+            ..v1::Audience::default()
+        };
+        let theirs = [("same", 60), ("shortened", 60), ("added", 60)].map(audience);
+        let warnings = audience_warnings(
+            &theirs,
+            &[("same", 60), ("shortened", 600), ("removed", 60)].map(audience),
+        );
+        let names: Vec<&str> = warnings
+            .iter()
+            .filter_map(|warning| warning.split(' ').nth(3))
+            .collect();
+        assert_eq!(names, ["shortened", "added", "removed"]);
+    }
+}

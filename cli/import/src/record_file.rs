@@ -1,0 +1,43 @@
+//! The files in which imports keep records for later ones, next to the user's configuration.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use symbolon_cli_common::failure::{Error, file};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::settings::Settings;
+use symbolon_client::Client;
+use symbolon_settings::files::{Readers, replace_file};
+
+/// A JSON file about the imports from one cluster into another.
+#[derive(Clone, Default)]
+pub(super) struct RecordFile(PathBuf);
+
+impl RecordFile {
+    pub(super) fn of(old: &Client, new: &Client, settings: &Settings, extension: &str) -> Self {
+        let name = format!("{}-from-{}.{extension}", new.roster().cluster, old.roster().cluster);
+        Self(settings.user_file.with_file_name("imports").join(name))
+    }
+
+    /// Reads the record, which is empty before the first import.
+    pub(super) fn read<T: Default + DeserializeOwned>(&self) -> Result<T, Error> {
+        let record = match std::fs::read(&self.0) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(T::default()),
+            result => result.and_then(|text| Ok(serde_json::from_slice(&text)?)),
+        };
+        record.map_err(|error| file(&self.0, &error).next("delete it; without it, more differences count as conflicts"))
+    }
+
+    /// Stores the record. A failure loses no data, so it is only a warning.
+    pub(super) fn save(&self, record: &impl Serialize) {
+        let text = serde_json::to_vec_pretty(record).map_err(|error| file(&self.0, &error.into()));
+        if let Err(error) = text.and_then(|text| replace_file(&self.0, &text, Readers::Owner)) {
+            say(&format!(
+                "warning: the next import may report conflicts, because this one cannot be recorded: {}",
+                error.message
+            ));
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Tests that `recover` leads to the state that the cluster had at the end, whatever came in between.
+
+use symbolon_devcluster::Spec;
+use symbolon_devcluster::limits::READY_TIMEOUT;
+
+use super::NODES;
+use crate::on_a_cluster::World;
+
+async fn restore_all(world: &mut World) {
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.wait_for_warning("symbolon recover --from").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_step_repeats_a_grant_without_the_restriction_that_followed() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.add_bots(&["narrowed", "lifted"]);
+    world.expect_exit(
+        0,
+        "symbolon agent suspend narrowed; symbolon agent suspend lifted prod/finance",
+    );
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.add_bots(&["new"]);
+    world.expect_exit(
+        0,
+        "symbolon agent resume narrowed; symbolon agent suspend narrowed prod/payroll; symbolon agent resume lifted; \
+         symbolon agent change new --leave bots --join guests; symbolon token setup https://id.acme.example; \
+         symbolon token add crm; symbolon token remove crm",
+    );
+    world.export_after("removeAudience", "export").await;
+    restore_all(&mut world).await;
+
+    let output = world.expect_exit(
+        0,
+        ": >export/node-1/genesis.roster; symbolon recover --from export --yes",
+    );
+    for step in [
+        "again suspend from prod/payroll",
+        "resume spiffe://acme/lifted",
+        "groups guests",
+        "removeAudience",
+    ] {
+        assert!(output.contains(step), "{step} is not in\n{output}");
+    }
+    assert!(
+        !output.contains("setAudience") && !output.contains("prod/finance"),
+        "{output}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn newer_backups_hide_no_revocation_that_followed_the_older_ones() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.add_bots(&["removed"]);
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.expect_exit(
+        0,
+        "mv backups older; seq 300 | sed 's/.*/KEY&=value/' >many.env; symbolon import many.env --to prod --yes",
+    );
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.expect_exit(0, "mv backups newer; mv older backups");
+    restore_all(&mut world).await;
+    world.expect_exit(
+        0,
+        "symbolon audit gap record 1 2 3; symbolon agent remove removed; rm -r backups; mv newer backups",
+    );
+    world.export_after("removeAgent", "export").await;
+    restore_all(&mut world).await;
+
+    assert!(world.can_read(&world.path("removed"), "prod/key1"));
+    world.expect_exit(0, "symbolon recover --from export --yes");
+    assert!(!world.can_read(&world.path("removed"), "prod/key1"));
+}
