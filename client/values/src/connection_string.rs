@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 /// A name and its value.
 pub(crate) type Pair = (String, Zeroizing<String>);
 
-/// The names with which connection strings usually begin.
+/// The most common names in connection strings.
 const KEYWORDS: [&str; 16] = [
     "DRIVER", "DSN", "PROVIDER", "SERVER", "HOST", "HOSTNAME", "PORT", "DATABASE", "DBNAME", "DBQ", "UID", "USER",
     "USERNAME", "PWD", "PASSWORD", "ENDPOINT",
@@ -34,8 +34,11 @@ pub(crate) fn starts_with_enclosing_variable(pairs: &[Pair]) -> bool {
         return false;
     };
     // Names that belong to one list are written in one style, unless they are keywords, whose case does not matter.
-    let has_own_style =
-        !KEYWORDS.contains(&name.as_str()) && others.iter().all(|(other, _)| other.contains(char::is_lowercase));
+    let is_keyword = |name: &String| KEYWORDS.iter().any(|keyword| keyword.eq_ignore_ascii_case(name));
+    let starts_with_scheme = value.contains("://") || value.contains(':') && value.contains('=');
+    let is_unlike =
+        |(other, _): &Pair| other.contains(char::is_lowercase) && (starts_with_scheme || !is_keyword(other));
+    let has_own_style = !is_keyword(name) && others.iter().all(is_unlike);
     let starts_with_pair = split_name(value, ';').is_some_and(|(_, rest)| !["", "="].contains(&rest));
     let is_credential = ["PASS", "PASSWORD", "PWD", "SECRET", "KEY", "TOKEN"]
         .iter()

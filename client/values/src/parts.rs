@@ -118,16 +118,15 @@ fn find_login(text: &str) -> Option<Login> {
         |kind: &Kind| urls(text).any(|url| kind.matches_scheme(url.scheme()) && has_own_login(&url, text));
     let is_in_url =
         |login: &Login| urls(text).any(|url| percent_decode(url.username()).is_some_and(|user| *user == login.user));
-    let login = match [Kind::Postgres, Kind::Mysql].into_iter().find(has_login_url) {
+    match [Kind::Postgres, Kind::Mysql].into_iter().find(has_login_url) {
         Some(kind) => Login::find(text, kind).ok().filter(is_in_url),
         None => KINDS.into_iter().find_map(|kind| Login::find(text, kind).ok()),
-    }?;
-    let [user_prefix, password_prefix] = &login.prefixes;
-    may_share_account(&login.user, user_prefix, password_prefix).then_some(login)
+    }
 }
 
 fn credentials_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
-    let credentials = find_login(text)?;
+    let is_one_account = |login: &Login| may_share_account(&login.user, &login.prefixes[0], &login.prefixes[1]);
+    let credentials = find_login(text).filter(is_one_account)?;
     let (keywords, part): (&[&str], &str) = match name {
         "username" | "user" => (&["user", "username", "user id", "uid"], &credentials.user),
         "password" => (&["password", "pwd"], credentials.password.expose()),
@@ -162,14 +161,15 @@ fn has_own_login(url: &Url, text: &str) -> bool {
 /// Returns the `host`, `port` or `database` that belongs to the credentials in `text`. A URL of some other service must
 /// not stand in for it, or a program would send the password there.
 fn address_part(text: &str, pairs: &[Pair], name: &str) -> Option<Zeroizing<String>> {
-    let password = credentials_part(text, "password");
+    let login = find_login(text);
+    let password = login
+        .as_ref()
+        .map(|login| Zeroizing::new(login.password.expose().to_owned()));
     let has_password = |url: &Url| password.is_some() && url.password().and_then(percent_decode) == password;
     let is_database = |url: &Url| KINDS.iter().any(|kind| kind.matches_scheme(url.scheme()));
     let service = match urls(text).find(has_password).filter(is_database) {
         Some(url) => url.scheme().split('+').take(1).collect(),
-        None => find_login(text)
-            .map(|login| login.prefixes[1].clone())
-            .unwrap_or_default(),
+        None => login.map(|login| login.prefixes[1].clone()).unwrap_or_default(),
     };
     let has_host_field = find_by_suffix(pairs, "host", &service).is_some();
     let may_share_login = |url: &Url| password.is_none() || !has_own_login(url, text);
@@ -382,6 +382,9 @@ mod tests {
             ("DB_DSN=pgsql:host=db;port=1", "DB_DSN", Some("pgsql:host=db;port=1")),
             ("JAVA_OPTS=-Xmx1g -Da=b", "JAVA_OPTS", Some("-Xmx1g -Da=b")),
             ("API_KEY=ab;cd=ef", "API_KEY", Some("ab;cd=ef")),
+            ("ADDRESS=db;Uid=a;Pwd=pw", "ADDRESS", Some("db")),
+            (&format!("{other_service}SANDBOX_HOST=x"), "host", None),
+            ("DB_USER=a\nROOT_PASSWORD=x\nDOCS=https://docs.example/", "host", None),
             ("DB_USER=a DB_PASS=b", "DB_USER", Some("a")),
             ("SERVER=db;Database=x", "SERVER", Some("db")),
             (

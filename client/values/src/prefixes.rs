@@ -27,7 +27,7 @@ pub(crate) fn may_share_service(field_prefix: &str, login_prefix: &str) -> bool 
     let [field, login] = [field_prefix, login_prefix].map(|prefix| without(prefix, &PRIVILEGED_WORDS));
     let [field_service, login_service] = [&field, &login].map(|prefix| without(prefix, &DATABASE_WORDS));
     match login_service.is_empty() {
-        true => login.is_empty() || field.is_empty() || field != field_service,
+        true => login.is_empty() || field.is_empty() || names_database(&field),
         false => field_service.contains(&login_service) || login_service.contains(&field_service),
     }
 }
@@ -38,6 +38,13 @@ pub(crate) fn may_share_account(user: &str, user_prefix: &str, password_prefix: 
     let user = user.to_lowercase();
     let may_be_privileged = is_privileged(user_prefix) || is_privileged(&user) || ["postgres", "sa"].contains(&&*user);
     may_share_service(password_prefix, user_prefix) && (may_be_privileged || !is_privileged(password_prefix))
+}
+
+/// `sandbox` and `cards` only happen to contain such a word.
+fn names_database(prefix: &str) -> bool {
+    DATABASE_WORDS
+        .iter()
+        .any(|word| prefix.starts_with(word) || *word != "rds" && prefix.ends_with(word))
 }
 
 fn without(prefix: &str, words: &[&str]) -> String {
