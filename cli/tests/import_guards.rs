@@ -330,10 +330,10 @@ async fn an_import_completes_settings_and_brings_back_no_value_person_or_host() 
         "symbolon metadata set prod/interrupted hosts=a.example,b.example --max-versions 3; \
          symbolon delete data/clinic/people/$(basename $(symbolon list data/clinic/people --field name)) --all",
     );
-    new.expect_output(0, IMPORT, "becomes version 1");
-    new.expect_output(0, IMPORT, "already up to date");
-    let hide = format!("symbolon data hide clinic {:?} 2>/dev/null", old.path("patients.csv"));
-    assert_eq!(new.expect_exit(0, &hide), "id,name\n");
+    new.expect_output(8, IMPORT, "becomes version 1");
+    new.expect_exit(7, "symbolon metadata get data/clinic/keys");
+    old.expect_exit(0, "symbolon data erase clinic 1002 --yes");
+    new.expect_exit(0, IMPORT);
 
     new.expect_exit(0, "symbolon destroy prod/leaked --all --yes");
     old.put("prod/leaked", b"value");

@@ -20,7 +20,7 @@ use crate::differences::Differences;
 use crate::metadata::{self, renumber_leak_marks};
 use crate::origin::{self, Origin};
 use crate::source_cluster::{Source, SourceSecret};
-use crate::versions::{carry_revocations, describe_harm, is_copy_of, is_superseded, revoked_copy_of};
+use crate::versions::{carry_revocations, describe_harm, describe_revival, is_copy_of, is_superseded};
 
 /// What is known about a secret that may have to be written.
 struct Candidate {
@@ -106,19 +106,22 @@ pub(super) async fn compare(
         {
             continue;
         }
-        if let Some(stored) = candidate.stored.as_ref().filter(|_| change.writes_value())
-            && let Some(version) =
-                revoked_copy_of(&item.value, (old, &candidate.source_path), stored, &candidate.origin).await?
-        {
-            differences.conflict(format!(
-                "{} is skipped, because the other cluster has stored the value again that was deleted or destroyed here as \
-                 version {version}; replace it there, or if it is still good, store it here",
-                item.path
-            ));
+        let conflict = match candidate.stored.as_ref().filter(|_| change.writes_value()) {
+            Some(stored) => describe_revival(&item, (old, &candidate.source_path), stored, &candidate.origin).await?,
+            None => None,
+        };
+        if is_held_back || conflict.is_some() {
+            conflict.into_iter().for_each(|text| differences.conflict(text));
+            if let (Some(stored), Some(metadata)) = (&candidate.stored, &mut item.metadata)
+                && !candidate.origin.source_versions.is_empty()
+                && metadata::keep_restrictions(stored, metadata, &candidate.origin)
+            {
+                writes.push((item, Change::Metadata));
+            }
             continue;
         }
         let is_renumbered = candidate.stored.is_none() && candidate.source_version != 1;
-        if decide_write((&mut item, &mut change), candidate, differences) && !is_held_back {
+        if decide_write((&mut item, &mut change), candidate, differences) {
             renumbered_count += usize::from(is_renumbered);
             writes.push((item, change));
         }
@@ -138,9 +141,6 @@ fn report_hidden(secret: &SourceSecret, differences: &mut Differences) {
     // An erasure can be repeated, and without it the imported rule set would show this person.
     match values_folder_of_key(path).is_some() && is_erased(&secret.metadata) {
         true => differences.revocations.push(Revocation::erase(path)),
-        false if values_folder_of_key(path).is_some() && is_hidden(&secret.metadata) => {
-            differences.revocations.push(Revocation::hide(path))
-        }
         false => differences.conflict(format!(
             "{path} is skipped, because you may not see it in this cluster; once the policies allow that, import again"
         )),
@@ -212,22 +212,18 @@ impl Selection {
         let versions = (&secret.metadata, stored.as_ref());
         let merged = metadata::merge(&secret.target, versions, (&mut origin, self.restored_ms), differences);
         let mut metadata = merged.change;
-        let restricts = !origin.source_versions.is_empty()
-            && stored
-                .as_ref()
-                .is_some_and(|stored| metadata::restricts(&metadata, stored));
         if let Some(stored) = &stored
-            && (is_superseded((path, latest), stored, (&origin, self.restored_ms), differences)
-                || merged.has_conflict
-                || self.is_held_back && restricts)
+            && (is_superseded((path, latest), stored, (&origin, self.restored_ms), differences) || merged.has_conflict)
         {
             if merged.has_conflict {
                 differences.note(format!("{path} gets no new value while its metadata is in conflict"));
             }
             metadata::compare_settings(&secret.target, source_settings, stored, differences);
-            if (restricts || !self.is_held_back)
-                && metadata::prepare_without_value((&secret.target, stored), &mut metadata, &origin, differences)
-            {
+            let is_needed = match self.is_held_back {
+                true => metadata::keep_restrictions(stored, &mut metadata, &origin),
+                false => metadata::prepare_without_value((&secret.target, stored), &mut metadata, &origin, differences),
+            };
+            if is_needed {
                 self.metadata_items
                     .push(import_item(secret, latest, Some(stored), metadata));
             }
@@ -294,12 +290,18 @@ impl Selection {
             return false;
         };
         match (is_erased(&secret.metadata), stored.is_some_and(is_erased)) {
-            // Without a deleted key, this cluster would create one, and show the person.
-            (false, false) if is_hidden(&secret.metadata) => {
-                differences
-                    .revocations
-                    .extend((!stored.is_some_and(is_hidden)).then(|| Revocation::hide(path)));
-            }
+            (false, false) if is_hidden(&secret.metadata) => match stored {
+                Some(stored) if is_hidden(stored) => {}
+                Some(_) => differences.revocations.push(Revocation::hide(path)),
+                None => {
+                    let folder = path.rsplit_once("people/").map(|(folder, _)| folder.to_owned());
+                    self.skipped_rule_sets.extend(folder);
+                    differences.conflict(format!(
+                        "the other cluster hides the person at {path}, whose key is deleted, and this one would show them, \
+                         so their rule set is skipped; erase the person there, or undelete the key"
+                    ));
+                }
+            },
             (false, false) => return false,
             (false, true) => {
                 differences.note(format!(

@@ -198,6 +198,7 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
     let statuses = while_waiting("querying every node", old.status()).await;
     let restored_ms = require_finished_restore(&statuses)?;
     let mut position = SourcePosition::check((&old, client), &statuses, old_settings).await?;
+    position.require_no_new_rollback(import.dry_run)?;
     let restored_ms = restored_ms.max(position.rolled_back_ms());
     visibility::warn_of_hidden_secrets(&old, folder).await?;
     let mut plan = Plan::default();

@@ -172,17 +172,42 @@ fn hosts_in(text: &str) -> BTreeSet<String> {
     hosts.map(str::to_ascii_lowercase).collect()
 }
 
-/// Returns whether `change` takes a host from `stored`, gives it a rule set, or marks a leak.
-pub(super) fn restricts(change: &MetadataChange, stored: &v1::MetadataReply) -> bool {
+/// Reduces `change` to what restricts `stored`: fewer hosts, a first rule set, and marks of leaks. Returns whether it must be
+/// written.
+pub(super) fn keep_restrictions(stored: &v1::MetadataReply, change: &mut MetadataChange, origin: &Origin) -> bool {
+    renumber_leak_marks(change, origin, stored);
     let ours = comparable_entries(stored);
+    let own_hosts = hosts_in(ours.get(HOSTS_KEY).unwrap_or(&""));
+    let hosts = change.set.remove(HOSTS_KEY).map(|text| (hosts_in(&text), text));
+    change.set.retain(|key, _| {
+        [LEAKED_KEY, LEAKED_BEFORE_KEY].contains(&&**key) || key == RULE_SET_KEY && !ours.contains_key(RULE_SET_KEY)
+    });
+    if let Some((hosts, text)) = hosts.filter(|(hosts, _)| !own_hosts.is_subset(hosts)) {
+        let common: Vec<&str> = own_hosts.intersection(&hosts).map(String::as_str).collect();
+        change.set.insert(
+            HOSTS_KEY.to_owned(),
+            if hosts.is_subset(&own_hosts) {
+                text
+            } else {
+                common.join(",")
+            },
+        );
+    }
+    if is_applied(change, stored) || stored.versions.iter().all(|version| version.deleted) {
+        return false;
+    }
+    // The next import must not take this write for an operator's.
+    let mut written = ours.clone();
+    written.extend(
+        [HOSTS_KEY, RULE_SET_KEY]
+            .into_iter()
+            .filter_map(|key| Some((key, change.set.get(key)?.as_str()))),
+    );
+    let record = origin::replace_entries_hash(stored, &hash(&ours), &hash(&written));
     change
         .set
-        .iter()
-        .any(|(key, text)| match (key.as_str(), ours.get(key.as_str())) {
-            (HOSTS_KEY, Some(own)) => !hosts_in(own).is_subset(&hosts_in(text)),
-            (RULE_SET_KEY, None) | (LEAKED_KEY | LEAKED_BEFORE_KEY, _) => true,
-            _ => false,
-        })
+        .extend(record.map(|text| (origin::METADATA_KEY.to_owned(), text)));
+    true
 }
 
 /// Completes `change` for a secret that keeps its value in this cluster, because metadata may restrict how that value is
@@ -196,26 +221,17 @@ pub(super) fn prepare_without_value(
     if stored.versions.iter().all(|version| version.deleted) {
         return false;
     }
-    renumber_leak_marks(change, origin, stored);
     let ours = comparable_entries(stored);
     let own_hosts = hosts_in(ours.get(HOSTS_KEY).unwrap_or(&""));
     let hosts = hosts_in(change.set.get(HOSTS_KEY).map_or("", String::as_str));
     if !hosts.is_subset(&own_hosts) {
-        // This write is not recorded, so a later import cannot take it back. It must only restrict.
-        change.set.retain(|key, _| {
-            [LEAKED_KEY, LEAKED_BEFORE_KEY].contains(&&**key) || key == RULE_SET_KEY && !ours.contains_key(RULE_SET_KEY)
-        });
-        if !own_hosts.is_subset(&hosts) {
-            let common: Vec<&str> = own_hosts.intersection(&hosts).map(String::as_str).collect();
-            change.set.insert(HOSTS_KEY.to_owned(), common.join(","));
-        }
         differences.conflict(format!(
             "the metadata key {HOSTS_KEY} of {path} differs, and the new hosts may be meant for another value; make it \
              the same in both: symbolon metadata set"
         ));
-        // The origin stays as it is, so that the next import finds this conflict again.
-        return !is_applied(change, stored);
+        return keep_restrictions(stored, change, origin);
     }
+    renumber_leak_marks(change, origin, stored);
     let is_current = origin.has_same_entries_hash_as(stored) && is_applied(change, stored);
     change.set.insert(origin::METADATA_KEY.to_owned(), origin.to_text());
     !is_current

@@ -52,6 +52,12 @@ pub(super) fn is_local_key(key: &str) -> bool {
     [METADATA_KEY, CHECKED_KEY].contains(&key)
 }
 
+/// Returns the record of `stored` with the hash `after` for its entries, if it has the hash `before`.
+pub(super) fn replace_entries_hash(stored: &v1::MetadataReply, before: &str, after: &str) -> Option<String> {
+    let text = &stored.custom.iter().find(|entry| entry.key == METADATA_KEY)?.text;
+    (field(text, "entries") == Some(before)).then(|| text.replace(before, after))
+}
+
 fn field<'a>(pairs: &'a str, name: &str) -> Option<&'a str> {
     pairs
         .split(' ')

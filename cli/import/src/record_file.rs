@@ -27,7 +27,10 @@ impl RecordFile {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(T::default()),
             result => result.and_then(|text| Ok(serde_json::from_slice(&text)?)),
         };
-        record.map_err(|error| file(&self.0, &error).next("delete it; without it, more differences count as conflicts"))
+        record.map_err(|error| {
+            file(&self.0, &error)
+                .next("delete it; without it, more differences count as conflicts, and no rollback is noticed")
+        })
     }
 
     /// Stores the record. A failure loses no data, so it is only a warning.

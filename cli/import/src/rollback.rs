@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::settings::Settings;
-use symbolon_client::{AuditRange, Client};
+use symbolon_client::{AuditRange, Client, Code};
 use symbolon_crypto::enc::sha256;
 use symbolon_monitor::nodes::Answer;
 use symbolon_recovery::revocation::cluster_time_ms;
@@ -35,6 +35,7 @@ struct Record {
 pub(super) struct SourcePosition {
     file: RecordFile,
     record: Record,
+    has_new_rollback: bool,
     /// The time of the last restore of each node that answers, or 0.
     restores: BTreeMap<u16, u64>,
 }
@@ -61,15 +62,36 @@ impl SourcePosition {
             }
         }
         let loss_count = outcomes.iter().filter(|has_entry| !**has_entry).count();
-        if loss_count > 0 && (loss_count == outcomes.len() || loss_count >= usize::from(old.roster().threshold)) {
-            say(
-                "warning: the other cluster has lost audit entries since the last import, as after a rollback of its \
-                 disks, so it counts as restored; repeat its lost revocations: symbolon --context OLD recover --help",
-            );
+        let has_new_rollback =
+            loss_count > 0 && (loss_count == outcomes.len() || loss_count >= usize::from(old.roster().threshold));
+        if has_new_rollback {
             record.rolled_back_ms = Some(cluster_time_ms(old).await?);
             record.ends.clear();
         }
-        Ok(Self { file, record, restores })
+        Ok(Self {
+            file,
+            record,
+            restores,
+            has_new_rollback,
+        })
+    }
+
+    /// Fails once for each rollback, so that the operator first repeats the lost revocations. A dry run does not count.
+    pub(super) fn require_no_new_rollback(&self, is_dry_run: bool) -> Result<(), Error> {
+        if !self.has_new_rollback {
+            return Ok(());
+        }
+        if !is_dry_run {
+            self.save();
+        }
+        Err(Error::new(
+            Code::Conflict,
+            "the other cluster seems to have been rolled back, so nothing was imported",
+        )
+        .because("its audit logs have lost entries since the last import")
+        .next(
+            "repeat its lost revocations (symbolon --context OLD recover --from EXPORT --since TIME), and import again",
+        ))
     }
 
     pub(super) fn rolled_back_ms(&self) -> Option<u64> {
@@ -93,6 +115,11 @@ impl SourcePosition {
                     },
                 );
             }
+        }
+        if self.record.ends.is_empty() {
+            say(
+                "note: you cannot read the other cluster's audit logs, so no later import notices a rollback of its disks",
+            );
         }
     }
 

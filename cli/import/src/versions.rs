@@ -1,6 +1,7 @@
 //! Compares the versions of one secret in two clusters: which imported ones must be revoked, and whether a new one may be
 //! imported on top of them.
 
+use symbolon_cli_common::bulk_write::ImportItem;
 use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, Code, Opened, v1};
 use symbolon_data::erase::values_folder_of_key;
@@ -220,13 +221,14 @@ fn superseded_copy<'a>(latest: &Opened, stored: &'a v1::MetadataReply, origin: &
     }
 }
 
-/// Returns an imported version of `stored` that had `value`, and that only this cluster has deleted or destroyed.
-pub(super) async fn revoked_copy_of(
-    value: &[u8],
+/// Explains why `item` is skipped, if its value is that of an imported version which only this cluster has deleted or
+/// destroyed.
+pub(super) async fn describe_revival(
+    item: &ImportItem,
     (old, source_path): (&Client, &Path),
     stored: &v1::MetadataReply,
     origin: &Origin,
-) -> Result<Option<u64>, Error> {
+) -> Result<Option<String>, Error> {
     for copy in stored.versions.iter().filter(|version| version.deleted) {
         let Some(&original) = origin
             .source_versions
@@ -236,7 +238,13 @@ pub(super) async fn revoked_copy_of(
             continue;
         };
         match old.get(source_path.as_str(), Some(original), READ_PURPOSE).await {
-            Ok(original) if original.value.expose() == value => return Ok(Some(copy.version)),
+            Ok(original) if original.value.expose() == item.value.as_slice() => {
+                return Ok(Some(format!(
+                    "{} is skipped, because the other cluster has stored the value again that was deleted or destroyed here as \
+                 version {}; replace it there, or if it is still good, store it here",
+                    item.path, copy.version
+                )));
+            }
             Err(error) if error.code != Code::NotFound && !error.are_fragments_lost() => {
                 return Err(error.because(format!("{source_path} cannot be compared")));
             }

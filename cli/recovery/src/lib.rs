@@ -153,6 +153,9 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
     agents::plan(changes, &principals, context, &mut plan);
     cluster_settings::plan(client, changes, (operators, may_change), &mut plan).await?;
     secrets::plan(client, changes, &mut plan).await?;
+    for change in &changes.doubtful_grants {
+        plan.report(change, "repeat it only if it was meant to undo the revocations above");
+    }
     for change in &changes.unconfirmed {
         plan.report(
             change,

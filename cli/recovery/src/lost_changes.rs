@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use symbolon_audit::changes::{Change, Effect, Tally};
+use symbolon_audit::changes::{AgentChange, Change, Effect, Tally};
 use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanRange, find_exports, scan, scan_export};
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{format_count, say};
@@ -26,6 +26,8 @@ pub(crate) struct LostChanges {
     pub(crate) is_certain: bool,
     /// The changes for which too few logs show whether they happened, or whether they are lost.
     pub(crate) unconfirmed: Vec<Change>,
+    /// The lost resumptions and undeletions that may belong to another history than the revocations in `lost`.
+    pub(crate) doubtful_grants: Vec<Change>,
     /// The changes that the cluster has applied since the loss.
     pub(crate) later: Vec<Change>,
 }
@@ -90,6 +92,7 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
     for (change, nodes) in exported {
         match (live.contains(&change), nodes.len() >= threshold) {
             (true, _) => shared.push(change),
+            (false, true) if is_forked && lifts_revocation(&change) => changes.doubtful_grants.push(change),
             (false, true) => changes.lost.push(change),
             (false, false) => changes.unconfirmed.push(change),
         }
@@ -279,6 +282,14 @@ fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
     });
     changes.later.splice(..0, only_in_cluster);
     changes
+}
+
+fn lifts_revocation(change: &Change) -> bool {
+    let resumption = AgentChange {
+        is_resumed: true,
+        ..AgentChange::default()
+    };
+    matches!(change.effect(), Effect::Undeleted(_)) || change.effect() == Effect::AgentChanged(resumption)
 }
 
 fn is_addition(change: &Change) -> bool {

@@ -138,9 +138,13 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 }
                 erased_folders.insert(values_folder);
             }
-            // Otherwise, the next program would create a new key.
-            None if stored.is_none() && !is_value_lost && values_folder_of_key(path).is_some() => {
-                plan.revocations.push(Revocation::hide(path))
+            // A program may have created a new key since, or would do so.
+            None if values_folder_of_key(path).is_some() && newest_write(&lost) == Some((1, false)) => {
+                let is_wanted = later
+                    .iter()
+                    .any(|change| matches!(change.effect(), Effect::Undeleted(_)));
+                plan.revocations
+                    .extend((!is_wanted && !stored.as_ref().is_some_and(is_hidden)).then(|| Revocation::hide(path)));
             }
             _ => {
                 let certainty = Certainty {
