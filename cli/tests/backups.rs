@@ -224,6 +224,13 @@ async fn a_damaged_write_ahead_log_replaces_no_good_backup() {
     world.wait_for_replication();
     world.cluster.kill(2).unwrap();
     let data = world.cluster.paths().data(2);
+    let damage = format!("cp {data:?}/keys intact; sed -i '/^state_key/y/0123/1230/' {data:?}/keys");
+    world.expect_output(
+        1,
+        &format!("{damage}; {}", world.node_line(2, "backup --into backups")),
+        "has changed",
+    );
+    world.expect_exit(0, &format!("cat intact >{data:?}/keys"));
     let damage = format!("printf XXXXXXXX | dd of=$(ls -S {data:?}/db/db/*.log | head -1) bs=1 seek=5000 conv=notrunc");
     world.expect_exit(0, &damage);
     world.expect_exit(1, &world.node_line(2, "backup --into backups --keep 1"));
@@ -249,6 +256,12 @@ async fn overlapping_backups_succeed_and_an_interrupted_drill_leaves_nothing() {
     world.expect_exit(0, &format!("kill {}", drill.id()));
     assert!(!drill.wait().unwrap().success());
     assert_eq!(copy_count(), 0);
+
+    let drill = world.node_line(1, "drill --from $(ls backups/*.tar | head -1) --scratch scratch");
+    world.expect_exit(
+        0,
+        &format!("mkdir scratch/drill.20270115; {drill}; rmdir scratch/drill.20270115"),
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,10 +6,16 @@ use prost::Message;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use symbolon_crypto::Hash;
+use symbolon_crypto::enc::sha256;
 use symbolon_crypto::provider::AwsLc;
 use symbolon_crypto::unseal::DrawnPoint;
 use symbolon_wire::unseal::Keys;
 use symbolon_wire::v1;
+
+/// The file with which a backup checks the key file without the HSM token. It is separate, because earlier builds reject
+/// lines that they do not know.
+const CHECKSUM_FILE: &str = "keys.checksum";
 
 /// A 32-byte key after AES key wrap, as the key file stores it.
 pub(crate) type WrappedKey = [u8; 40];
@@ -172,6 +178,27 @@ impl KeyFile {
             path: path.clone(),
             reason,
         };
+        let temporary = data.join("keys.new");
+        let mut file = std::fs::OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&temporary)
+            .map_err(io_error)?;
+        file.write_all(self.to_text().as_bytes())
+            .and_then(|()| file.sync_all())
+            .map_err(io_error)?;
+        Self::remove_checksum(data).map_err(io_error)?;
+        std::fs::rename(&temporary, &path).map_err(io_error)?;
+        std::fs::File::open(data)
+            .and_then(|directory| directory.sync_all())
+            .map_err(io_error)?;
+        self.record_checksum(data);
+        Ok(())
+    }
+
+    fn to_text(&self) -> String {
         let mut text = String::new();
         for (name, value) in [
             ("k_token", &self.k_token),
@@ -183,20 +210,33 @@ impl KeyFile {
             }
         }
         text.extend(self.quorums.iter().map(UnsealGeneration::to_line));
-        let temporary = data.join("keys.new");
-        let mut file = std::fs::OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&temporary)
-            .map_err(io_error)?;
-        file.write_all(text.as_bytes())
-            .and_then(|()| file.sync_all())
-            .map_err(io_error)?;
-        std::fs::rename(&temporary, &path).map_err(io_error)?;
-        std::fs::File::open(data)
-            .and_then(|directory| directory.sync_all())
-            .map_err(io_error)
+        text
+    }
+
+    fn checksum(&self) -> Hash {
+        sha256(self.to_text().as_bytes())
+    }
+
+    /// Stores the checksum of these keys. The node does not need it, so a failure is only logged.
+    pub(crate) fn record_checksum(&self, data: &Path) {
+        let written = Self::remove_checksum(data)
+            .and_then(|()| std::fs::File::create_new(data.join(CHECKSUM_FILE))?.write_all(&self.checksum()));
+        if let Err(reason) = written {
+            tracing::warn!(%reason, "backups cannot check the file `keys`, because its checksum was not written");
+        }
+    }
+
+    /// Returns whether a checksum of other keys is stored.
+    pub(crate) fn contradicts_checksum(&self, data: &Path) -> bool {
+        let stored = std::fs::read(data.join(CHECKSUM_FILE)).unwrap_or_default();
+        Hash::try_from(stored).is_ok_and(|stored| stored != self.checksum())
+    }
+
+    /// Removes the checksum. Call this before replacing the key file.
+    pub(crate) fn remove_checksum(data: &Path) -> std::io::Result<()> {
+        match std::fs::remove_file(data.join(CHECKSUM_FILE)) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
     }
 }

@@ -27,6 +27,8 @@ const COPY_DIR: &str = "copy";
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How often the node checks its free disk space while a copy exists.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the compaction that a copy has caused may take space after the copy is gone.
+const COMPACTION_TIME: Duration = Duration::from_secs(10);
 /// How long a backup waits for its copy before it says so.
 const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(5);
 /// The explanation for a copy that the node has removed before the backup was complete.
@@ -97,6 +99,10 @@ pub(crate) async fn serve(member: Arc<Member>, config: Config) {
         Err(reason) => return tracing::warn!(%reason, "backups are unavailable while this node runs"),
     };
     let keys_at_start = KeyFile::read(&data).ok();
+    // These keys have just opened the store, and earlier builds have written no checksum.
+    if let Some(keys) = &keys_at_start {
+        keys.record_checksum(&data);
+    }
     let own_uid = nix::unistd::geteuid().as_raw();
     let owner_uid = data.metadata().map_or(own_uid, |data| data.uid());
     loop {
@@ -144,6 +150,9 @@ async fn serve_copy(
         let reply = "it is frozen, and new backups would displace those from which it must be restored";
         return stream.write_all(reply.as_bytes()).await;
     }
+    // All nodes are backed up at the same time, so they would all stop serving at once.
+    let was_in_reserve = member.store.is_in_reserve().map_err(io::Error::other)?;
+    let loan = (!was_in_reserve).then(|| member.store.lend_reserve());
     let store = Arc::clone(&member.store);
     let copy = data.join(COPY_DIR);
     // A copy first flushes the database's memory to disk, and a failed flush would stop the node until it is restarted.
@@ -165,23 +174,28 @@ async fn serve_copy(
     };
     let result = tokio::select! {
         result = exchange => result.map(drop),
-        () = wait_until_space_runs_short(member) => Err(io::Error::other("the disk is filling up")),
+        () = wait_until_space_runs_short(member, was_in_reserve) => Err(io::Error::other("the disk is filling up")),
     };
+    member.tasks.spawn(async move {
+        tokio::time::sleep(COMPACTION_TIME).await;
+        drop(loan);
+    });
     remove(data)?;
     result
 }
 
 /// Waits until the node needs the space that a copy holds. The copy shares the database's files, so it takes space only
 /// as the database replaces them, for example while its reader is stalled.
-async fn wait_until_space_runs_short(member: &Member) {
-    let is_in_reserve = member.store.check_writable(WriteKind::New).is_err();
-    let write_kind = if is_in_reserve {
-        WriteKind::Replicated
-    } else {
-        WriteKind::New
-    };
-    while member.store.check_writable(write_kind).is_ok() {
+async fn wait_until_space_runs_short(member: &Member, was_in_reserve: bool) {
+    loop {
         tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
+        let has_room = match was_in_reserve {
+            true => member.store.check_writable(WriteKind::Replicated).is_ok(),
+            false => matches!(member.store.is_in_reserve(), Ok(false)),
+        };
+        if !has_room {
+            return;
+        }
     }
 }
 
@@ -233,7 +247,9 @@ pub(crate) fn request_copy(config: &Config) -> io::Result<Option<DatabaseCopy>> 
             store: config.data.join(COPY_DIR),
             _connection: connection,
         })),
-        "" => Err(io::Error::other("run it as the same user as the node")),
+        "" => Err(io::Error::other(
+            "the node gave no answer; it answers only root and its own user",
+        )),
         reply => Err(io::Error::other(format!(
             "the node could not copy its database: {reply}"
         ))),

@@ -49,6 +49,16 @@ pub(crate) fn load_for_member(config: &Config) -> Result<Rosters, RunError> {
     load(config)?.ok_or(RunError::NotJoined(config.node))
 }
 
+/// Returns whether the directory `backup` has rosters that do not begin with this cluster's genesis.
+pub(crate) fn are_foreign(config: &Config, backup: &Path) -> bool {
+    let pinned = match (load(config), cluster_endpoint(config)) {
+        (Ok(Some(own)), _) => own.genesis().hash,
+        (_, Ok(endpoint)) => *endpoint.genesis(),
+        _ => return false,
+    };
+    std::fs::read(path(backup)).is_ok_and(|encoded| Rosters::known(encoded.into(), &pinned, &AwsLc).is_err())
+}
+
 /// Returns the address of the running cluster that a new node joins.
 pub(crate) fn cluster_endpoint(config: &Config) -> Result<Endpoint, RunError> {
     let address = config.cluster.as_deref().ok_or(RunError::NoGenesis)?;

@@ -698,6 +698,8 @@ impl NodeResources {
             tasks.spawn(http::serve(http::member_routes(Arc::clone(&member)), http.listen));
         }
         tasks.spawn(live_copy::serve(Arc::clone(&member), config.clone()));
+        let states = member.serving_state.subscribe();
+        tasks.spawn(crate::backup::frozen_mark::maintain(states, config.data.clone()));
         tasks.spawn(announce_state(Arc::clone(&member)));
         let peers = Arc::clone(&server.peers);
         let genesis = self.genesis_chain.genesis().hash;

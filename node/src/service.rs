@@ -9,6 +9,7 @@ use nix::sys::prctl;
 use nix::sys::signal::{Signal, raise};
 use nix::unistd::{Gid, Uid, User, chown, geteuid, getppid};
 use std::ffi::OsStr;
+use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::os::unix::process::CommandExt;
@@ -123,17 +124,36 @@ fn command(config: &Config, path: &Path) -> Result<(Command, CredentialsDirector
         path: RUNTIME_DIR.into(),
         reason,
     })?;
-    let mut command = Command::new(std::env::current_exe().map_err(spawn_error)?);
+    let mut command = own_command_as(user, group).map_err(spawn_error)?;
     command
         .env("CREDENTIALS_DIRECTORY", &credentials.path)
-        .env(PARENT_VARIABLE, std::process::id().to_string())
-        .uid(user.into())
-        .gid(group.into());
+        .env(PARENT_VARIABLE, std::process::id().to_string());
     let softhsm = path.with_file_name("softhsm2.conf");
     if std::env::var_os(CONFIGURATION_VARIABLE).is_none() && softhsm.exists() {
         command.env(CONFIGURATION_VARIABLE, softhsm);
     }
     Ok((command, credentials))
+}
+
+/// Returns a command that runs this executable as `user` with all of that user's groups, which an HSM's device or library
+/// may require.
+fn own_command_as(user: Uid, group: Gid) -> std::io::Result<Command> {
+    let executable = std::env::current_exe()?;
+    let groups = match User::from_uid(user)? {
+        Some(account) => nix::unistd::getgrouplist(&std::ffi::CString::new(account.name)?, group)?,
+        None => Vec::new(),
+    };
+    if groups.iter().all(|other| *other == group) {
+        let mut command = Command::new(executable);
+        command.uid(user.into()).gid(group.into());
+        return Ok(command);
+    }
+    // The standard library would drop the supplementary groups.
+    let mut command = Command::new("setpriv");
+    command
+        .args([&format!("--reuid={user}"), &format!("--regid={group}"), "--init-groups"])
+        .arg(executable);
+    Ok(command)
 }
 
 /// Makes a process that [`command`] has started end with its parent, so that killing a restore stops it.
@@ -210,21 +230,33 @@ fn run_with_input(command: &mut Command, input: &[u8]) -> std::io::Result<std::p
     child.wait_with_output()
 }
 
+/// How the name of a [`CredentialsDirectory`] begins.
+const CREDENTIALS_PREFIX: &str = "symbolon-node-pin.";
+
 /// A temporary directory that holds the HSM token's PIN, as systemd would pass it to the node's service. It is removed
 /// on drop.
 struct CredentialsDirectory {
     path: PathBuf,
     _removal: RemovedOnSignal,
+    /// Shows other commands that the directory is in use.
+    _lock: File,
 }
 
 impl CredentialsDirectory {
     fn create(user: Uid, group: Gid, pin: &[u8]) -> std::io::Result<Self> {
-        let path = PathBuf::from(format!("{RUNTIME_DIR}/symbolon-node.{}", std::process::id()));
+        remove_abandoned_credentials();
+        // Containers that share the directory can have the same process ids.
+        let suffix = getrandom::u64().map_err(|error| std::io::Error::other(error.to_string()))?;
+        let path = PathBuf::from(format!("{RUNTIME_DIR}/{CREDENTIALS_PREFIX}{suffix:x}"));
+        let removal = RemovedOnSignal::new(&path)?;
+        std::fs::DirBuilder::new().mode(0o700).create(&path)?;
+        let lock = File::open(&path)?;
+        lock.lock()?;
         let directory = Self {
-            _removal: RemovedOnSignal::new(&path)?,
             path,
+            _removal: removal,
+            _lock: lock,
         };
-        std::fs::DirBuilder::new().mode(0o700).create(&directory.path)?;
         let path = directory.path.join("pin");
         let mut options = std::fs::OpenOptions::new();
         options
@@ -237,6 +269,21 @@ impl CredentialsDirectory {
             chown(path, Some(user), Some(group))?;
         }
         Ok(directory)
+    }
+}
+
+/// Removes the PINs that killed commands have left behind.
+fn remove_abandoned_credentials() {
+    // If the directory is unusable, creating the new one reports that.
+    for entry in std::fs::read_dir(RUNTIME_DIR).into_iter().flatten().flatten() {
+        let path = entry.path();
+        let has_pin = entry.file_name().to_string_lossy().starts_with(CREDENTIALS_PREFIX) && path.join("pin").exists();
+        if has_pin
+            && File::open(&path).is_ok_and(|directory| directory.try_lock().is_ok())
+            && let Err(reason) = std::fs::remove_dir_all(&path)
+        {
+            eprintln!("warning: could not remove {}: {reason}", path.display());
+        }
     }
 }
 

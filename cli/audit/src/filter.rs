@@ -6,7 +6,7 @@ use symbolon_settings::errors::usage;
 use symbolon_wire::v1::AuditLeaf;
 
 /// The actions that appear in audit logs but are not policy actions.
-const OTHER_ACTIONS: [&str; 26] = [
+const OTHER_ACTIONS: [&str; 27] = [
     "changeNodes",
     "refuse",
     "withdraw",
@@ -30,6 +30,7 @@ const OTHER_ACTIONS: [&str; 26] = [
     "signCrl",
     "setOperators",
     "override",
+    "stopWaiting",
     "loseNode",
     "recordGap",
     "confirmRestore",

@@ -322,7 +322,11 @@ pub(super) async fn send(client: &Client, message: v1::Command) -> Result<Submit
     if needs_wake {
         super::operators::resume_waiting_nodes(client, &message).await?;
     }
-    client.submit_signed(message, Level::Committed).await
+    let result = client.submit_signed(message, Level::Committed).await;
+    result.map_err(|error| match needs_wake {
+        true => error.because("a waiting node has accepted the command anyway, and continues"),
+        false => error,
+    })
 }
 
 /// Returns the current operators, or `None` while too few nodes are serving to name them. Operators must be able to

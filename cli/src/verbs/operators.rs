@@ -294,6 +294,11 @@ async fn override_unreachable(client: &Client, args: &OverrideArgs, settings: &S
             boot_counter: status.boot_counter,
         })
         .collect();
+    let is_unknown_to = |(_, answer): &&Answer| answer.as_ref().is_err_and(|error| error.code == Code::UnknownKey);
+    if let Some((node, _)) = answers.iter().find(is_unknown_to).filter(|_| boots.is_empty()) {
+        return Err(usage(format!("node {node} does not know this identity"))
+            .next("use the identity of an operator from the time of its backup, or of its last run"));
+    }
     if boots.is_empty() {
         return Err(usage("no node is waiting for other nodes").next("symbolon status"));
     }

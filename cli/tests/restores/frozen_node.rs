@@ -75,9 +75,10 @@ async fn recover_from_a_false_leader(is_node_2_leader: bool) {
     let export = "symbolon audit export --node 1 --to frozen-1";
     world.wait_for_warning(export).await;
     assert_eq!(world.cluster.http(1, "/health").await.unwrap().status, 503);
-    world.expect_output(1, &world.node_line(1, "backup --into backups --keep 1"), "it is frozen");
+    world.expect_output(1, &world.node_line(1, "backup --into backups --keep 1"), "is frozen");
     world.expect_exit(0, &format!("{export} || test $? = 9"));
     world.cluster.stop_all().await.unwrap();
+    world.expect_output(1, &world.node_line(1, "backup --into backups --keep 1"), "is frozen");
     world.expect_exit(0, &world.node_line(1, "restore --from backups/node-1-*.tar --replace"));
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
     world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "repeated 1 revocation");

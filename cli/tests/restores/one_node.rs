@@ -300,3 +300,35 @@ async fn a_clock_that_is_ahead_during_a_restore_dates_no_gap_in_the_future() {
         "{gaps:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_a_wrong_clock_nor_a_rollback_before_its_recording_shortens_a_gap() {
+    let mut world = World::with_a_bot().await;
+    let clock = symbolon_fault_injection::ClockShim::new(&world.path("clock"));
+    world.cluster.stop(3).await.unwrap();
+    world.cluster.start_with(3, clock.variables()).unwrap();
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    clock.set_offset_ms(2 * 3_600_000).unwrap();
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    clock.set_offset_ms(0).unwrap();
+    world.back_up(3);
+    let backed_up = humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string();
+    (0..3).for_each(|_| world.put("prod/key", b"lost"));
+    world.wait_until_anchored(3).await;
+    world.restore_and_start(3).await;
+    world.wait_for_warning("symbolon audit gap record 3").await;
+
+    world.copy_disk(3).await;
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    let gap = |world: &World| world.records(&["audit", "gap", "list"]).pop().unwrap_or_default();
+    let first = gap(&world);
+    assert!(first["from"].as_str().unwrap() <= backed_up.as_str(), "{first}");
+    world.put_old_disk_back(3);
+    world.cluster.start(3).unwrap();
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    eventually("the gap covers the rollback", async || {
+        gap(&world)["until"].as_str() > first["until"].as_str()
+    })
+    .await;
+}

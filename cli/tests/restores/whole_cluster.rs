@@ -246,6 +246,7 @@ async fn a_restore_beside_a_stale_disk_and_a_lost_one_counts_as_a_loss() {
     }
     world.expect_exit(0, "symbolon operator override 3");
     world.wait_for_warning("symbolon recover --from").await;
+    world.expect_output(0, "symbolon audit search --action stopWaiting", "op-1");
     eventually("recover succeeds", async || {
         world
             .run(&["recover", "--from", "1", "--from", "3", "--yes"])

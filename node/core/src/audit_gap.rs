@@ -67,9 +67,12 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
         surviving_size = surviving_size.min(head.size - 1);
     }
 
-    let time_of = |index| Ok::<_, AuditFault>(entry(member, index)?.map(|leaf| leaf.local_time_ms));
+    // A clock that was ahead must not make the gap seem shorter.
+    let earliest_time = |leaf: &v1::AuditLeaf| leaf.local_time_ms.min(leaf.log_time_ms);
+    let time_of = |index| Ok::<_, AuditFault>(entry(member, index)?.as_ref().map(earliest_time));
     let until_ms = restored_ms.unwrap_or(member.restore.started_ms);
-    let from_ms = surviving_size.checked_sub(1).map(time_of).transpose()?.flatten();
+    let dated_size = first_index_where(member, surviving_size, |leaf| earliest_time(leaf) > until_ms)?;
+    let from_ms = dated_size.checked_sub(1).map(time_of).transpose()?.flatten();
     Ok(Some(v1::AuditGap {
         node: member.node.into(),
         number: recorded.len() as u64 + 1,
@@ -79,7 +82,7 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
         size,
         root: Bytes::copy_from_slice(&member.audit.root(size)?),
         boot_counter: member.boot.signer.boot_counter,
-        from_ms: from_ms.unwrap_or_default().min(until_ms),
+        from_ms: from_ms.unwrap_or_default(),
         until_ms,
     }))
 }

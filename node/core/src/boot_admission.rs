@@ -176,10 +176,10 @@ pub(crate) async fn continue_without_nodes(
             return Err(error(Code::Conflict, message, "symbolon status"));
         }
     }
-    tracing::warn!(
-        ?lost,
-        "operators allowed this node to participate without the lost nodes"
-    );
+    let is_repeated = *member.lost.borrow() == lost;
+    if !is_repeated {
+        crate::operator_actions::record_continuation(member, &command, &operators, skipped_nodes).await;
+    }
     for node in &lost {
         member.note_rejoining_peer(*node).await;
     }

@@ -272,18 +272,45 @@ pub(crate) fn change_entry(
         | Payload::Certify(_)
         | Payload::Session(_) => return Ok(None),
     };
+    Ok(Some(v1::AuditLeaf {
+        resource: sanitize_text(resource),
+        purpose: sanitize_text(purpose),
+        request_hash: hash(&command.body_hash()),
+        ..operators_entry(command, operators, action, stamp)
+    }))
+}
+
+/// Builds the audit entry for a command that some of `operators` have signed.
+fn operators_entry(command: &ParsedCommand, operators: &Operators, action: &str, stamp: ChangeStamp) -> v1::AuditLeaf {
     let author = operators.list.iter().find(|operator| operator.id == command.principal);
     let signers = command.signatures.iter().filter_map(|signature| {
         let mut candidates = operators.list.iter();
         candidates.find(|operator| operator.key.fingerprint() == signature.key)
     });
-    Ok(Some(v1::AuditLeaf {
+    v1::AuditLeaf {
         principal: id(command.principal),
-        resource: sanitize_text(resource),
-        purpose: sanitize_text(purpose),
-        request_hash: hash(&command.body_hash()),
         ..base_entry(author, action, &Vec::from_iter(signers), stamp)
-    }))
+    }
+}
+
+/// Records that `command` has let this node continue without the nodes in `lost`. The replicated log may never get that
+/// command, for example because its signers are no longer operators.
+pub(crate) async fn record_continuation(member: &Member, command: &ParsedCommand, operators: &Operators, lost: &[u32]) {
+    let stamp = ChangeStamp {
+        index: 0,
+        log_time_ms: 0,
+        local_time_ms: member.host.wall_ms(),
+    };
+    let entry = v1::AuditLeaf {
+        resource: format!("nodes/{}", member.node),
+        purpose: sanitize_text(format!("without nodes {lost:?}")),
+        ..operators_entry(command, operators, "stopWaiting", stamp)
+    };
+    tracing::warn!(?lost, signers = ?entry.policies, "operators allowed this node to participate without the lost nodes");
+    // A full disk must not keep the cluster from recovering.
+    if let Err(reason) = append(member, &[entry], Urgency::Now).await {
+        tracing::error!(reason, "the audit log did not record that");
+    }
 }
 
 /// Builds the audit entry for an approver's decision.

@@ -1,9 +1,9 @@
 //! What a restored node finds out while it rejoins: whether it was restored alone or with the whole cluster, and how far
 //! the replicated log has survived. No decision depends on it, but `symbolon status` and `symbolon recover` use it.
 
-use crate::audit_gap;
 use crate::machine::ViewAdapter;
 use crate::member::Member;
+use crate::{audit_gap, cosign};
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::BTreeSet;
@@ -181,8 +181,25 @@ impl Member {
     /// a date that is too early would hide a part of the gap.
     pub(crate) async fn note_rejoined(&self) {
         let now_ms = self.host.wall_ms().max(self.published.load().clocks_ms);
-        self.update_restore(|status, _| (status.rejoined, status.restored_ms) = (true, now_ms))
-            .await;
+        if self.is_rejoining() || self.may_hide_rollback() {
+            self.store_restore(|status, _| (status.rejoined, status.restored_ms) = (true, now_ms))
+                .await;
+        }
+    }
+
+    /// Returns whether this node has restarted while its log awaits a gap. Nothing anchors that log, so the gap must also
+    /// cover a rollback at the restart.
+    fn may_hide_rollback(&self) -> bool {
+        let is_alone = self.restore.status().is_some_and(|status| !status.with_cluster);
+        is_alone
+            && self.is_restore_unrecorded()
+            && cosign::compare_anchor(self).is_ok()
+            && self.audit_witness.contradiction().is_some()
+    }
+
+    fn is_restore_unrecorded(&self) -> bool {
+        let restored_ms = self.restore.time_ms();
+        audit_gap::recorded(self).is_ok_and(|gaps| gaps.iter().all(|gap| gap.until_ms != restored_ms))
     }
 
     /// Dates the restore again if this node's clock was ahead when it rejoined, unless the gap is recorded with that date.
@@ -190,9 +207,8 @@ impl Member {
     pub(crate) async fn correct_restore_time(&self) {
         let restored_ms = self.restore.time_ms();
         let now_ms = self.host.wall_ms().max(self.published.load().clocks_ms);
-        let is_unrecorded = |gaps: Vec<v1::AuditGap>| gaps.iter().all(|gap| gap.until_ms != restored_ms);
         let is_in_future = restored_ms > now_ms && describe_clock_skew(restored_ms, now_ms).is_some();
-        if is_in_future && audit_gap::recorded(self).is_ok_and(is_unrecorded) {
+        if is_in_future && self.is_restore_unrecorded() {
             self.store_restore(|status, _| status.restored_ms = now_ms).await;
         }
     }

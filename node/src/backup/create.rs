@@ -146,6 +146,7 @@ fn write_backup(
 ) -> Result<String, BackupCommandError> {
     let room = destination.check(config)?;
     require_usable_keys(config)?;
+    super::frozen_mark::require_absent(&config.data)?;
     let taken_ms = clocks::wall_ms();
     let live_copy = live_copy::request_copy(config).map_err(file_error(&config.data))?;
     let store = match &live_copy {
@@ -199,6 +200,9 @@ fn require_usable_keys(config: &Config) -> Result<(), BackupCommandError> {
     let reason = match KeyFile::read(&config.data) {
         Err(error) => error.to_string(),
         Ok(keys) if !keys.can_open_store() => "it lacks a key".to_owned(),
+        Ok(keys) if keys.contradicts_checksum(&config.data) => {
+            "it has changed since the node wrote it; copy it back from a backup, before any restart".to_owned()
+        }
         Ok(_) => return Ok(()),
     };
     let message = format!("no backup was made, because it could not be opened: {reason}");

@@ -4,6 +4,7 @@
 
 mod archive;
 mod create;
+pub(crate) mod frozen_mark;
 mod restore;
 mod space;
 pub(crate) mod times;
@@ -66,6 +67,14 @@ pub(crate) enum BackupCommandError {
          backup"
     )]
     EmptyStore,
+    /// The node has not served since it was frozen.
+    #[error(
+        "this node is frozen, and new backups would displace those from which it must be restored (docs/operations/frozen-node.md)"
+    )]
+    Frozen,
+    /// The backup's rosters are invalid here, and the token cannot show whose keys it has.
+    #[error("this backup lacks this cluster's roster; if it is this node's, make the token usable, and try again")]
+    OtherCluster,
     /// The backup's keys belong to another HSM token.
     #[error("this is not a backup of node {node}: its keys do not open with this node's token")]
     OtherNode {
@@ -170,13 +179,15 @@ fn is_stream(path: &Path) -> bool {
 /// Returns a working directory for this process inside `parent`, because two commands may run concurrently. Removes the
 /// working directories that killed commands left behind.
 pub(crate) fn working_directory(parent: &Path, name: &str) -> Result<(PathBuf, RemovedOnSignal), BackupCommandError> {
+    // Operators give their own directories names such as `backup.20270115`.
+    let name = format!("{name}-temporary-symbolon");
     let entries = match std::fs::read_dir(parent) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         entries => Some(entries.map_err(file_error(parent))?),
     };
     for entry in entries.into_iter().flatten() {
         let directory = entry.map_err(file_error(parent))?.path();
-        let has_name = directory.file_stem().is_some_and(|stem| stem == name);
+        let has_name = directory.file_stem().is_some_and(|stem| stem == name.as_str());
         let process = directory.extension().and_then(|id| id.to_str()?.parse().ok());
         if let Some(process) = process.filter(|_| has_name)
             && kill(Pid::from_raw(process), None) == Err(Errno::ESRCH)

@@ -207,13 +207,7 @@ fn verify(config: &Config, backup: &Path) -> Result<Option<u64>, BackupCommandEr
     if !backup.join(KEY_FILE).exists() {
         return Err(BackupCommandError::Truncated);
     }
-    // Without the token this cannot check whose keys they are; the first start does.
-    if let Ok(token) = Token::open(config)
-        && let Ok(KeyFile { k_token: Some(key), .. }) = KeyFile::read(backup)
-        && let Err(TokenError::WrongToken) = token.unwrap_k_token(&key)
-    {
-        return Err(BackupCommandError::OtherNode { node: config.node });
-    }
+    require_own_keys(config, backup)?;
     let store = backup.join(STORE_DIR);
     match backup::check(&store) {
         Err(BackupError::NoStore { .. }) => return Err(BackupCommandError::Truncated),
@@ -223,16 +217,36 @@ fn verify(config: &Config, backup: &Path) -> Result<Option<u64>, BackupCommandEr
     Ok(manifest.map(|manifest| manifest.taken_ms))
 }
 
+fn require_own_keys(config: &Config, backup: &Path) -> Result<(), BackupCommandError> {
+    let token = match Token::open(config) {
+        Ok(token) => token,
+        Err(error) => {
+            eprintln!("warning: the backup's keys were not checked, and the node needs its token to start: {error}");
+            return match rosters::are_foreign(config, backup) {
+                true => Err(BackupCommandError::OtherCluster),
+                false => Ok(()),
+            };
+        }
+    };
+    let key = KeyFile::read(backup).ok().and_then(|keys| keys.k_token);
+    match key.map(|key| token.unwrap_k_token(&key)) {
+        Some(Err(TokenError::WrongToken)) => Err(BackupCommandError::OtherNode { node: config.node }),
+        _ => Ok(()),
+    }
+}
+
 /// Moves the store last, so that an interrupted restore leaves no data that a node could start with.
 fn move_into_place(backup: &Path, data: &Path, taken_ms: Option<u64>) -> Result<(), BackupCommandError> {
     let rename = |from: &Path, to: &Path| std::fs::rename(from, to).map_err(file_error(to));
     let now_ms = clocks::wall_ms();
     Event::Restore.record(data, now_ms)?;
+    super::frozen_mark::remove(data)?;
     times::mark_unopened(data, &backup.join(STORE_DIR))?;
     Event::Backup.record(data, taken_ms.unwrap_or_default())?;
     if rosters::path(backup).exists() {
         rename(&rosters::path(backup), &rosters::path(data))?;
     }
+    KeyFile::remove_checksum(data).map_err(file_error(data))?;
     rename(&backup.join(KEY_FILE), &data.join(KEY_FILE))?;
     sync(data)?;
     rename(&backup.join(STORE_DIR), &data.join(STORE_DIR))?;

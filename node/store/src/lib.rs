@@ -38,5 +38,5 @@ pub use memory::MemoryDisk;
 pub use options::Options;
 pub use rocks::free_bytes;
 pub use rocks::open::wait_until_all_closed;
-pub use store::{Store, StoreView};
+pub use store::{ReserveLoan, Store, StoreView};
 pub use symbolon_consensus::{Durability, StoreFault};

@@ -50,6 +50,15 @@ pub(crate) struct StoreInner {
     /// The cache of recently read records that only this node has.
     pub(crate) local_cache: Arc<LocalCache>,
     reserve_bytes: u64,
+    /// Each [`ReserveLoan`] holds a clone.
+    reserve_loans: Arc<()>,
+}
+
+/// While this value exists, new writes may use half of the store's reserve.
+#[derive(Debug)]
+#[must_use]
+pub struct ReserveLoan {
+    _count: Arc<()>,
 }
 
 impl std::fmt::Debug for Store {
@@ -78,8 +87,8 @@ impl StoreInner {
     pub(crate) fn check_free_space(&self, kind: WriteKind) -> Result<(), StoreFault> {
         let free_bytes = self.engine.free_bytes()?;
         let reserve_bytes = match kind {
-            WriteKind::New => self.reserve_bytes,
-            WriteKind::Replicated => self.reserve_bytes.div_ceil(2),
+            WriteKind::New if Arc::strong_count(&self.reserve_loans) == 1 => self.reserve_bytes,
+            WriteKind::New | WriteKind::Replicated => self.reserve_bytes.div_ceil(2),
         };
         if free_bytes < reserve_bytes {
             return Err(StoreFault::DiskFull {
@@ -154,6 +163,7 @@ impl Store {
             state_cache: StateCache::default(),
             local_cache: Arc::default(),
             reserve_bytes,
+            reserve_loans: Arc::default(),
         };
         let generation = read_generation(&*inner.engine, &inner.barrier)?;
         *inner.generation.write() = generation;
@@ -199,6 +209,21 @@ impl Store {
     pub fn copy(&self, to: &Path) -> Result<(), StoreFault> {
         std::fs::create_dir_all(to).map_err(crate::rocks::fault::filesystem_error("copying the store"))?;
         self.inner.engine.copy(to)
+    }
+
+    /// Keeps the store writable while a copy takes space that will soon be free again.
+    pub fn lend_reserve(&self) -> ReserveLoan {
+        ReserveLoan {
+            _count: Arc::clone(&self.inner.reserve_loans),
+        }
+    }
+
+    /// Returns whether the disk has less free space than the whole reserve.
+    ///
+    /// # Errors
+    /// [`StoreFault::Io`].
+    pub fn is_in_reserve(&self) -> Result<bool, StoreFault> {
+        Ok(self.free_bytes()? < self.inner.reserve_bytes)
     }
 
     /// Returns how many times the database has been synced to disk.

@@ -195,3 +195,19 @@ fn a_store_that_is_or_was_in_use_is_not_backed_up() {
     drop(open(&store, 1));
     assert!(matches!(closed.require_unchanged(), Err(BackupError::Opened { .. })));
 }
+
+#[test]
+fn a_loan_halves_the_reserve_until_it_ends() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut options = options(1);
+    options.reserve_bytes = 1 << 62;
+    let store = Store::open(directory.path(), options).unwrap();
+    let reserve = || match symbolon_consensus::Storage::check_writable(&store, WriteKind::New) {
+        Err(StoreFault::DiskFull { reserve_bytes, .. }) => reserve_bytes,
+        other => panic!("{other:?}"),
+    };
+    let loan = store.lend_reserve();
+    assert_eq!(reserve(), 1 << 61);
+    drop(loan);
+    assert_eq!(reserve(), 1 << 62);
+}

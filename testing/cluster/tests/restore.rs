@@ -240,7 +240,7 @@ async fn a_cluster_restored_from_backups_has_their_state() {
         backup(&run, node);
         let data = run.cluster.paths().data(node);
         // No process has this id: Linux has at most 4,194,304.
-        std::fs::create_dir(data.join("drill.4999999")).unwrap();
+        std::fs::create_dir(data.join("drill-temporary-symbolon.4999999")).unwrap();
         let drill_output = run_node_command(&run, node, "drill", "--from", &backup_path(&run, node));
         assert!(
             drill_output.contains("1 opened with this node's token\n"),

@@ -115,7 +115,8 @@ fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
             (Code::Sealed, _) => format!("node {node} is sealed and waits for operators: symbolon ceremony unseal"),
             (Code::UnknownKey, _) => {
                 format!(
-                    "node {node} does not know this identity yet: it is catching up; if this persists, check its log"
+                    "node {node} does not know this identity yet: it is catching up; if this persists, check its log. \
+                     While it waits for another node, it answers only the operators that it knew before"
                 )
             }
             _ => format!(
@@ -325,7 +326,7 @@ fn integrity_warnings(node: u16, status: &StatusReply) -> Vec<String> {
     for outvoted in &status.outvoted {
         warnings.push(format!(
             "node {node} and others agree that the log of node {outvoted} is not theirs, and no longer follow it: look \
-             into node {outvoted}"
+             into node {outvoted}. Once that is restored, stop all nodes and start them again, or they may elect no leader"
         ));
     }
     warnings.extend(audit_faults(node, status));
