@@ -351,3 +351,74 @@ async fn an_import_completes_settings_and_brings_back_no_value_person_or_host() 
     new.expect_exit(4, IMPORT);
     assert!(!new.ok(&["metadata", "get", "prod/interrupted"]).contains("b.example"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_restore_of_this_cluster_nothing_returns_until_the_operator_asks() {
+    let (old, mut new) = old_and_new().await;
+    new.expect_exit(0, IMPORT);
+    (1..=3).for_each(|node| new.back_up(node));
+    old.add_bots(&["bot"]);
+    old.put("prod/key", b"value");
+    new.expect_exit(0, IMPORT);
+    (1..=3).for_each(|node| new.restore(node));
+    new.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    for import in [IMPORT, "symbolon import --from old --secrets-only --yes", IMPORT] {
+        new.expect_output(8, import, "--after-restore");
+    }
+    new.expect_exit(7, "symbolon get prod/key --reveal");
+    assert!(!new.ok(&["agent", "list"]).contains("acme/bot"));
+    new.expect_exit(0, &format!("{IMPORT} --after-restore; {IMPORT}"));
+    assert!(new.can_read(&old.path("bot"), "prod/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_removed_id_withdrawn_host_rule_set_or_revoked_copy_is_left_behind_unnamed() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["removed"]);
+    for path in ["prod/undone", "prod/narrowed", "prod/deleted", "app/copied"] {
+        old.put(path, b"value");
+        old.ok(&["metadata", "set", path, "hosts=a.example"]);
+    }
+    old.expect_exit(
+        0,
+        "symbolon allow removed --read prod/ --expires 1d; symbolon agent remove removed",
+    );
+    new.expect_exit(
+        0,
+        &format!("{IMPORT}; symbolon import --from old app --to team --secrets-only --yes"),
+    );
+    let register = format!(
+        "symbolon agent register {:?} --owner me --purpose test --expires 1d",
+        old.path("removed.pub")
+    );
+    new.expect_output(8, &register, "has existed");
+
+    let widen = "symbolon metadata set prod/undone hosts=a.example,b.example";
+    new.expect_exit(0, widen);
+    old.expect_exit(0, widen);
+    old.expect_exit(
+        0,
+        "symbolon metadata set prod/undone hosts=a.example; symbolon metadata set prod/narrowed hosts=b.example; \
+         symbolon metadata set prod/deleted data=clinic; \
+         for path in prod/narrowed prod/deleted app/copied; do symbolon delete $path --all; done",
+    );
+    let output = new.expect_exit(8, IMPORT);
+    for path in ["prod/undone", "prod/narrowed", "prod/deleted", "team/copied"] {
+        assert!(
+            output
+                .lines()
+                .any(|line| line.starts_with("warning") && line.contains(path)),
+            "{path}: {output}"
+        );
+    }
+
+    old.put("prod/api-key", b"value");
+    let forbid = r#"forbid(principal, action == Action::"writeMetadata", resource == Secret::"prod/api-key");"#;
+    fs::write(old.path("policies/fixed.cedar"), forbid).unwrap();
+    old.expect_exit(
+        0,
+        "symbolon metadata set prod/api-key data=clinic; symbolon policy apply policies",
+    );
+    new.expect_exit(4, IMPORT);
+    new.expect_exit(7, "symbolon get prod/api-key --reveal");
+}

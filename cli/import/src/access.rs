@@ -14,12 +14,12 @@ use symbolon_wire::Code;
 use crate::comparison::{Comparison, revoked};
 use crate::differences::Differences;
 use crate::last_import::LastImport;
-use crate::{agents, authorities, issuers, policies};
+use crate::{agents, authorities, issuers, policies, removed_ids};
 
 /// The policies, OIDC issuers and agents to import: those that the source cluster has and the destination cluster
 /// lacks.
 pub(super) struct AccessImport {
-    policies: Option<v1::SetPolicies>,
+    pub(super) policies: Option<v1::SetPolicies>,
     issuers: Vec<v1::SetIssuer>,
     agents: Vec<v1::RegisterPrincipal>,
     last_import: LastImport,
@@ -48,6 +48,9 @@ impl AccessImport {
         let policies = policies::compare(&mut comparison, &agents.namesakes);
         let policies = while_waiting("comparing the policies", policies).await?;
         let issuers = while_waiting("comparing the issuers", issuers::compare(&mut comparison)).await?;
+        if comparison.may_add {
+            removed_ids::compare(&mut comparison).await?;
+        }
         // Another operator may have resolved the conflict between the two comparisons.
         if comparison.is_held_back && !comparison.differences.has_outdated_permissions {
             comparison
@@ -83,20 +86,25 @@ impl AccessImport {
         policies.into_iter().chain(issuers).chain(agents).collect()
     }
 
-    /// Applies the revocations in `differences`, writes the policies, issuers and agents, and records the import.
-    pub(super) async fn write(self, client: &Client, differences: &Differences) -> Result<(), Error> {
+    /// Applies the revocations in `differences`, and writes the policies and issuers.
+    pub(super) async fn write(&mut self, client: &Client, differences: &Differences) -> Result<(), Error> {
         // This records the plan, in case the import is interrupted.
         self.last_import.save();
         // Agents are revoked first, so that a stolen key never meets new policies.
         let writing = async {
             revocation::apply_all(client, &differences.revocations).await?;
-            write_permissions(client, self.issuers, self.policies).await
+            write_permissions(client, std::mem::take(&mut self.issuers), self.policies.take()).await
         };
         if let Err(error) = writing.await {
             // An agent may still be in a group, or have joined one that only the new policies restrict.
             suspend_changed_agents(client, differences).await;
             return Err(error);
         }
+        Ok(())
+    }
+
+    /// Registers the new agents, and records the import.
+    pub(super) async fn finish(self, client: &Client) -> Result<(), Error> {
         let agent_count = self.agents.len();
         for agent in self.agents {
             let name = agent.name.clone();

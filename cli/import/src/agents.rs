@@ -199,7 +199,10 @@ fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
     if agent.expires_ms != 0 && agent.expires_ms <= now_ms {
         Some("has expired")
     } else if agent.suspended || agent.suspensions.iter().any(|suspension| suspension.lasts(now_ms)) {
-        Some("is suspended; resume it, and import again")
+        Some(
+            "is suspended; to move it, note its suspensions (symbolon agent list), resume it, import again, and repeat in \
+             both clusters those that must stay",
+        )
     } else if agent.invited_until_ms != 0 {
         Some("was invited and has not joined; invite it again")
     } else {
@@ -324,7 +327,7 @@ impl AgentComparison<'_, '_> {
                 _ if part == Part::Expiry && original.expires_ms <= self.shared.now_ms => {
                     needs_full_suspension |= agent.expires_ms > self.shared.now_ms;
                 }
-                Changed::There if self.may_take(part, agent, original) => parts.push(part),
+                Changed::There if !self.may_change || self.may_take(part, agent, original) => parts.push(part),
                 Changed::There => needs_full_suspension |= self.may_restrict(part, agent, original),
                 changed => {
                     needs_full_suspension |= self.may_restrict(part, agent, original);

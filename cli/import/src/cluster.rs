@@ -248,12 +248,8 @@ impl Selection {
         differences: &mut Differences,
     ) {
         let path = secret.target.as_str();
-        // A copy stays readable only if its original has lost its fragments.
-        let stays = |version: &v1::VersionInfo| {
-            !version.deleted && (secret.read_error.is_some() || !origin.source_versions.contains_key(&version.version))
-        };
-        if let Some(stored) = stored.filter(|stored| stored.versions.iter().any(stays)) {
-            metadata::report_missing_rule_set(path, (&secret.metadata, stored), differences);
+        if stored.is_some() || secret.read_error.is_none() {
+            metadata::report_missing_restrictions(path, (&secret.metadata, stored), origin, differences);
         }
         match &secret.read_error {
             None => self.unreadable_paths.push(path.to_owned()),

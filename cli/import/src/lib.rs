@@ -21,11 +21,13 @@ mod origin;
 mod other_files;
 mod policies;
 mod record_file;
+mod removed_ids;
 mod rollback;
 mod source;
 mod source_cluster;
 mod versions;
 mod visibility;
+mod write_permissions;
 
 use std::path::PathBuf;
 
@@ -47,7 +49,8 @@ use access::AccessImport;
 use comparison::Comparison;
 use differences::Differences;
 use last_import::LastImport;
-use rollback::SourcePosition;
+use record_file::RecordFile;
+use rollback::Position;
 
 /// The arguments of `symbolon import`.
 #[derive(Debug, Args)]
@@ -88,6 +91,9 @@ pub struct Import {
     /// Import this agent or issuers/NAME, although a restore of that cluster may have undone its revocation (repeatable)
     #[arg(long, requires = "access", value_name = "NAME")]
     accept: Vec<String>,
+    /// Import again what this cluster has lost in a restore; first repeat its lost revocations in the other one
+    #[arg(long, requires = "from")]
+    after_restore: bool,
     /// Do not compare policies and agents, even if an earlier import has brought them
     #[arg(long, requires = "from", conflicts_with = "access")]
     secrets_only: bool,
@@ -111,7 +117,7 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
         _ => {}
     }
     let client = connect_without_deadline(settings).await?;
-    let plan = match &import.from {
+    let mut plan = match &import.from {
         Some(context) => plan_from_cluster(import, &client, &settings.for_context(context)?).await?,
         None => plan_from_files(import, &client).await?,
     };
@@ -123,10 +129,17 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
                 Error::new(Code::Conflict, "the import would leave conflicts").next("follow the warnings above")
             );
         }
-        return plan.secrets_error.map_or(Ok(DONE), Err);
+        return plan.secrets_error.or(plan.denial).map_or(Ok(DONE), Err);
     }
-    plan.source_position.iter().for_each(SourcePosition::save);
-    execute(plan, &client, import.yes).await.map(|()| DONE)
+    plan.source_position.iter().for_each(Position::save);
+    let position = plan.own_position.take();
+    confirm(&plan, import.yes)?;
+    let result = execute(plan, &client).await;
+    if let Some(mut position) = position {
+        position.advance(&client).await;
+        position.save();
+    }
+    result.map(|()| DONE)
 }
 
 /// Everything that an import will do.
@@ -141,10 +154,23 @@ struct Plan {
     secret_differences: Differences,
     /// Why the secrets could not be read or compared. That holds back no revocation, and new policies may remove the cause.
     secrets_error: Option<Error>,
-    source_position: Option<SourcePosition>,
+    /// Which writes the policies will deny.
+    denial: Option<Error>,
+    source_position: Option<Position>,
+    /// It is `None` while a loss in this cluster holds the import back.
+    own_position: Option<Position>,
 }
 
 impl Plan {
+    /// Returns the numbers of secrets to write, of policy sets, issuers and agents to write, and of revocations.
+    fn counts(&self) -> [usize; 3] {
+        [
+            self.changes.iter().filter(|change| **change != Change::None).count(),
+            self.access.as_ref().map_or(0, AccessImport::count),
+            self.access_differences.revocations.len() + self.secret_differences.revocations.len(),
+        ]
+    }
+
     fn show(&self, settings: &Settings) -> Result<(), Error> {
         let differences = [&self.access_differences, &self.secret_differences];
         let mut tables = vec![
@@ -197,11 +223,21 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
     }
     let statuses = while_waiting("querying every node", old.status()).await;
     let restored_ms = require_finished_restore(&statuses)?;
-    let mut position = SourcePosition::check((&old, client), &statuses, old_settings).await?;
+    let record_file = |extension| RecordFile::of(&old, client, old_settings, extension);
+    let mut position = Position::check(&old, &statuses, record_file("position.json")).await?;
     position.require_no_new_rollback(import.dry_run)?;
     let restored_ms = restored_ms.max(position.rolled_back_ms());
     visibility::warn_of_hidden_secrets(&old, folder).await?;
     let mut plan = Plan::default();
+    let own_statuses = while_waiting("querying every node", client.status()).await;
+    let own_position = Position::check(client, &own_statuses, record_file("own-position.json")).await?;
+    match own_position.has_lost_changes() && !import.after_restore {
+        true => plan.access_differences.permission_conflict(
+            "this cluster was restored since the last import, which could now bring back what was revoked only here; \
+             repeat in the other cluster each revocation that symbolon recover lists, and then add --after-restore",
+        ),
+        false => plan.own_position = Some(own_position),
+    }
     let mut is_first = false;
     if !import.secrets_only && (import.access || old.roster().cluster != client.roster().cluster) {
         let mut last_import = LastImport::read(&old, client, old_settings)?;
@@ -221,7 +257,7 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
                 accepted: &import.accept,
                 now_ms: revocation::cluster_time_ms(client).await?,
                 last_import,
-                differences: Differences::default(),
+                differences: std::mem::take(&mut plan.access_differences),
             })
             .await?;
             (plan.access, plan.access_differences) = (Some(access), differences);
@@ -242,7 +278,9 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
             missing_originals::report(client, folder, &source, differences).await?;
         }
         let is_held_back = read_error.is_some() || plan.access_differences.has_outdated_permissions;
-        let writes = cluster::compare((&old, readable_client), source, is_held_back, differences).await?;
+        let mut writes = cluster::compare((&old, readable_client), source, is_held_back, differences).await?;
+        let policies = plan.access.as_ref().and_then(|access| access.policies.as_ref());
+        plan.denial = write_permissions::check(client, policies, &mut writes).await?;
         (plan.items, plan.changes) = writes.into_iter().unzip();
         Ok(())
     };
@@ -280,25 +318,44 @@ fn require_finished_restore(statuses: &[Answer]) -> Result<Option<u64>, Error> {
     })
 }
 
-/// Asks for confirmation unless `is_confirmed`, and carries the plan out.
-async fn execute(plan: Plan, client: &Client, is_confirmed: bool) -> Result<(), Error> {
+/// Asks for confirmation, unless `is_confirmed` or there is nothing to do.
+fn confirm(plan: &Plan, is_confirmed: bool) -> Result<(), Error> {
+    let [write_count, access_count, revocation_count] = plan.counts();
+    if is_confirmed || write_count + access_count + revocation_count == 0 {
+        return Ok(());
+    }
+    let secrets = format_count(write_count, "secret", "secrets");
+    let access = if access_count == 0 {
+        ""
+    } else {
+        ", and policies and agents"
+    };
+    confirmation::confirm(&match revocation_count {
+        0 => format!("Write {secrets}{access}?"),
+        count => format!(
+            "Write {secrets}{access}, and repeat {}?",
+            format_count(count, "revocation", "revocations")
+        ),
+    })
+}
+
+async fn execute(mut plan: Plan, client: &Client) -> Result<(), Error> {
     let differences = [&plan.access_differences, &plan.secret_differences];
+    let denial = || plan.denial.clone().map_or(Ok(()), Err);
     let require_no_conflicts = || match &plan.secrets_error {
         Some(error) => Err(error
             .clone()
             .because("no value was written; if this import has changed the policies, run it again")),
-        None => differences.into_iter().try_for_each(Differences::require_no_conflicts),
+        None => first_error(
+            denial(),
+            differences.into_iter().try_for_each(Differences::require_no_conflicts),
+        ),
     };
 
-    let write_count = plan.changes.iter().filter(|change| **change != Change::None).count();
-    let access_count = plan.access.as_ref().map_or(0, AccessImport::count);
-    let revocation_count = differences
-        .iter()
-        .map(|differences| differences.revocations.len())
-        .sum();
+    let [write_count, access_count, revocation_count] = plan.counts();
     if write_count + access_count + revocation_count == 0 {
         if let Some(access) = plan.access {
-            access.write(client, &plan.access_differences).await?;
+            access.finish(client).await?;
         }
         require_no_conflicts()?;
         say(match differences.into_iter().all(Differences::is_empty) {
@@ -309,20 +366,9 @@ async fn execute(plan: Plan, client: &Client, is_confirmed: bool) -> Result<(), 
     }
     let secrets = format_count(write_count, "secret", "secrets");
     let revocations = format_count(revocation_count, "revocation", "revocations");
-    if !is_confirmed {
-        let access = if access_count == 0 {
-            ""
-        } else {
-            ", and policies and agents"
-        };
-        confirmation::confirm(&match revocation_count {
-            0 => format!("Write {secrets}{access}?"),
-            _ => format!("Write {secrets}{access}, and repeat {revocations}?"),
-        })?;
-    }
 
-    // Agents and policies come before secrets, because they decide who may read and write.
-    let access_result = match plan.access {
+    // Policies come before secrets, because they decide who may read and write.
+    let access_result = match &mut plan.access {
         Some(access) => access.write(client, &plan.access_differences).await,
         None => Ok(()),
     };
@@ -336,14 +382,24 @@ async fn execute(plan: Plan, client: &Client, is_confirmed: bool) -> Result<(), 
     let erasure_result = erasure_result.map_err(|error| error.because("nothing in the folder data was imported"));
     let revocation_result = first_error(erasure_result, revocation::apply_all(client, &others).await);
     let write_result = match access_result {
-        Ok(()) => write(client, &items, &changes).await,
+        Ok(()) => {
+            let result = write(client, &items, &changes).await;
+            // A key gets its rule set a moment after its value, and no new agent may use it in between.
+            match plan
+                .access
+                .filter(|_| result.is_ok() || !items.iter().any(metadata::has_rule_set))
+            {
+                Some(access) => first_error(result, access.finish(client).await),
+                None => result,
+            }
+        }
         Err(error) => Err(error.because("no secret was written, because they must not meet outdated permissions")),
     };
     let revocation_result = revocation_result.map_err(|error| match write_result.is_ok() {
         true => error.because("everything else was imported"),
         false => error,
     });
-    first_error(write_result, revocation_result)?;
+    first_error(write_result, revocation_result).or_else(|error| first_error(Err(error), denial()))?;
     let mut summary = format!("{secrets} written, {} unchanged", items.len() - write_count);
     if revocation_count > 0 {
         summary += &format!("; {revocations} repeated");

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use symbolon_cli_common::bulk_write::ImportItem;
 use symbolon_cli_common::marks::{HOSTS_KEY, LEAKED_BEFORE_KEY, LEAKED_KEY, RULE_SET_KEY};
 use symbolon_client::{MetadataChange, v1};
 use symbolon_crypto::enc::sha256;
@@ -65,6 +66,7 @@ pub(super) fn merge(
 ) -> Merged {
     let (mut change, theirs) = (copy_of(source), comparable_entries(source));
     let imported_hash = origin.entries_hash.replace(hash(&theirs));
+    let imported_revision = origin.revision.replace(source.metadata_version);
     let checked_restore = origin.restored_ms;
     origin.restored_ms = checked_restore.max(restored_ms);
     let Some(stored) = stored else {
@@ -118,6 +120,14 @@ pub(super) fn merge(
             _ => {}
         }
     }
+    let may_be_undone =
+        is_unchanged_there && imported_revision.is_some_and(|revision| source.metadata_version >= revision + 2);
+    if may_be_undone && has_more_hosts(&ours, &theirs) {
+        conflicts.push((
+            HOSTS_KEY,
+            "the other cluster may have added and withdrawn the same host",
+        ));
+    }
     for key in &suspects {
         differences.conflict(format!(
             "the other cluster may have removed the metadata key {key} of {path}; remove it here, or to keep it: symbolon \
@@ -140,6 +150,7 @@ pub(super) fn merge(
             hash(&entries)
         });
         (origin.entries_hash, origin.restored_ms) = (with_written.or(imported_hash), checked_restore);
+        origin.revision = imported_revision;
     }
     let change = MetadataChange {
         set: change.set,
@@ -237,20 +248,48 @@ pub(super) fn prepare_without_value(
     !is_current
 }
 
-/// Reports a rule set that only the other cluster applies to the secret at `path`.
-pub(super) fn report_missing_rule_set(
+/// Reports the restrictions of a secret without a readable value that this cluster lacks. They apply to its next value too.
+pub(super) fn report_missing_restrictions(
     path: &str,
-    (source, stored): (&v1::MetadataReply, &v1::MetadataReply),
+    (source, stored): (&v1::MetadataReply, Option<&v1::MetadataReply>),
+    origin: &Origin,
     differences: &mut Differences,
 ) {
-    if let Some(name) = comparable_entries(source).get(RULE_SET_KEY)
-        && comparable_entries(stored).get(RULE_SET_KEY) != Some(name)
+    let (theirs, ours) = (
+        comparable_entries(source),
+        stored.map(comparable_entries).unwrap_or_default(),
+    );
+    if let Some(name) = theirs
+        .get(RULE_SET_KEY)
+        .filter(|name| ours.get(RULE_SET_KEY) != Some(name))
     {
+        let step = match stored {
+            Some(_) => format!("symbolon metadata set {path} {RULE_SET_KEY}={name}"),
+            None => format!("store a value there, or if the key is retired, remove its metadata key {RULE_SET_KEY}"),
+        };
         differences.conflict(format!(
-            "this cluster's value of {path} is used without the rule set that the other one names: symbolon metadata \
-             set {path} {RULE_SET_KEY}={name}"
+            "a value of {path} would be used here without the rule set that the other cluster names: {step}"
         ));
     }
+    let is_changed_there = origin
+        .entries_hash
+        .as_ref()
+        .is_some_and(|imported| *imported != hash(&theirs));
+    if is_changed_there && has_more_hosts(&ours, &theirs) {
+        differences.conflict(format!("{path} has {HOSTS_KEY} that the other cluster may have withdrawn; make them the same in both: symbolon metadata set"));
+    }
+}
+
+fn has_more_hosts(ours: &Entries<'_>, theirs: &Entries<'_>) -> bool {
+    let [ours, theirs] = [ours, theirs].map(|entries| hosts_in(entries.get(HOSTS_KEY).unwrap_or(&"")));
+    !ours.is_subset(&theirs)
+}
+
+/// Returns whether `item` is a key whose API's data must be tokenized.
+pub(super) fn has_rule_set(item: &ImportItem) -> bool {
+    item.metadata
+        .as_ref()
+        .is_some_and(|change| change.set.contains_key(RULE_SET_KEY))
 }
 
 /// Returns whether `stored` already has the entries that `change` sets.

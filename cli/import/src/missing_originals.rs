@@ -11,7 +11,7 @@ use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
-use crate::origin::{self, CHECKED_KEY, ImportedVersion};
+use crate::origin::{self, CHECKED_KEY, ImportedVersion, Origin};
 use crate::source_cluster::Source;
 use crate::versions::is_displaced;
 
@@ -34,8 +34,26 @@ pub(super) async fn report(
         }
         result => result?,
     };
-    for path in listed.iter().filter(|path| !source.targets.contains(path)) {
-        differences.note(format!("{path} exists only in this cluster"));
+    let originals = source.secrets.iter().map(|secret| &secret.metadata);
+    let originals = originals
+        .map(|metadata| (hex::encode(&metadata.secret), metadata))
+        .collect();
+    let unmatched: Vec<&str> = listed
+        .iter()
+        .filter(|path| !source.targets.contains(path))
+        .map(Path::as_str)
+        .collect();
+    for (path, stored) in unmatched
+        .iter()
+        .zip(while_waiting("comparing", fetch_metadata(client, &unmatched)).await)
+    {
+        match stored {
+        Ok(stored) if has_revoked_copy(&stored, &source.cluster, &originals) => differences.conflict(format!(
+            "{path} is a copy of a value that the other cluster has deleted or destroyed; repeat its import with --to"
+        )),
+        Err(error) if error.code != Code::Denied => return Err(error),
+        _ => differences.note(format!("{path} exists only in this cluster")),
+    }
     }
     // A secret whose metadata cannot be read would seem lost.
     let Some(restored_ms) = source
@@ -44,10 +62,6 @@ pub(super) async fn report(
     else {
         return Ok(());
     };
-    let originals = source.secrets.iter().map(|secret| &secret.metadata);
-    let originals = originals
-        .map(|metadata| (hex::encode(&metadata.secret), metadata))
-        .collect();
     let paths: Vec<&str> = listed.iter().map(Path::as_str).collect();
     let metadata = while_waiting("comparing", fetch_metadata(client, &paths)).await;
     for (path, stored) in listed.iter().zip(metadata) {
@@ -73,6 +87,27 @@ pub(super) async fn report(
         }
     }
     Ok(())
+}
+
+/// Returns whether a version of `stored` was imported from one of `originals` that is now deleted or destroyed, unlike it.
+fn has_revoked_copy(
+    stored: &v1::MetadataReply,
+    cluster: &str,
+    originals: &BTreeMap<String, &v1::MetadataReply>,
+) -> bool {
+    let Some(original) = origin::imported_from(stored, cluster).and_then(|(id, _)| originals.get(id)) else {
+        return false;
+    };
+    let origin = Origin::of(Some(stored), original);
+    stored.versions.iter().any(|copy| {
+        let Some(&number) = origin.source_versions.get(&copy.version) else {
+            return false;
+        };
+        match original.versions.iter().find(|source| source.version == number) {
+            Some(source) => source.deleted && !copy.deleted || source.destroyed && !copy.destroyed,
+            None => is_displaced(number, original) && !copy.destroyed,
+        }
+    })
 }
 
 /// Returns the readable versions of `stored` that were imported from `cluster` before its restore, and that none of

@@ -7,9 +7,9 @@ use symbolon_cli_common::marks::IMPORTED_FROM_KEY;
 use symbolon_client::v1;
 use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
 
-/// The key of the metadata entry. Its text is the other secret's id, `cluster=ID`, `entries=HASH`, `restored=TIME`, and pairs such as
-/// `7.CREATED=2`. A restored cluster reuses version numbers, so each one comes with its time of creation, in hexadecimal
-/// milliseconds.
+/// The key of the metadata entry. Its text is the other secret's id, `cluster=ID`, `entries=HASH`, `revision=N`,
+/// `restored=TIME`, and pairs such as `7.CREATED=2`. A restored cluster reuses version numbers, so each one comes with
+/// its time of creation, in hexadecimal milliseconds.
 pub(super) const METADATA_KEY: &str = IMPORTED_FROM_KEY;
 
 /// The key of the metadata entry with which an operator declares that, up to the version in its text, only the recorded
@@ -27,6 +27,8 @@ pub(super) struct Origin {
     pub(super) cluster: Option<String>,
     /// The hash of the other secret's metadata entries when they were last imported.
     pub(super) entries_hash: Option<String>,
+    /// The version of the other secret's metadata at that time.
+    pub(super) revision: Option<u64>,
     /// The time of the other cluster's last restore after which the entries were compared without a conflict.
     pub(super) restored_ms: Option<u64>,
     /// The version in the other cluster, by the version in this one.
@@ -118,6 +120,7 @@ impl Origin {
         Self {
             source_versions: pairs.split(' ').filter_map(parse_pair).map(with_original).collect(),
             entries_hash: field(pairs, "entries").map(str::to_owned),
+            revision: field(pairs, "revision").and_then(|text| text.parse().ok()),
             restored_ms: restore_time(pairs),
             cluster: field(pairs, "cluster").map(str::to_owned),
             created_ms,
@@ -141,6 +144,7 @@ impl Origin {
         let mut text = self.secret_id.clone();
         text.extend(self.cluster.iter().map(|cluster| format!(" cluster={cluster}")));
         text.extend(self.entries_hash.iter().map(|hash| format!(" entries={hash}")));
+        text.extend(self.revision.map(|revision| format!(" revision={revision}")));
         text.extend(self.restored_ms.map(|time_ms| format!(" restored={time_ms:x}")));
         for (version, source_version) in self.source_versions.iter().rev() {
             let created_ms = self.created_ms(*source_version);

@@ -1,4 +1,4 @@
-//! Notices that the cluster to import from was rolled back with disk snapshots. Its nodes cannot know that, so each import
+//! Notices that one of the two clusters was rolled back with disk snapshots. Its nodes cannot know that, so each import
 //! remembers the last entry of their audit logs, and the next one checks that those entries are still there.
 
 use std::collections::BTreeMap;
@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::say;
-use symbolon_cli_common::settings::Settings;
 use symbolon_client::{AuditRange, Client, Code};
 use symbolon_crypto::enc::sha256;
 use symbolon_monitor::nodes::Answer;
+use symbolon_monitor::restore::ClusterRestore;
 use symbolon_recovery::revocation::cluster_time_ms;
 
 use crate::record_file::RecordFile;
@@ -29,25 +29,23 @@ struct Record {
     ends: BTreeMap<u16, LogEnd>,
     /// When an import last noticed a rollback, in Unix milliseconds.
     rolled_back_ms: Option<u64>,
+    /// When the whole cluster had last been restored, or 0. It is `None` before the first import.
+    restored_ms: Option<u64>,
 }
 
-/// How far the other cluster had come at the last import.
-pub(super) struct SourcePosition {
+/// How far a cluster had come at the last import.
+pub(super) struct Position {
     file: RecordFile,
     record: Record,
     has_new_rollback: bool,
+    has_new_restore: bool,
     /// The time of the last restore of each node that answers, or 0.
     restores: BTreeMap<u16, u64>,
 }
 
-impl SourcePosition {
-    /// Reads the record of the last import, and compares it with `old`, whose nodes have sent `statuses`.
-    pub(super) async fn check(
-        (old, new): (&Client, &Client),
-        statuses: &[Answer],
-        settings: &Settings,
-    ) -> Result<Self, Error> {
-        let file = RecordFile::of(old, new, settings, "position.json");
+impl Position {
+    /// Reads the record of the last import, and compares it with `client`, whose nodes have sent `statuses`.
+    pub(super) async fn check(client: &Client, statuses: &[Answer], file: RecordFile) -> Result<Self, Error> {
         let mut record: Record = file.read()?;
         let restore_of =
             |(node, answer): &Answer| Some((*node, answer.as_ref().ok()?.restore.unwrap_or_default().restored_ms));
@@ -58,17 +56,21 @@ impl SourcePosition {
                 .get(node)
                 .is_some_and(|restored_ms| *restored_ms <= end.restored_ms)
             {
-                outcomes.extend(has_entry(old, *node, end).await);
+                outcomes.extend(has_entry(client, *node, end).await);
             }
         }
         let loss_count = outcomes.iter().filter(|has_entry| !**has_entry).count();
         let has_new_rollback =
-            loss_count > 0 && (loss_count == outcomes.len() || loss_count >= usize::from(old.roster().threshold));
+            loss_count > 0 && (loss_count == outcomes.len() || loss_count >= usize::from(client.roster().threshold));
         if has_new_rollback {
-            record.rolled_back_ms = Some(cluster_time_ms(old).await?);
+            record.rolled_back_ms = Some(cluster_time_ms(client).await?);
             record.ends.clear();
         }
+        let restored_ms = ClusterRestore::of(statuses).map_or(0, |restore| restore.time_ms);
+        let has_new_restore = record.restored_ms.is_some_and(|known_ms| known_ms < restored_ms);
+        record.restored_ms = record.restored_ms.max(Some(restored_ms));
         Ok(Self {
+            has_new_restore,
             file,
             record,
             restores,
@@ -94,15 +96,22 @@ impl SourcePosition {
         ))
     }
 
+    /// Returns whether the cluster was restored or rolled back since the record was saved.
+    pub(super) fn has_lost_changes(&self) -> bool {
+        self.has_new_rollback || self.has_new_restore
+    }
+
     pub(super) fn rolled_back_ms(&self) -> Option<u64> {
         self.record.rolled_back_ms
     }
 
-    /// Notes where the logs of `old` end now. Call this after reading from it.
-    pub(super) async fn advance(&mut self, old: &Client) {
+    /// Notes where the logs of `client` end now. Call this after using it.
+    pub(super) async fn advance(&mut self, client: &Client) {
+        let mut is_readable = false;
         for (&node, &restored_ms) in &self.restores {
-            // Only operators and auditors may read the logs.
-            if let Ok(page) = old.audit_entries(node, AuditRange::Tail { limit: 1 }).await
+            let page = client.audit_entries(node, AuditRange::Tail { limit: 1 }).await;
+            is_readable |= page.is_ok();
+            if let Ok(page) = page
                 && let Some(leaf) = page.leaves.first()
             {
                 let (index, hash) = (page.from, hex::encode(sha256(leaf)));
@@ -116,10 +125,8 @@ impl SourcePosition {
                 );
             }
         }
-        if self.record.ends.is_empty() {
-            say(
-                "note: you cannot read the other cluster's audit logs, so no later import notices a rollback of its disks",
-            );
+        if self.record.ends.is_empty() && !is_readable {
+            say("note: you cannot read a cluster's audit logs, so no later import notices a rollback of its disks");
         }
     }
 
@@ -129,12 +136,12 @@ impl SourcePosition {
 }
 
 /// Returns `None` if the log cannot be read, or if that entry is archived.
-async fn has_entry(old: &Client, node: u16, end: &LogEnd) -> Option<bool> {
-    let last = old.audit_entries(node, AuditRange::Tail { limit: 1 }).await.ok()?;
+async fn has_entry(client: &Client, node: u16, end: &LogEnd) -> Option<bool> {
+    let last = client.audit_entries(node, AuditRange::Tail { limit: 1 }).await.ok()?;
     if last.from < end.index {
         return Some(false);
     }
-    let page = old
+    let page = client
         .audit_entries(
             node,
             AuditRange::From {
