@@ -19,6 +19,7 @@ struct History<'a> {
     suspensions: Vec<v1::Suspension>,
     /// All changes of the registration, combined.
     change: AgentChange,
+    rekey_count: usize,
     /// The last registration of another agent under this name.
     registration: Option<&'a Change>,
     /// What was done to that agent afterwards.
@@ -45,6 +46,7 @@ fn histories(changes: &[Change]) -> BTreeMap<&str, History<'_>> {
                 if update.is_resumed {
                     history.suspensions.clear();
                 }
+                history.rekey_count += usize::from(update.has_new_keys);
                 let combined = &mut history.change;
                 combined.is_resumed |= update.is_resumed;
                 combined.has_new_keys |= update.has_new_keys;
@@ -215,6 +217,13 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
         None => {}
     }
     let resumption = describe_resumption(agent, (lost, later), context.now_ms);
+    if lost.rekey_count > 1 {
+        let advice = format!(
+            "its keys were replaced {} times, so it must have the last of them or a new one",
+            lost.rekey_count
+        );
+        plan.advise(name, advice);
+    }
     if lost.change.has_new_keys && !later.change.has_new_keys {
         needs_full_suspension = true;
         let advice = format!("its old keys are back: symbolon agent rekey {name} FILE.pub; {resumption}");

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use symbolon_audit::changes::{Change, Effect};
 use symbolon_cli_common::failure::Error;
 use symbolon_client::Client;
+use symbolon_wire::certificates::CERTS_FOLDER;
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{self, command_body::Payload};
 
@@ -88,19 +89,38 @@ pub(crate) async fn plan(
                 } => plan.report(change, "check that its later change includes this"),
                 _ => plan.report(change, "repeat it, because it may have replaced keys or limited access"),
             },
-            _ if ["dealSigningKey", "dealCaKey"].contains(&change.action.as_str()) => plan.report(
-                change,
-                "that key is gone, and the one that it replaced is back, so replace the key as symbolon status says",
-            ),
+            _ if ["dealSigningKey", "dealCaKey"].contains(&change.action.as_str()) => {
+                let command = if change.action == "dealCaKey" { "ca" } else { "token" };
+                plan.report(change, &format!("that key is gone, and any that it replaced is back: symbolon {command} rekey --leaked, or if there is none, symbolon {command} setup"));
+            }
             _ => plan.report(change, "repeat it if it is still needed"),
         }
     }
 
     advise_on_operators((&lost, &later), operators, plan);
+    advise_on_unknown_certificates(client, changes, plan).await?;
     match serials.is_empty() {
         true => Ok(()),
         false => plan_certificates(client, &serials, changes.is_certain, plan).await,
     }
+}
+
+/// No revocation list can name a certificate whose record is lost, even if its holder is removed.
+async fn advise_on_unknown_certificates(client: &Client, changes: &LostChanges, plan: &mut Plan) -> Result<(), Error> {
+    let authority = match client.ca().await {
+        Err(error) if error.is_unknown_request() => None,
+        result => result?.authority,
+    };
+    if authority.is_some_and(|authority| authority.signing_key().is_some()) {
+        let is_rekeyed = changes.later.iter().any(|change| change.action == "dealCaKey");
+        let condition = if is_rekeyed {
+            ", unless you have done this since"
+        } else {
+            ""
+        };
+        plan.advise(CERTS_FOLDER, format!("certificates from the lost time are unknown, and nothing revokes them{condition}: symbolon ca rekey --leaked"));
+    }
+    Ok(())
 }
 
 fn is_same(first: &Change, second: &Change) -> bool {

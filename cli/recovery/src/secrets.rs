@@ -91,16 +91,12 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         } else if is_value_lost {
             if values_folder.is_some() {
                 new_people += 1;
-            } else if !is_stored_values(path) && !later.iter().any(is_write) && !is_rotation_record(path) {
-                let step = match path.split('/').next() {
-                    Some("leases" | "rotation" | "data") => "repeat the command that changed it",
-                    _ => "store it again",
-                };
-                plan.advise(
-                    path,
-                    format!("its newest version is lost, so it has an older value or none; {step}"),
-                );
+            } else if !is_stored_values(path) && !is_rotation_record(path) {
+                advise_on_lost_value(path, (&lost, later), plan);
             }
+        }
+        if !is_stored_values(path) && values_folder.is_none() && !is_rotation_record(path) {
+            advise_on_revoked_values(path, &lost, plan);
         }
         let has_only_writes = lost.iter().all(is_write);
         // A first version displaces nothing.
@@ -172,6 +168,44 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         plan.advise("data", advice);
     }
     Ok(())
+}
+
+fn written_versions(changes: &[&Change]) -> Vec<u64> {
+    let version = |change: &&Change| match change.effect() {
+        Effect::Written(version) => Some(version),
+        _ => None,
+    };
+    changes.iter().filter_map(version).collect()
+}
+
+/// Entries show no values, so a later write may have repeated an earlier lost one, or changed another setting.
+fn advise_on_lost_value(path: &str, (lost, later): (&[&Change], &[&Change]), plan: &mut Plan) {
+    let holds_settings = matches!(path.split('/').next(), Some("leases" | "rotation" | "data"));
+    let advice = match (written_versions(later).is_empty(), holds_settings) {
+        (true, true) => "so it has an older value or none; repeat the command that changed it",
+        (true, false) => "so it has an older value or none; store it again",
+        (false, true) => "and it was changed since; check that the lost change was repeated",
+        (false, false) if written_versions(lost).len() > 1 => {
+            "and it was stored since; check that this was no earlier value"
+        }
+        (false, false) => return,
+    };
+    plan.advise(path, format!("its newest version is lost, {advice}"));
+}
+
+/// Names the lost values that were revoked. They are gone here, but somebody may store them again.
+fn advise_on_revoked_values(path: &str, lost: &[&Change], plan: &mut Plan) {
+    let is_revoked = |version: &u64| {
+        lost.iter().fold(false, |is_revoked, change| match change.effect() {
+            Effect::Deleted(versions) | Effect::Destroyed(versions) => is_revoked || versions.range().contains(version),
+            Effect::Undeleted(versions) => is_revoked && !versions.includes(*version),
+            _ => is_revoked,
+        })
+    };
+    let revoked: BTreeSet<u64> = written_versions(lost).into_iter().filter(is_revoked).collect();
+    if let Some(versions) = describe_versions(&Vec::from_iter(revoked)) {
+        plan.advise(path, format!("the lost {versions} had been deleted or destroyed; make sure that nobody stores or imports such a value again, or already has"));
+    }
 }
 
 /// Returns whether a secret is the record of a rotation, which the gateway updates at each run.

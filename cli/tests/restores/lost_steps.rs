@@ -28,6 +28,7 @@ async fn no_step_repeats_a_grant_without_the_restriction_that_followed() {
         0,
         "symbolon agent resume narrowed; symbolon agent suspend narrowed prod/payroll; symbolon agent resume lifted; \
          symbolon agent change new --leave bots --join guests; symbolon token setup https://id.acme.example; \
+         echo -n leaked | symbolon put prod/gone -; symbolon destroy prod/gone --all --yes; \
          symbolon token add crm; symbolon token remove crm",
     );
     world.export_after("removeAudience", "export").await;
@@ -41,6 +42,7 @@ async fn no_step_repeats_a_grant_without_the_restriction_that_followed() {
         "again suspend from prod/payroll",
         "resume spiffe://acme/lifted",
         "groups guests",
+        "prod/gone",
         "removeAudience",
     ] {
         assert!(output.contains(step), "{step} is not in\n{output}");
