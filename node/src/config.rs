@@ -433,6 +433,15 @@ impl Config {
                 check_exists("token.folder", folder);
             }
         }
+        if let Some(archive) = &self.archive
+            && !archive.folder.exists()
+            && self.data.join(crate::backup::STORE_DIR).exists()
+        {
+            warnings.push(format!(
+                "archive.folder = {}: it is missing; put it back, or create it for the node's user",
+                archive.folder.display()
+            ));
+        }
         warnings.extend(crate::backup::replaced_data(&self.data).map(|directory| {
             format!(
                 "{} holds data that a restore has replaced, with the keys and destroyed values of that time; delete it \

@@ -31,6 +31,7 @@ mod stop;
 mod streams;
 mod temporary;
 mod token;
+mod token_disk;
 mod token_probe;
 mod unseal;
 

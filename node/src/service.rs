@@ -186,8 +186,19 @@ fn check_exit_status(status: ExitStatus) -> Result<(), ServiceError> {
 
 /// Creates a directory that only the service can use, or makes the service the owner of an existing one.
 pub(crate) fn create_owned_directory(directory: &Path, (user, group): (Uid, Gid)) -> Result<(), ServiceError> {
+    // The service must also pass through the parents that are created here.
+    let missing_parents = directory
+        .ancestors()
+        .skip(1)
+        .take_while(|parent| !parent.as_os_str().is_empty() && !parent.exists());
+    let missing_parents: Vec<&Path> = missing_parents.collect();
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
-    let owned = created.and_then(|()| Ok(chown(directory, Some(user), Some(group))?));
+    let owned = created.and_then(|()| {
+        for parent in missing_parents {
+            std::fs::set_permissions(parent, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+        }
+        Ok(chown(directory, Some(user), Some(group))?)
+    });
     owned.map_err(|reason| ServiceError::File {
         path: directory.to_owned(),
         reason,

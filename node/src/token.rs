@@ -34,6 +34,12 @@ pub(crate) enum TokenError {
     /// The label of one of this node's keys is invalid.
     #[error(transparent)]
     Label(#[from] BadLabel),
+    /// The disk of a SoftHSM token is full.
+    #[error("the disk of {} is full, and a login would destroy the SoftHSM token there; make room first", directory.display())]
+    DiskFull {
+        /// The directory of the tokens.
+        directory: PathBuf,
+    },
     /// The PIN cannot be read.
     #[error("the PIN cannot be read from {}: {reason}", path.display())]
     Pin {
@@ -188,6 +194,9 @@ impl Token {
                 ..
             } => {
                 let pin = read_pin(pin_file.as_deref(), pin_credential.as_deref())?;
+                if let Some(directory) = crate::token_disk::full_directory(module) {
+                    return Err(TokenError::DiskFull { directory });
+                }
                 let token = match serial {
                     Some(serial) => TokenSelector::Serial(serial.clone()),
                     None => TokenSelector::Label(label.clone().unwrap_or_default()),

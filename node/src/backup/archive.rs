@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use symbolon_store::backup::ClosedStore;
 use tar::EntryType;
 
@@ -273,19 +273,21 @@ fn unpack_entries(archive: &mut tar::Archive<impl Read>, to: &Path, room: &Room)
         let path = to.join(entry.path().map_err(file_error(to))?);
         let link_target = entry.link_name().map_err(file_error(to))?.map(|name| to.join(name));
         let unpacked_target = link_target.filter(|target| unpacked.contains(target));
-        let is_inside = path.starts_with(to)
-            && match (entry.unpack_in(to), unpacked_target) {
-                // Some file systems, such as exFAT, have no hard links.
-                (Err(_), Some(target)) if !path.exists() => {
-                    room.require(target.metadata().map_err(file_error(&target))?.len())?;
-                    let mut copy = File::create_new(&path).map_err(file_error(&path))?;
-                    io::copy(&mut open(&target)?, &mut copy).map_err(file_error(&path))?;
-                    true
-                }
-                (result, _) => result.map_err(file_error(&path))?,
-            };
-        if !is_inside {
+        let is_plain = |name: &Path| name.components().all(|part| matches!(part, Component::Normal(_)));
+        let is_link = entry.header().entry_type() == EntryType::Link;
+        if !path.strip_prefix(to).is_ok_and(is_plain) || is_link && unpacked_target.is_none() {
             return Err(not_a_backup("it names a file outside its directory"));
+        }
+        crate::token::create_data_directory(path.parent().unwrap_or(to)).map_err(file_error(&path))?;
+        match unpacked_target.filter(|_| is_link) {
+            Some(target) if target == path || std::fs::hard_link(&target, &path).is_ok() => {}
+            // Some file systems, such as exFAT, have no hard links.
+            Some(target) => {
+                let size = target.metadata().map_err(file_error(&target))?.len();
+                room.require(size)?;
+                write_file(&path, size, open(&target)?)?;
+            }
+            None => write_file(&path, entry.size(), &mut entry)?,
         }
         sync(&path)?;
         let parents = path.ancestors().skip(1).take_while(|parent| parent.starts_with(to));
@@ -293,4 +295,20 @@ fn unpack_entries(archive: &mut tar::Archive<impl Read>, to: &Path, room: &Room)
         unpacked.insert(path);
     }
     directories.iter().try_for_each(|directory| sync(directory))
+}
+
+/// Unlike the tar library, this sets no mode or time afterwards, which some network file systems refuse.
+fn write_file(path: &Path, size: u64, mut content: impl Read) -> Result<(), BackupCommandError> {
+    let mut options = File::options();
+    options
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .custom_flags(nix::libc::O_NOFOLLOW);
+    let mut file = options.open(path).map_err(file_error(path))?;
+    match io::copy(&mut content, &mut file).map_err(file_error(path))? == size {
+        true => Ok(()),
+        false => Err(BackupCommandError::Truncated),
+    }
 }

@@ -1,0 +1,47 @@
+//! Protects a SoftHSM token from a full disk. SoftHSM rewrites the token's file in place at each login, and leaves it empty
+//! if that fails. Neither the node's data nor its backups would open afterwards.
+
+use nix::sys::statvfs::{FsFlags, statvfs};
+use std::path::{Path, PathBuf};
+use symbolon_hsm::softhsm::CONFIGURATION_VARIABLE;
+
+/// The files from which SoftHSM reads its configuration if the environment names none.
+const DEFAULT_CONFIGURATIONS: [&str; 2] = ["/etc/softhsm/softhsm2.conf", "/etc/softhsm2.conf"];
+/// The free space that a login needs, with a margin for other writers.
+const FREE_BYTES_MIN: u64 = 256 << 10;
+
+/// Returns the directory of the tokens, if `module` is SoftHSM's and their disk is full.
+pub(crate) fn full_directory(module: &Path) -> Option<PathBuf> {
+    module.file_name()?.to_str().filter(|name| name.contains("softhsm"))?;
+    let mut paths = std::env::var_os(CONFIGURATION_VARIABLE)
+        .into_iter()
+        .chain(DEFAULT_CONFIGURATIONS.map(Into::into));
+    let configuration = paths.find_map(|path| std::fs::read_to_string(path).ok())?;
+    let directory = token_directory(&configuration)?;
+    let disk = statvfs(directory).ok()?;
+    // Some file systems report no size.
+    let can_fill_up = disk.blocks() > 0 && !disk.flags().contains(FsFlags::ST_RDONLY);
+    (can_fill_up && disk.blocks_available().saturating_mul(disk.fragment_size()) < FREE_BYTES_MIN)
+        .then(|| directory.into())
+}
+
+fn token_directory(configuration: &str) -> Option<&str> {
+    let mut settings = configuration
+        .lines()
+        .filter_map(|line| line.split('#').next()?.split_once('='));
+    settings
+        .rfind(|(name, _)| name.trim() == "directories.tokendir")
+        .map(|(_, value)| value.trim())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_directory_is_that_of_the_configuration() {
+        let configuration =
+            symbolon_hsm::softhsm::configuration(Path::new("/srv/token")) + "# directories.tokendir = /old";
+        assert_eq!(token_directory(&configuration), Some("/srv/token"));
+    }
+}
