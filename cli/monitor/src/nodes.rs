@@ -81,6 +81,12 @@ pub fn leader(answers: &[Answer]) -> Option<u16> {
     nodes.find(|node| votes_for(*node) > answers.len() / 2)
 }
 
+/// Returns the nodes that say that they are frozen.
+pub fn frozen_nodes(answers: &[Answer]) -> Vec<u16> {
+    let is_frozen = |(_, answer): &&Answer| answer.as_ref().is_ok_and(|status| status.state == "frozen");
+    answers.iter().filter(is_frozen).map(|(node, _)| *node).collect()
+}
+
 /// Returns the nodes that operators declared lost. At least t nodes must report this, because a single node may lie.
 pub fn lost_nodes(answers: &[Answer]) -> BTreeSet<u16> {
     let threshold = answers.len() / 2 + 1;

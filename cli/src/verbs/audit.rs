@@ -218,9 +218,10 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
         ))
     };
     let Some(node) = export.node else {
+        let nodes = selected_nodes(&client, None).await?;
         std::fs::create_dir(to).map_err(|error| file(to, &error))?;
         let mut results = Vec::new();
-        for node in selected_nodes(&client, None).await? {
+        for node in nodes {
             let directory = to.join(format!("node-{node}"));
             let result = while_waiting("fetching and verifying", audit::export(&client, node, &directory)).await;
             // An incomplete log would keep the others from being used.
@@ -229,7 +230,10 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
             }
             results.push(result.map_err(|error| error.because(format!("the export lacks the log of node {node}"))));
         }
-        print_hint();
+        match results.iter().any(Result::is_ok) {
+            true => print_hint(),
+            false => std::fs::remove_dir(to).map_err(|error| file(to, &error))?,
+        }
         return print_verifications(results, settings);
     };
     if replaced_nodes(&client)?.contains(&node) {
@@ -241,9 +245,15 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
             )),
         );
     }
+    let is_new = to.symlink_metadata().is_err();
     let result = match while_waiting("fetching and verifying", audit::export(&client, node, to)).await {
         Err(error) if error.code == Code::AuditBroken => {
             return export_frozen_log(&client, (node, to), error, settings).await;
+        }
+        // An incomplete log would block the next attempt.
+        Err(error) if is_new && to.exists() => {
+            std::fs::remove_dir_all(to).map_err(|error| file(to, &error))?;
+            return Err(error);
         }
         result => result?,
     };

@@ -200,7 +200,11 @@ async fn check_nodes_still_down(payload: &Payload, settings: &Settings) -> Resul
     };
     match connect(settings).await {
         Ok(client) => {
-            super::operators::check_unreachable(&nodes, &while_waiting("querying every node", client.status()).await)
+            let answers = while_waiting("querying every node", client.status()).await;
+            match payload {
+                Payload::GoOn(_) => super::operators::check_overridable(&nodes, &answers),
+                _ => super::operators::check_unreachable(&nodes, &answers),
+            }
         }
         Err(_) => Ok(()),
     }

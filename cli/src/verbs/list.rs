@@ -173,7 +173,7 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
                 if listed_count < answer.count {
                     say(&format!(
                         "note: node {node} lists only the first {listed_count} of {}; \
-                         it lists the rest once these are destroyed",
+                         it lists the rest once these are repaired or destroyed",
                         answer.count
                     ));
                 }
@@ -212,7 +212,12 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
     };
     settings.output.list(&records, empty_message)?;
     if !records.is_empty() && !unproven {
-        say("the other nodes repair these fragments automatically; symbolon status shows the progress");
+        match symbolon_monitor::nodes::frozen_nodes(&statuses).first() {
+            Some(node) => say(&format!(
+                "warning: the repair may need the frozen node {node}, so keep its disk: docs/operations/frozen-node.md"
+            )),
+            None => say("the other nodes repair these fragments automatically; symbolon status shows the progress"),
+        }
         if unreadable_count > 0 {
             let values = format_count(unreadable_count, "version", "versions");
             say(&format!(

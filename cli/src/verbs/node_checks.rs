@@ -2,6 +2,7 @@
 //! be days old.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, with_thousands_separators};
@@ -12,14 +13,33 @@ use symbolon_wire::{Code, v1};
 
 /// The feature level from which nodes can be replaced.
 const NODE_REPLACEMENT_LEVEL: u32 = 8;
+/// How long to wait for a node that counts its fragments, as it does after each start.
+const COUNT_WAIT_SECONDS: u32 = 30;
 
 /// Checks that the cluster, in its current state, can safely change to the nodes `next`. Returns warnings for the
 /// operator.
 pub(super) async fn check(client: &Client, answers: &[Answer], next: &[v1::RosterNode]) -> Result<Vec<String>, Error> {
     let roster = client.roster();
     let leaving = leaving_nodes(client, next);
-    check_enough_remain(answers, &leaving, roster.threshold.into())?;
-    let mut warnings = risk_warnings(answers, &leaving);
+    let mut answers = answers.to_vec();
+    let is_counting = |(_, answer): &Answer| {
+        answer
+            .as_ref()
+            .is_ok_and(|status| status.counting && status.state == "serving")
+    };
+    for _ in 0..COUNT_WAIT_SECONDS {
+        if leaving.is_empty() || !answers.iter().any(is_counting) {
+            break;
+        }
+        while_waiting(
+            "waiting while nodes count their fragments",
+            tokio::time::sleep(Duration::from_secs(1)),
+        )
+        .await;
+        answers = client.status().await;
+    }
+    check_enough_remain(&answers, &leaving, roster.threshold.into())?;
+    let mut warnings = risk_warnings(&answers, &leaving);
     for entry in next {
         let member = roster.nodes.iter().find(|node| u32::from(node.index) == entry.index);
         match member {
@@ -66,7 +86,11 @@ fn check_enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: u
                 unreachable.join(" ")
             )));
     }
-    let lacks_fragments = |(_, answer): &&&Answer| answer.as_ref().is_ok_and(|status| status.fragments_missing > 0);
+    let lacks_fragments = |(_, answer): &&&Answer| {
+        answer
+            .as_ref()
+            .is_ok_and(|status| status.fragments_missing > 0 || is_uncounted(status))
+    };
     let incomplete: Vec<u16> = staying.iter().filter(lacks_fragments).map(|(node, _)| *node).collect();
     match incomplete
         .first()
@@ -74,12 +98,17 @@ fn check_enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: u
     {
         None => Ok(()),
         Some(node) => Err(usage(format!(
-            "node {node} is missing fragments that may only be repairable with node {working_node}"
+            "node {node} is missing fragments, or has not counted them yet, and they may only be repairable with node {working_node}"
         ))
         .next(format!(
             "wait until symbolon status shows no missing fragments; to give up these values, stop node {working_node} first"
         ))),
     }
+}
+
+/// Returns whether a node may lack fragments that it does not report yet, as after a restore.
+fn is_uncounted(status: &v1::StatusReply) -> bool {
+    status.counting || status.state != "serving"
 }
 
 /// Fails unless `node` answers at its new `address`, where clients will look for it after the move.
@@ -216,6 +245,7 @@ mod tests {
             None => Err(Error::new(Code::Unreachable, "silent")),
             Some(fragments_missing) => Ok(v1::StatusReply {
                 fragments_missing,
+                state: "serving".to_owned(),
                 ..v1::StatusReply::default()
             }),
         };
@@ -232,6 +262,9 @@ mod tests {
             unreachable_error.message.contains("node 3 does not answer"),
             "{unreachable_error}"
         );
+        let mut counting = answers(&[Some(0); 3]);
+        counting[2].1.as_mut().unwrap().counting = true;
+        check_enough_remain(&counting, &BTreeSet::from([2]), 2).unwrap_err();
         let fragments_error = replace_2(&[Some(7), Some(0), Some(0)]).unwrap_err();
         assert!(
             fragments_error.message.contains("node 1 is missing fragments"),

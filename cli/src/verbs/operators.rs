@@ -14,7 +14,7 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::Client;
-use symbolon_monitor::nodes::{Answer, lost_nodes};
+use symbolon_monitor::nodes::{Answer, frozen_nodes, lost_nodes};
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Code, roster};
@@ -223,6 +223,13 @@ pub(super) fn check_unreachable(nodes: &[u16], answers: &[Answer]) -> Result<(),
     Ok(())
 }
 
+/// Fails if one of `nodes` would answer a restarted node. A frozen node answers only operators.
+pub(super) fn check_overridable(nodes: &[u16], answers: &[Answer]) -> Result<(), Error> {
+    let frozen = frozen_nodes(answers);
+    let others: Vec<u16> = nodes.iter().copied().filter(|node| !frozen.contains(node)).collect();
+    check_unreachable(&others, answers)
+}
+
 /// Runs `symbolon operator lost`, which declares an unreachable node permanently lost. Returns the exit code.
 async fn declare_lost(client: &Client, node: u16, saving: &SaveOptions, settings: &Settings) -> Result<u8, Error> {
     let mut answers = while_waiting("querying every node", client.status()).await;
@@ -283,7 +290,7 @@ fn last_reading(answers: &[Answer], node: u16) -> Option<v1::ClockReading> {
 /// Runs `operator override`. It lets restarted nodes that are waiting for unreachable nodes start without them.
 async fn override_unreachable(client: &Client, args: &OverrideArgs, settings: &Settings) -> Result<u8, Error> {
     let answers = while_waiting("querying every node", client.status()).await;
-    check_unreachable(&args.nodes, &answers)?;
+    check_overridable(&args.nodes, &answers)?;
     let statuses = answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));

@@ -180,6 +180,14 @@ fn recovery_advice(reason: &str, answers: &[Answer]) -> String {
             Vec::from_iter(lost_commands).join(" and ")
         );
     }
+    if let Some(frozen) = crate::nodes::frozen_nodes(answers)
+        .iter()
+        .find(|node| awaited.contains(node))
+    {
+        return format!(
+            "\n  node {frozen} is frozen, and may have revocations that the others lack; to continue without it: symbolon operator override {frozen}"
+        );
+    }
     match reachable.is_empty() {
         true => String::new(),
         false => format!(
