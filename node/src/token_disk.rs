@@ -5,16 +5,23 @@ use nix::sys::statvfs::{FsFlags, statvfs};
 use std::path::{Path, PathBuf};
 use symbolon_hsm::softhsm::CONFIGURATION_VARIABLE;
 
-/// The files from which SoftHSM reads its configuration if the environment names none.
+/// The files from which SoftHSM reads its configuration if the user has none.
 const DEFAULT_CONFIGURATIONS: [&str; 2] = ["/etc/softhsm/softhsm2.conf", "/etc/softhsm2.conf"];
 /// The free space that a login needs, with a margin for other writers.
 const FREE_BYTES_MIN: u64 = 256 << 10;
 
 /// Returns the directory of the tokens, if `module` is SoftHSM's and their disk is full.
 pub(crate) fn full_directory(module: &Path) -> Option<PathBuf> {
-    module.file_name()?.to_str().filter(|name| name.contains("softhsm"))?;
+    module
+        .canonicalize()
+        .ok()?
+        .file_name()?
+        .to_str()
+        .filter(|name| name.contains("softhsm"))?;
+    let own_configuration = std::env::home_dir().map(|home| home.join(".config/softhsm2/softhsm2.conf").into());
     let mut paths = std::env::var_os(CONFIGURATION_VARIABLE)
         .into_iter()
+        .chain(own_configuration)
         .chain(DEFAULT_CONFIGURATIONS.map(Into::into));
     let configuration = paths.find_map(|path| std::fs::read_to_string(path).ok())?;
     let directory = token_directory(&configuration)?;

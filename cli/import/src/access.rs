@@ -86,14 +86,14 @@ impl AccessImport {
         policies.into_iter().chain(issuers).chain(agents).collect()
     }
 
-    /// Applies the revocations in `differences`, and writes the policies and issuers.
+    /// Applies the revocations in `differences`, and writes the policies and the changes of issuers.
     pub(super) async fn write(&mut self, client: &Client, differences: &Differences) -> Result<(), Error> {
         // This records the plan, in case the import is interrupted.
         self.last_import.save();
         // Agents are revoked first, so that a stolen key never meets new policies.
         let writing = async {
             revocation::apply_all(client, &differences.revocations).await?;
-            write_permissions(client, std::mem::take(&mut self.issuers), self.policies.take()).await
+            write_permissions(client, &mut self.issuers, self.policies.take()).await
         };
         if let Err(error) = writing.await {
             // An agent may still be in a group, or have joined one that only the new policies restrict.
@@ -103,8 +103,9 @@ impl AccessImport {
         Ok(())
     }
 
-    /// Registers the new agents, and records the import.
+    /// Adds the new issuers and agents, and records the import.
     pub(super) async fn finish(self, client: &Client) -> Result<(), Error> {
+        write_issuers(client, self.issuers).await?;
         let agent_count = self.agents.len();
         for agent in self.agents {
             let name = agent.name.clone();
@@ -135,20 +136,21 @@ async fn suspend_changed_agents(client: &Client, differences: &Differences) {
     }
 }
 
+/// Leaves the new issuers in `issuers`.
 async fn write_permissions(
     client: &Client,
-    issuers: Vec<v1::SetIssuer>,
+    issuers: &mut Vec<v1::SetIssuer>,
     policies: Option<v1::SetPolicies>,
 ) -> Result<(), Error> {
     // The jobs of a new issuer must not meet the old policies, which may mean another issuer of that name.
-    let (new_issuers, changed_issuers): (Vec<_>, Vec<_>) = issuers.into_iter().partition(|issuer| issuer.previous == 0);
+    let changed_issuers = issuers.extract_if(.., |issuer| issuer.previous != 0).collect();
     write_issuers(client, changed_issuers).await?;
     if let Some(v1::SetPolicies { previous, sources }) = policies {
-        require_free_names(client, &new_issuers).await?;
+        require_free_names(client, issuers).await?;
         let result = while_waiting("writing the policies", client.set_policies(Some(previous), sources)).await;
         result.map_err(with_signature_advice)?;
     }
-    write_issuers(client, new_issuers).await
+    Ok(())
 }
 
 /// Fails if another operator has taken the name of one of `new_issuers`, whose jobs the imported policies would then mean.

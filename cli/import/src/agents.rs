@@ -8,7 +8,7 @@ use serde_json::json;
 use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, v1};
 use symbolon_crypto::enc::sha256;
-use symbolon_recovery::revocation::{Revocation, active_suspensions};
+use symbolon_recovery::revocation::{Revocation, active_suspensions, describe_suspension};
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1::command_body::Payload;
 
@@ -126,8 +126,8 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
         let is_namesake = taken_names.contains(&agent.name);
         result.namesakes.extend(is_namesake.then(|| agent.clone()));
         let reason = match reason_to_skip(&agent, shared.now_ms) {
-            _ if revoked_here.contains(&agent.id) => Some("was removed in this cluster"),
-            _ if is_namesake => Some("has the name of another agent of this cluster"),
+            _ if revoked_here.contains(&agent.id) => Some("was removed in this cluster".to_owned()),
+            _ if is_namesake => Some("has the name of another agent of this cluster".to_owned()),
             reason => reason,
         };
         if let Some(reason) = reason {
@@ -195,16 +195,17 @@ fn change_command(target: v1::Principal, parts: &[Part]) -> v1::ChangePrincipal 
 
 /// Returns the reason not to import an agent, if there is one. Registering an expired, suspended or merely invited
 /// agent would give it more access than it has now.
-fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
+fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<String> {
     if agent.expires_ms != 0 && agent.expires_ms <= now_ms {
-        Some("has expired")
+        Some("has expired".to_owned())
     } else if agent.suspended || agent.suspensions.iter().any(|suspension| suspension.lasts(now_ms)) {
-        Some(
-            "is suspended; to move it, note its suspensions (symbolon agent list), resume it, import again, and repeat in \
-             both clusters those that must stay",
-        )
+        let suspensions: Vec<String> = active_suspensions(agent).iter().map(describe_suspension).collect();
+        Some(format!(
+            "is suspended; to move it, resume it, import again, and then in both clusters: {}",
+            suspensions.join(", ")
+        ))
     } else if agent.invited_until_ms != 0 {
-        Some("was invited and has not joined; invite it again")
+        Some("was invited and has not joined; invite it again".to_owned())
     } else {
         None
     }
@@ -346,6 +347,7 @@ impl AgentComparison<'_, '_> {
                     "each key of {name} was replaced in one of the clusters; give it a new one in both: symbolon agent rekey"
                 ));
             }
+            Some(_) if self.shared.may_have_lost_rekeys => needs_full_suspension = true,
             Some(keys) => {
                 parts.push(Part::Keys);
                 target.keys = keys;

@@ -174,6 +174,8 @@ struct Selection {
     is_held_back: bool,
     /// The folders of the rule sets whose keys are not imported. Their other secrets are of no use without those.
     skipped_rule_sets: Vec<String>,
+    /// The folders of the rule sets that this cluster already has.
+    existing_rule_sets: Vec<String>,
     items: Vec<ImportItem>,
     /// One for each item.
     candidates: Vec<Candidate>,
@@ -188,6 +190,11 @@ struct Selection {
 impl Selection {
     fn add(&mut self, secret: &SourceSecret, stored: Option<v1::MetadataReply>, differences: &mut Differences) {
         let path = secret.target.as_str();
+        self.existing_rule_sets.extend(
+            rule_set_of_keys(path)
+                .filter(|_| stored.is_some())
+                .map(|name| format!("data/{name}/")),
+        );
         if self.carry_erasure(secret, stored.as_ref(), differences) {
             return;
         }
@@ -289,6 +296,10 @@ impl Selection {
             (false, false) if is_hidden(&secret.metadata) => match stored {
                 Some(stored) if is_hidden(stored) => {}
                 Some(_) => differences.revocations.push(Revocation::hide(path)),
+                None if self.existing_rule_sets.iter().any(|folder| path.starts_with(folder)) => {
+                    differences.revocations.push(Revocation::hide(path));
+                    differences.note(format!("{path} is deleted in the other cluster, so it gets a deleted key of its own here, which no import can replace"));
+                }
                 None => {
                     let folder = path.rsplit_once("people/").map(|(folder, _)| folder.to_owned());
                     self.skipped_rule_sets.extend(folder);

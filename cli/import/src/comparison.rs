@@ -20,6 +20,8 @@ pub(super) struct Comparison<'a> {
     /// Whether permissions are in conflict. Every change that could grant something then waits, because what limits it in
     /// `old` may be missing in `new`.
     pub(super) is_held_back: bool,
+    /// Whether `new` was restored, and may have forgotten that it has replaced keys which `old` still has.
+    pub(super) may_have_lost_rekeys: bool,
     /// Whether `old` was restored and there is no record of earlier imports, so that any agent or issuer of `new` may be
     /// one that it has removed and forgotten.
     pub(super) may_have_forgotten: bool,

@@ -145,7 +145,8 @@ fn should_follow(
                 keys: original.keys.clone(),
                 ..issuer.clone()
             };
-            return with_new_keys == *original || comparison.may_grant(&format!("the change of {name}"));
+            return with_new_keys == *original && !comparison.may_have_lost_rekeys
+                || comparison.may_grant(&format!("the change of {name}"));
         }
         Changed::Here => comparison
             .differences

@@ -134,6 +134,7 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
     plan.source_position.iter().for_each(Position::save);
     let position = plan.own_position.take();
     confirm(&plan, import.yes)?;
+    position.iter().for_each(Position::save);
     let result = execute(plan, &client).await;
     if let Some(mut position) = position {
         position.advance(&client).await;
@@ -156,6 +157,8 @@ struct Plan {
     secrets_error: Option<Error>,
     /// Which writes the policies will deny.
     denial: Option<Error>,
+    /// Whether the rule set of a key is among them.
+    lacks_rule_set: bool,
     source_position: Option<Position>,
     /// It is `None` while a loss in this cluster holds the import back.
     own_position: Option<Position>,
@@ -253,6 +256,7 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
                 new: client,
                 may_add: import.access,
                 is_held_back: false,
+                may_have_lost_rekeys: plan.own_position.is_none(),
                 may_have_forgotten: restored_ms.is_some() && !has_record && !is_first,
                 accepted: &import.accept,
                 now_ms: revocation::cluster_time_ms(client).await?,
@@ -280,7 +284,9 @@ async fn plan_from_cluster(import: &Import, client: &Client, old_settings: &Sett
         let is_held_back = read_error.is_some() || plan.access_differences.has_outdated_permissions;
         let mut writes = cluster::compare((&old, readable_client), source, is_held_back, differences).await?;
         let policies = plan.access.as_ref().and_then(|access| access.policies.as_ref());
+        let count = writes.len();
         plan.denial = write_permissions::check(client, policies, &mut writes).await?;
+        plan.lacks_rule_set = writes.len() < count;
         (plan.items, plan.changes) = writes.into_iter().unzip();
         Ok(())
     };
@@ -385,10 +391,12 @@ async fn execute(mut plan: Plan, client: &Client) -> Result<(), Error> {
         Ok(()) => {
             let result = write(client, &items, &changes).await;
             // A key gets its rule set a moment after its value, and no new agent may use it in between.
-            match plan
-                .access
-                .filter(|_| result.is_ok() || !items.iter().any(metadata::has_rule_set))
-            {
+            let may_lack_rule_set = plan.lacks_rule_set || result.is_err() && items.iter().any(metadata::has_rule_set);
+            match plan.access {
+                Some(_) if may_lack_rule_set => {
+                    say("warning: new agents and issuers wait until every key has its rule set");
+                    result
+                }
                 Some(access) => first_error(result, access.finish(client).await),
                 None => result,
             }

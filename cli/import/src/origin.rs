@@ -136,7 +136,10 @@ impl Origin {
     /// Returns whether `stored` already records what this origin knows about the metadata entries.
     pub(super) fn has_same_entries_hash_as(&self, stored: &v1::MetadataReply) -> bool {
         let pairs = recorded_pairs(stored, &self.secret_id).unwrap_or_default();
-        field(pairs, "entries") == self.entries_hash.as_deref() && restore_time(pairs) == self.restored_ms
+        let is_same_revision = field(pairs, "revision").is_none_or(|text| text.parse().ok() == self.revision);
+        is_same_revision
+            && field(pairs, "entries") == self.entries_hash.as_deref()
+            && restore_time(pairs) == self.restored_ms
     }
 
     /// Returns the text of the metadata entry. It leaves out the oldest versions if they do not fit.

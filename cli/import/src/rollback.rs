@@ -66,8 +66,12 @@ impl Position {
             record.rolled_back_ms = Some(cluster_time_ms(client).await?);
             record.ends.clear();
         }
-        let restored_ms = ClusterRestore::of(statuses).map_or(0, |restore| restore.time_ms);
-        let has_new_restore = record.restored_ms.is_some_and(|known_ms| known_ms < restored_ms);
+        let restore = ClusterRestore::of(statuses);
+        let is_unconfirmed = restore.is_some_and(|restore| !restore.is_confirmed);
+        let restored_ms = restore.map_or(0, |restore| restore.time_ms);
+        let has_new_restore = record
+            .restored_ms
+            .map_or(is_unconfirmed, |known_ms| known_ms < restored_ms);
         record.restored_ms = record.restored_ms.max(Some(restored_ms));
         Ok(Self {
             has_new_restore,

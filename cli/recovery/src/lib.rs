@@ -106,7 +106,11 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
             first.log_index
         ));
     }
-    if changes.lost.is_empty() && changes.unconfirmed.is_empty() && recover.frozen.is_none() {
+    if [&changes.lost, &changes.unconfirmed, &changes.doubtful_grants]
+        .into_iter()
+        .all(Vec::is_empty)
+        && recover.frozen.is_none()
+    {
         say("warning: these logs have no change that the cluster lacks; check that this is the last export");
     }
     if !plan.revocations.is_empty() && !recover.dry_run {

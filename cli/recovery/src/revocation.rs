@@ -138,7 +138,7 @@ pub fn active_suspensions(agent: &v1::Principal) -> Vec<v1::Suspension> {
 }
 
 /// Formats a partial or temporary suspension as a step, such as `suspend from prod/payroll`.
-pub(crate) fn describe_suspension(suspension: &v1::Suspension) -> String {
+pub fn describe_suspension(suspension: &v1::Suspension) -> String {
     let until = (suspension.until_ms != 0).then(|| format!(" until {}", format_timestamp(suspension.until_ms)));
     format!("suspend from {}{}", suspension.scope(), until.unwrap_or_default())
 }

@@ -135,7 +135,9 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 erased_folders.insert(values_folder);
             }
             // A program may have created a new key since, or would do so.
-            None if values_folder_of_key(path).is_some() && newest_write(&lost) == Some((1, false)) => {
+            None if values_folder_of_key(path).is_some()
+                && newest_write(&lost).map_or(stored.is_none(), |newest| newest == (1, false)) =>
+            {
                 let is_wanted = later
                     .iter()
                     .any(|change| matches!(change.effect(), Effect::Undeleted(_)));

@@ -101,7 +101,7 @@ fn check_enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: u
             "node {node} is missing fragments, or has not counted them yet, and they may only be repairable with node {working_node}"
         ))
         .next(format!(
-            "wait until symbolon status shows no missing fragments; to give up these values, stop node {working_node} first"
+            "follow symbolon status until node {node} serves and has all fragments; to give up these values, stop node {working_node} first"
         ))),
     }
 }

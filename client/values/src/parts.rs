@@ -7,7 +7,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use symbolon_client::Error;
 use symbolon_credentials::address::Kind;
-use symbolon_credentials::login::{Login, field_prefix, url_from};
+use symbolon_credentials::login::{Login, url_from};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_settings::errors::local;
 use symbolon_wire::path::Path;
@@ -233,7 +233,13 @@ fn find_by_suffix(pairs: &[Pair], name: &str, service: &str) -> Option<Zeroizing
     candidates
         .next()
         .filter(|_| candidates.next().is_none())
-        .filter(|(key, _)| field_prefix(key, suffixes).is_none_or(|prefix| may_share_service(&prefix, service)))
+        .filter(|(key, _)| {
+            let key = key.to_ascii_lowercase();
+            suffixes
+                .iter()
+                .filter_map(|suffix| key.strip_suffix(suffix))
+                .any(|prefix| may_share_service(prefix, service))
+        })
         .map(|(_, value)| value.clone())
 }
 
@@ -366,7 +372,7 @@ mod tests {
             (other_service, "host", None),
             (&format!("{other_service}SMTP_HOST=mail"), "host", None),
             (&format!("{other_service}REDIS_PORT=6379"), "port", None),
-            (&format!("{other_service}RDS_HOSTNAME=db"), "host", Some("db")),
+            (&format!("{other_service}AWS_RDS_HOSTNAME=db"), "host", Some("db")),
             ("URL=postgres://a:b@db/x\nSMTP_PORT=25", "port", None),
             ("SHOP_USER=a\nSHOP_PASS=b\nSHOP_DB_HOST=db", "host", Some("db")),
             ("DB_USER=app\nSMTP_PASSWORD=x", "password", None),

@@ -1,5 +1,5 @@
 //! Tells by the prefixes of their names whether fields belong to one login. `DB_HOST` goes with `PGUSER`, and `SMTP_HOST`
-//! does not. All prefixes are in lowercase and without punctuation.
+//! does not. All prefixes are in lowercase.
 
 /// The words that only say that a field is about a database. Each comes before those that it contains.
 const DATABASE_WORDS: [&str; 14] = [
@@ -27,7 +27,13 @@ pub(crate) fn may_share_service(field_prefix: &str, login_prefix: &str) -> bool 
     let [field, login] = [field_prefix, login_prefix].map(|prefix| without(prefix, &PRIVILEGED_WORDS));
     let [field_service, login_service] = [&field, &login].map(|prefix| without(prefix, &DATABASE_WORDS));
     match login_service.is_empty() {
-        true => login.is_empty() || field.is_empty() || names_database(&field),
+        true => {
+            login.is_empty()
+                || field.is_empty()
+                || field_prefix
+                    .split(|letter: char| !letter.is_alphanumeric())
+                    .any(names_database)
+        }
         false => field_service.contains(&login_service) || login_service.contains(&field_service),
     }
 }
@@ -48,7 +54,8 @@ fn names_database(prefix: &str) -> bool {
 }
 
 fn without(prefix: &str, words: &[&str]) -> String {
-    words
-        .iter()
-        .fold(prefix.to_owned(), |rest, word| rest.replace(word, ""))
+    words.iter().fold(
+        prefix.replace(|letter: char| !letter.is_alphanumeric(), ""),
+        |rest, word| rest.replace(word, ""),
+    )
 }
