@@ -7,32 +7,20 @@ use symbolon_cli_common::bulk_write::{self, Change, ImportItem};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_client::{Client, MetadataChange, Opened, v1};
-use symbolon_data::erase::{is_erased, is_hidden, values_folder_of_key};
+use symbolon_client::{Client, v1};
+use symbolon_data::erase::{is_erased, values_folder_of_key};
 use symbolon_recovery::revocation::Revocation;
 use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::Code;
 use symbolon_wire::limits::METADATA_ENTRIES_MAX;
-use symbolon_wire::path::Path;
-use zeroize::Zeroizing;
 
 use crate::differences::Differences;
 use crate::metadata::{self, renumber_leak_marks};
-use crate::origin::{self, Origin};
+use crate::origin::{self};
+use crate::restrictions;
+use crate::selection::{Candidate, Selection};
 use crate::source_cluster::{Source, SourceSecret};
-use crate::versions::{carry_revocations, describe_harm, describe_revival, is_copy_of, is_superseded};
-
-/// What is known about a secret that may have to be written.
-struct Candidate {
-    origin: Origin,
-    source_path: Path,
-    source_settings: v1::SecretSettings,
-    /// The version in the other cluster.
-    source_version: u64,
-    stored: Option<v1::MetadataReply>,
-    /// Whether this import deletes or destroys the latest version in this cluster.
-    is_latest_revoked: bool,
-}
+use crate::versions::{describe_harm, describe_revival};
 
 /// Returns the secrets to import from `old`, each with what that changes, and adds everything else to `differences`. `client`
 /// is `None` if this cluster has no policies yet, so that it can neither have nor show a secret. If values are held
@@ -114,7 +102,7 @@ pub(super) async fn compare(
             conflict.into_iter().for_each(|text| differences.conflict(text));
             if let (Some(stored), Some(metadata)) = (&candidate.stored, &mut item.metadata)
                 && !candidate.origin.source_versions.is_empty()
-                && metadata::keep_restrictions(stored, metadata, &candidate.origin)
+                && restrictions::keep_restrictions(stored, metadata, &candidate.origin)
             {
                 writes.push((item, Change::Metadata));
             }
@@ -144,182 +132,6 @@ fn report_hidden(secret: &SourceSecret, differences: &mut Differences) {
         false => differences.conflict(format!(
             "{path} is skipped, because you may not see it in this cluster; once the policies allow that, import again"
         )),
-    }
-}
-
-/// Handles a secret whose latest version has too few fragments in the other cluster.
-fn report_lost_value(path: &str, has_copy: bool, differences: &mut Differences) {
-    let text = format!("{path} is skipped, because a restore has lost its fragments");
-    match path.split('/').collect::<Vec<_>>()[..] {
-        _ if has_copy => {
-            differences.note(text + "; this cluster has the only copy, so do not delete or destroy it there")
-        }
-        // These cannot be stored again by hand.
-        ["data", _, "people" | "values", ..] => differences.note(text),
-        ["data", _, "keys"] => differences.conflict(text + ", and so is the rest of its rule set"),
-        _ => {
-            differences.conflict(text + "; store it again in the other cluster, or delete it, which the import repeats")
-        }
-    }
-}
-
-/// The secrets that may have to be written, as far as their metadata shows.
-#[derive(Default)]
-struct Selection {
-    /// See [`Source::cluster`].
-    cluster: String,
-    /// See [`Source::restored_ms`].
-    restored_ms: Option<u64>,
-    /// Whether no value may be written.
-    is_held_back: bool,
-    /// The folders of the rule sets whose keys are not imported. Their other secrets are of no use without those.
-    skipped_rule_sets: Vec<String>,
-    /// The folders of the rule sets that this cluster already has.
-    existing_rule_sets: Vec<String>,
-    items: Vec<ImportItem>,
-    /// One for each item.
-    candidates: Vec<Candidate>,
-    /// The secrets that keep their value, and get only metadata.
-    metadata_items: Vec<ImportItem>,
-    /// The folders with the stored values of people who were erased only in this cluster.
-    erased_folders: BTreeSet<String>,
-    /// The secrets that have no readable value in the other cluster.
-    unreadable_paths: Vec<String>,
-}
-
-impl Selection {
-    fn add(&mut self, secret: &SourceSecret, stored: Option<v1::MetadataReply>, differences: &mut Differences) {
-        let path = secret.target.as_str();
-        self.existing_rule_sets.extend(
-            rule_set_of_keys(path)
-                .filter(|_| stored.is_some())
-                .map(|name| format!("data/{name}/")),
-        );
-        if self.carry_erasure(secret, stored.as_ref(), differences) {
-            return;
-        }
-        let mut origin = Origin::of(stored.as_ref(), &secret.metadata);
-        origin.cluster = Some(self.cluster.clone());
-        let is_latest_revoked = stored
-            .as_ref()
-            .is_some_and(|stored| carry_revocations(secret, stored, &origin, differences));
-        let Some(latest) = &secret.latest else {
-            return self.add_unreadable(secret, stored.as_ref(), &origin, differences);
-        };
-        let is_own_copy = |stored| is_copy_of(stored, (&secret.metadata, latest.version), path, differences);
-        if stored.as_ref().is_some_and(is_own_copy) || self.erased_folders.contains(secret.target.split().0) {
-            return;
-        }
-        if self.is_held_back && is_latest_revoked {
-            differences.note(format!(
-                "{path} will have no readable value here until an import succeeds, because the imported one was revoked"
-            ));
-        }
-        let source_settings = secret.metadata.settings.unwrap_or_default();
-        let versions = (&secret.metadata, stored.as_ref());
-        let merged = metadata::merge(&secret.target, versions, (&mut origin, self.restored_ms), differences);
-        let mut metadata = merged.change;
-        if let Some(stored) = &stored
-            && (is_superseded((path, latest), stored, (&origin, self.restored_ms), differences) || merged.has_conflict)
-        {
-            if merged.has_conflict {
-                differences.note(format!("{path} gets no new value while its metadata is in conflict"));
-            }
-            metadata::compare_settings(&secret.target, source_settings, stored, differences);
-            let is_needed = match self.is_held_back {
-                true => metadata::keep_restrictions(stored, &mut metadata, &origin),
-                false => metadata::prepare_without_value((&secret.target, stored), &mut metadata, &origin, differences),
-            };
-            if is_needed {
-                self.metadata_items
-                    .push(import_item(secret, latest, Some(stored), metadata));
-            }
-            return;
-        }
-        self.items.push(import_item(secret, latest, stored.as_ref(), metadata));
-        self.candidates.push(Candidate {
-            origin,
-            source_path: secret.path.clone(),
-            source_settings,
-            source_version: latest.version,
-            stored,
-            is_latest_revoked,
-        });
-    }
-
-    fn add_unreadable(
-        &mut self,
-        secret: &SourceSecret,
-        stored: Option<&v1::MetadataReply>,
-        origin: &Origin,
-        differences: &mut Differences,
-    ) {
-        let path = secret.target.as_str();
-        if stored.is_some() || secret.read_error.is_none() {
-            metadata::report_missing_restrictions(path, (&secret.metadata, stored), origin, differences);
-        }
-        match &secret.read_error {
-            None => self.unreadable_paths.push(path.to_owned()),
-            Some(error) if error.are_fragments_lost() => {
-                let is_copy = |version: &v1::VersionInfo| {
-                    !version.deleted && origin.source_versions.get(&version.version) == Some(&secret.metadata.latest)
-                };
-                let has_copy = stored.is_some_and(|stored| stored.versions.iter().any(is_copy));
-                if !has_copy {
-                    self.skip_rule_set_of(path);
-                }
-                report_lost_value(path, has_copy, differences);
-            }
-            // The import fails with this error.
-            Some(_) => {}
-        }
-    }
-
-    /// Leaves out the rule set whose keys are at `path`, if there is one.
-    fn skip_rule_set_of(&mut self, path: &str) {
-        let folder = rule_set_of_keys(path).map(|name| format!("data/{name}/"));
-        self.skipped_rule_sets.extend(folder);
-    }
-
-    /// Returns whether `secret` is the key of a person whom either cluster has erased, or whom the other one hides.
-    fn carry_erasure(
-        &mut self,
-        secret: &SourceSecret,
-        stored: Option<&v1::MetadataReply>,
-        differences: &mut Differences,
-    ) -> bool {
-        let path = secret.target.as_str();
-        let Some(values_folder) = values_folder_of_key(path) else {
-            return false;
-        };
-        match (is_erased(&secret.metadata), stored.is_some_and(is_erased)) {
-            (false, false) if is_hidden(&secret.metadata) => match stored {
-                Some(stored) if is_hidden(stored) => {}
-                Some(_) => differences.revocations.push(Revocation::hide(path)),
-                None if self.existing_rule_sets.iter().any(|folder| path.starts_with(folder)) => {
-                    differences.revocations.push(Revocation::hide(path));
-                    differences.note(format!("{path} is deleted in the other cluster, so it gets a deleted key of its own here, which no import can replace"));
-                }
-                None => {
-                    let folder = path.rsplit_once("people/").map(|(folder, _)| folder.to_owned());
-                    self.skipped_rule_sets.extend(folder);
-                    differences.conflict(format!(
-                        "the other cluster hides the person at {path}, whose key is deleted, and this one would show them, \
-                         so their rule set is skipped; erase the person there, or undelete the key"
-                    ));
-                }
-            },
-            (false, false) => return false,
-            (false, true) => {
-                differences.note(format!(
-                    "the person at {path} was erased only in this cluster, and stays erased"
-                ));
-                self.erased_folders.insert(values_folder);
-            }
-            (true, false) => differences.revocations.push(Revocation::erase(path)),
-            (true, true) => {}
-        }
-        true
     }
 }
 
@@ -386,8 +198,9 @@ fn decide_write(
                 item.path
             ));
         }
-        let prepare =
-            |metadata| metadata::prepare_without_value((&item.path, stored), metadata, &candidate.origin, differences);
+        let prepare = |metadata| {
+            restrictions::prepare_without_value((&item.path, stored), metadata, &candidate.origin, differences)
+        };
         *change = Change::Metadata;
         return was_imported && item.metadata.as_mut().is_some_and(prepare);
     }
@@ -404,26 +217,6 @@ async fn stored_metadata(client: &Client, secrets: &[SourceSecret]) -> Vec<Resul
         result => result.map(Some),
     };
     results.into_iter().map(if_exists).collect()
-}
-
-fn import_item(
-    secret: &SourceSecret,
-    latest: &Opened,
-    stored: Option<&v1::MetadataReply>,
-    metadata: MetadataChange,
-) -> ImportItem {
-    let mut versions = secret.metadata.versions.iter();
-    let version = versions.find(|version| version.version == latest.version);
-    ImportItem {
-        path: secret.target.clone(),
-        value: Zeroizing::new(latest.value.expose().to_vec()),
-        content_type: Some(latest.content_type.clone()),
-        expires_ms: version.map_or(0, |version| version.expires_ms),
-        metadata: Some(metadata),
-        replaces_settings: false,
-        // The recorded origin names the next version, so nobody else may write that one.
-        expected_version: Some(stored.map_or(0, |stored| stored.latest)),
-    }
 }
 
 /// Adds the version that `item` has or will get in this cluster to its origin, and the origin to its metadata.

@@ -1,9 +1,8 @@
 //! Decides which of a secret's settings and metadata entries an import copies.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use symbolon_cli_common::bulk_write::ImportItem;
-use symbolon_cli_common::marks::{HOSTS_KEY, LEAKED_BEFORE_KEY, LEAKED_KEY, RULE_SET_KEY};
+use symbolon_cli_common::marks::{HOSTS_KEY, LEAKED_BEFORE_KEY, LEAKED_KEY};
 use symbolon_client::{MetadataChange, v1};
 use symbolon_crypto::enc::sha256;
 use symbolon_recovery::secrets::is_rotation_record;
@@ -11,15 +10,16 @@ use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::origin::{self, Origin};
+use crate::restrictions::has_more_hosts;
 
 /// Of the keys that only one cluster has, so many are tried in all combinations to find those of the last import.
 const UNCERTAIN_KEYS_MAX: usize = 8;
 
 /// Metadata entries, by key.
-type Entries<'a> = BTreeMap<&'a str, &'a str>;
+pub(super) type Entries<'a> = BTreeMap<&'a str, &'a str>;
 
 /// Returns the entries that mean the same in both clusters, because they name no version.
-fn comparable_entries(metadata: &v1::MetadataReply) -> Entries<'_> {
+pub(super) fn comparable_entries(metadata: &v1::MetadataReply) -> Entries<'_> {
     let entries = metadata
         .custom
         .iter()
@@ -42,7 +42,7 @@ pub(super) fn is_included(source: &v1::MetadataReply, stored: &v1::MetadataReply
             .all(|(key, text)| ours.get(key) == Some(text))
 }
 
-fn hash(entries: &Entries<'_>) -> String {
+pub(super) fn hash(entries: &Entries<'_>) -> String {
     let hash = sha256(serde_json::json!(entries).to_string().as_bytes());
     format!("{:.16}", hex::encode(hash))
 }
@@ -176,120 +176,6 @@ fn find_imported<'a>(ours: &Entries<'a>, theirs: &Entries<'a>, imported_hash: &s
         (0..subset_count).map(|bits| with_only(&|position| position < UNCERTAIN_KEYS_MAX && bits >> position & 1 == 1));
     let mut candidates = [ours.clone()].into_iter().chain(subsets);
     candidates.find(|entries| hash(entries) == imported_hash)
-}
-
-fn hosts_in(text: &str) -> BTreeSet<String> {
-    let hosts = text.split([',', ' ']).filter(|host| !host.is_empty());
-    hosts.map(str::to_ascii_lowercase).collect()
-}
-
-/// Reduces `change` to what restricts `stored`: fewer hosts, a first rule set, and marks of leaks. Returns whether it must be
-/// written.
-pub(super) fn keep_restrictions(stored: &v1::MetadataReply, change: &mut MetadataChange, origin: &Origin) -> bool {
-    renumber_leak_marks(change, origin, stored);
-    let ours = comparable_entries(stored);
-    let own_hosts = hosts_in(ours.get(HOSTS_KEY).unwrap_or(&""));
-    let hosts = change.set.remove(HOSTS_KEY).map(|text| (hosts_in(&text), text));
-    change.set.retain(|key, _| {
-        [LEAKED_KEY, LEAKED_BEFORE_KEY].contains(&&**key) || key == RULE_SET_KEY && !ours.contains_key(RULE_SET_KEY)
-    });
-    if let Some((hosts, text)) = hosts.filter(|(hosts, _)| !own_hosts.is_subset(hosts)) {
-        let common: Vec<&str> = own_hosts.intersection(&hosts).map(String::as_str).collect();
-        change.set.insert(
-            HOSTS_KEY.to_owned(),
-            if hosts.is_subset(&own_hosts) {
-                text
-            } else {
-                common.join(",")
-            },
-        );
-    }
-    if is_applied(change, stored) || stored.versions.iter().all(|version| version.deleted) {
-        return false;
-    }
-    // The next import must not take this write for an operator's.
-    let mut written = ours.clone();
-    written.extend(
-        [HOSTS_KEY, RULE_SET_KEY]
-            .into_iter()
-            .filter_map(|key| Some((key, change.set.get(key)?.as_str()))),
-    );
-    let record = origin::replace_entries_hash(stored, &hash(&ours), &hash(&written));
-    change
-        .set
-        .extend(record.map(|text| (origin::METADATA_KEY.to_owned(), text)));
-    true
-}
-
-/// Completes `change` for a secret that keeps its value in this cluster, because metadata may restrict how that value is
-/// used. Returns whether it must be written.
-pub(super) fn prepare_without_value(
-    (path, stored): (&Path, &v1::MetadataReply),
-    change: &mut MetadataChange,
-    origin: &Origin,
-    differences: &mut Differences,
-) -> bool {
-    if stored.versions.iter().all(|version| version.deleted) {
-        return false;
-    }
-    let ours = comparable_entries(stored);
-    let own_hosts = hosts_in(ours.get(HOSTS_KEY).unwrap_or(&""));
-    let hosts = hosts_in(change.set.get(HOSTS_KEY).map_or("", String::as_str));
-    if !hosts.is_subset(&own_hosts) {
-        differences.conflict(format!(
-            "the metadata key {HOSTS_KEY} of {path} differs, and the new hosts may be meant for another value; make it \
-             the same in both: symbolon metadata set"
-        ));
-        return keep_restrictions(stored, change, origin);
-    }
-    renumber_leak_marks(change, origin, stored);
-    let is_current = origin.has_same_entries_hash_as(stored) && is_applied(change, stored);
-    change.set.insert(origin::METADATA_KEY.to_owned(), origin.to_text());
-    !is_current
-}
-
-/// Reports the restrictions of a secret without a readable value that this cluster lacks. They apply to its next value too.
-pub(super) fn report_missing_restrictions(
-    path: &str,
-    (source, stored): (&v1::MetadataReply, Option<&v1::MetadataReply>),
-    origin: &Origin,
-    differences: &mut Differences,
-) {
-    let (theirs, ours) = (
-        comparable_entries(source),
-        stored.map(comparable_entries).unwrap_or_default(),
-    );
-    if let Some(name) = theirs
-        .get(RULE_SET_KEY)
-        .filter(|name| ours.get(RULE_SET_KEY) != Some(name))
-    {
-        let step = match stored {
-            Some(_) => format!("symbolon metadata set {path} {RULE_SET_KEY}={name}"),
-            None => format!("store a value there, or if the key is retired, remove its metadata key {RULE_SET_KEY}"),
-        };
-        differences.conflict(format!(
-            "a value of {path} would be used here without the rule set that the other cluster names: {step}"
-        ));
-    }
-    let is_changed_there = origin
-        .entries_hash
-        .as_ref()
-        .is_some_and(|imported| *imported != hash(&theirs));
-    if is_changed_there && has_more_hosts(&ours, &theirs) {
-        differences.conflict(format!("{path} has {HOSTS_KEY} that the other cluster may have withdrawn; make them the same in both: symbolon metadata set"));
-    }
-}
-
-fn has_more_hosts(ours: &Entries<'_>, theirs: &Entries<'_>) -> bool {
-    let [ours, theirs] = [ours, theirs].map(|entries| hosts_in(entries.get(HOSTS_KEY).unwrap_or(&"")));
-    !ours.is_subset(&theirs)
-}
-
-/// Returns whether `item` is a key whose API's data must be tokenized.
-pub(super) fn has_rule_set(item: &ImportItem) -> bool {
-    item.metadata
-        .as_ref()
-        .is_some_and(|change| change.set.contains_key(RULE_SET_KEY))
 }
 
 /// Returns whether `stored` already has the entries that `change` sets.

@@ -7,7 +7,7 @@ use symbolon_client::{Client, Code, v1};
 use symbolon_monitor::access::{TENANT, applicable_rules, compile_active};
 use symbolon_policy::{Action, Effect, Resource};
 
-use crate::metadata::has_rule_set;
+use crate::restrictions::has_rule_set;
 
 /// Returns the error for the `writes` that will certainly be denied, and removes those that would leave a key without its
 /// rule set. Only an operator can find that out.

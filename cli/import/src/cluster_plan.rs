@@ -1,0 +1,180 @@
+//! Plans an import from another cluster.
+
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::connect_without_deadline;
+use symbolon_cli_common::settings::Settings;
+use symbolon_client::{Client, Code};
+use symbolon_monitor::nodes::Answer;
+use symbolon_monitor::restore::ClusterRestore;
+use symbolon_recovery::revocation::{self};
+
+use crate::access::AccessImport;
+use crate::comparison::Comparison;
+use crate::last_import::LastImport;
+use crate::plan::{Plan, first_error};
+use crate::record_file::RecordFile;
+use crate::rollback::Position;
+use crate::{Import, access, cluster, missing_originals, source_cluster, visibility, write_permissions};
+
+pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settings) -> Result<Plan, Error> {
+    let old = connect_without_deadline(old_settings).await?;
+    let folder = import.source.as_deref().map(|folder| folder.to_string_lossy());
+    let folder = folder.as_deref().unwrap_or_default().trim_matches('/');
+    let to = import.to.as_deref().map(|to| to.trim_end_matches('/'));
+    if old.roster().cluster == client.roster().cluster && to.is_none_or(|to| to == folder) {
+        return Err(usage("--from names this cluster itself").next("check the two contexts in your configuration"));
+    }
+    if import.access && to.is_some_and(|to| to != folder) {
+        return Err(usage("--access cannot be combined with --to")
+            .because("policies and suspensions would still name the old paths")
+            .next(
+                "import the folder with --secrets-only, and apply policies for its new paths: symbolon policy apply",
+            ));
+    }
+    let statuses = while_waiting("querying every node", old.status()).await;
+    let restored_ms = require_finished_restore(&statuses)?;
+    let record_file = |extension| RecordFile::of(&old, client, old_settings, extension);
+    let mut position = Position::check(&old, &statuses, record_file("position.json")).await?;
+    position.require_no_new_rollback(import.dry_run)?;
+    let restored_ms = restored_ms.max(position.rolled_back_ms());
+    visibility::warn_of_hidden_secrets(&old, folder).await?;
+    let mut plan = Plan::default();
+    let own_statuses = while_waiting("querying every node", client.status()).await;
+    let own_position = Position::check(client, &own_statuses, record_file("own-position.json")).await?;
+    match own_position.has_lost_changes() && !import.after_restore {
+        true => plan.access_differences.permission_conflict(
+            "this cluster was restored since the last import, which could now bring back what was revoked only here; \
+             repeat in the other cluster each revocation that symbolon recover lists, and then add --after-restore",
+        ),
+        false => plan.own_position = Some(own_position),
+    }
+    let planner = Planner {
+        import,
+        old: &old,
+        client,
+        restored_ms,
+    };
+    let mut is_first = false;
+    if !import.secrets_only && (import.access || old.roster().cluster != client.roster().cluster) {
+        is_first = planner.add_access(&mut plan, old_settings).await?;
+    }
+    planner.add_secrets(&mut plan, (folder, to), is_first).await?;
+    position.advance(&old).await;
+    plan.source_position = Some(position);
+    Ok(plan)
+}
+
+struct Planner<'a> {
+    import: &'a Import,
+    old: &'a Client,
+    client: &'a Client,
+    /// When `old` was last restored or rolled back.
+    restored_ms: Option<u64>,
+}
+
+impl Planner<'_> {
+    /// Adds the policies, issuers and agents. Returns whether they will be this cluster's first policies.
+    async fn add_access(&self, plan: &mut Plan, old_settings: &Settings) -> Result<bool, Error> {
+        let Self {
+            import,
+            old,
+            client,
+            restored_ms,
+        } = *self;
+        let mut last_import = LastImport::read(old, client, old_settings)?;
+        // Even without --access, no new value may reach an imported agent that has been revoked since.
+        let has_record = last_import.has_any("");
+        let was_imported =
+            has_record || (!import.access || restored_ms.is_some()) && access::was_imported(old, client).await?;
+        last_import.note_restore(restored_ms.unwrap_or_default(), was_imported);
+        if !import.access && !was_imported {
+            return Ok(false);
+        }
+        let is_first = client.policies().await?.version == 0;
+        let (access, differences) = AccessImport::compare(Comparison {
+            old,
+            new: client,
+            may_add: import.access,
+            is_held_back: false,
+            may_have_lost_rekeys: plan.own_position.is_none(),
+            may_have_forgotten: restored_ms.is_some() && !has_record && !is_first,
+            accepted: &import.accept,
+            now_ms: revocation::cluster_time_ms(client).await?,
+            last_import,
+            differences: std::mem::take(&mut plan.access_differences),
+        })
+        .await?;
+        (plan.access, plan.access_differences) = (Some(access), differences);
+        Ok(is_first)
+    }
+
+    /// Adds the secrets in `folder`. An error only goes into the plan if there is something else to do.
+    async fn add_secrets(
+        &self,
+        plan: &mut Plan,
+        (folder, to): (&str, Option<&str>),
+        is_first: bool,
+    ) -> Result<(), Error> {
+        let Self {
+            import,
+            old,
+            client,
+            restored_ms,
+        } = *self;
+        let mut read_error = None;
+        let compare_secrets = async {
+            let mut source = source_cluster::read(old, (folder, to), restored_ms).await?;
+            read_error = source.error.take();
+            match (source.secrets.is_empty() && read_error.is_none(), import.access) {
+                (true, false) => return Err(usage("there is nothing to import")),
+                (true, true) if !folder.is_empty() => say("warning: the other cluster has no secret in this folder"),
+                _ => {}
+            }
+            let (folder, differences) = (to.unwrap_or(folder), &mut plan.secret_differences);
+            let readable_client = (!is_first).then_some(client);
+            if let Some(client) = readable_client {
+                missing_originals::report(client, folder, &source, differences).await?;
+            }
+            let is_held_back = read_error.is_some() || plan.access_differences.has_outdated_permissions;
+            let mut writes = cluster::compare((old, readable_client), source, is_held_back, differences).await?;
+            let policies = plan.access.as_ref().and_then(|access| access.policies.as_ref());
+            let count = writes.len();
+            plan.denial = write_permissions::check(client, policies, &mut writes).await?;
+            plan.lacks_rule_set = writes.len() < count;
+            (plan.items, plan.changes) = writes.into_iter().unzip();
+            Ok(())
+        };
+        let compared = compare_secrets.await;
+        let has_restrictions = !plan.secret_differences.revocations.is_empty() || !plan.items.is_empty();
+        match first_error(compared, read_error.map_or(Ok(()), Err)) {
+            Err(error) if is_first || plan.access.is_none() && !has_restrictions => {
+                return Err(error);
+            }
+            result => plan.secrets_error = result.err(),
+        }
+        Ok(())
+    }
+}
+
+/// Fails if the cluster to import from was restored, and operators have not repeated its lost revocations yet.
+/// Otherwise, returns the time of its restore, if there was one.
+fn require_finished_restore(statuses: &[Answer]) -> Result<Option<u64>, Error> {
+    let restore = match ClusterRestore::of(statuses) {
+        Some(restore) if !restore.is_confirmed => restore,
+        restore => return Ok(restore.map(|restore| restore.time_ms)),
+    };
+    let error = Error::new(
+        Code::Conflict,
+        "the other cluster was restored, and may have agents and values that were revoked",
+    );
+    let advice = "first do the steps that this lists: symbolon --context OLD status";
+    Err(match restore.is_agreed {
+        true => error.next(advice),
+        // A single node must not keep operators from moving away from it.
+        false => error.because("only some of its nodes say so").next(format!(
+            "{advice}\nif you know that this is false, stop those nodes, and import again"
+        )),
+    })
+}
