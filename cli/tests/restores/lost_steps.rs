@@ -78,3 +78,21 @@ async fn newer_backups_hide_no_revocation_that_followed_the_older_ones() {
     world.expect_exit(0, "symbolon recover --from export --yes");
     assert!(!world.can_read(&world.path("removed"), "prod/key1"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_password_of_a_rotation_that_a_backup_has_interrupted_does_not_stay() {
+    let mut world = World::with_a_bot().await;
+    world.put("prod/door", b"first");
+    let program = format!("#!/bin/sh\ncd {:?} && test ! -e down && cat >door\n", world.path("."));
+    std::fs::write(world.path("program"), program).unwrap();
+    world.expect_exit(
+        0,
+        "install -D program .config/symbolon/rotation/door; symbolon rotation add prod/door --program door --every 30d; \
+         touch down; ! symbolon rotation run prod/door",
+    );
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.expect_exit(0, "rm down; symbolon rotation run prod/door; mv door leaked");
+    restore_all(&mut world).await;
+    world.expect_exit(0, "symbolon rotation run; test -s door; ! cmp -s door leaked");
+}
