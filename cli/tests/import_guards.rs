@@ -341,6 +341,12 @@ async fn an_import_completes_settings_and_brings_back_no_value_person_or_host() 
     new.expect_exit(7, "symbolon get prod/leaked --reveal");
     old.put("prod/leaked", b"replacement");
     new.expect_exit(0, IMPORT);
+    [&old, &new]
+        .into_iter()
+        .for_each(|world| world.put("prod/leaked", b"stored in both"));
+    new.expect_exit(0, "symbolon destroy prod/leaked --all --yes");
+    new.expect_exit(8, IMPORT);
+    new.expect_exit(7, "symbolon get prod/leaked --reveal");
 
     let forbid = r#"forbid(principal, action == Action::"read", resource == Secret::"prod/leaked");"#;
     fs::write(old.path("policies/hidden.cedar"), forbid).unwrap();
@@ -402,6 +408,7 @@ async fn no_removed_id_withdrawn_host_rule_set_or_revoked_copy_is_left_behind_un
          symbolon metadata set prod/deleted data=clinic; \
          for path in prod/narrowed prod/deleted app/copied; do symbolon delete $path --all; done",
     );
+    new.expect_output(8, &format!("{IMPORT} other"), "app/copied");
     let output = new.expect_exit(8, IMPORT);
     for path in ["prod/undone", "prod/narrowed", "prod/deleted", "team/copied"] {
         assert!(

@@ -138,7 +138,7 @@ pub async fn compare(client: &Client, items: &[ImportItem]) -> Result<Vec<Change
 async fn compare_one(client: &Client, item: &ImportItem, stored: Result<Opened, Error>) -> Result<Change, Error> {
     let stored = match stored {
         Ok(stored) => stored,
-        Err(error) if error.code == Code::NotFound => return Ok(Change::New),
+        Err(error) if error.code == Code::NotFound || error.are_fragments_lost() => return Ok(Change::New),
         Err(error) => return Err(error.because(format!("{} cannot be compared", item.path))),
     };
     let same_type = item

@@ -1,4 +1,4 @@
-//! Names the differences in token audiences and CAs. They are not migrated, because no signing key can leave a cluster.
+//! Names the differences in operators, token audiences and CAs, which are not migrated.
 
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{printable, say};
@@ -15,7 +15,19 @@ async fn audiences_of(client: &Client) -> Result<Vec<v1::Audience>, Error> {
 
 /// Prints a warning for each difference.
 pub(super) async fn warn_of_differences(old: &Client, new: &Client) -> Result<(), Error> {
-    let warnings = audience_warnings(&audiences_of(old).await?, &audiences_of(new).await?);
+    let mut warnings = audience_warnings(&audiences_of(old).await?, &audiences_of(new).await?);
+    let (theirs, ours) = (old.operators().await?.list, new.operators().await?.list);
+    for own in ours.iter().filter(|own| own.id != new.identity().principal()) {
+        if theirs
+            .iter()
+            .all(|other| other.key.fingerprint() != own.key.fingerprint())
+        {
+            warnings.push(format!(
+                "the operator {} has a key that the other cluster lacks; check that it was not revoked there",
+                own.name
+            ));
+        }
+    }
     for warning in warnings.into_iter().chain(ca_warning(old, new).await?) {
         say(&printable(&format!("warning: {warning}")));
     }

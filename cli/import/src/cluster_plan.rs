@@ -136,6 +136,9 @@ impl Planner<'_> {
             let readable_client = (!is_first).then_some(client);
             if let Some(client) = readable_client {
                 missing_originals::report(client, folder, &source, differences).await?;
+                if import.access && !folder.is_empty() {
+                    missing_originals::report_outside((old, client), folder, &source, differences).await?;
+                }
             }
             let is_held_back = read_error.is_some() || plan.access_differences.has_outdated_permissions;
             let mut writes = cluster::compare((old, readable_client), source, is_held_back, differences).await?;

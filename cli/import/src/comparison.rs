@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use symbolon_cli_common::failure::Error;
 use symbolon_client::Client;
+use symbolon_wire::ids::PrincipalId;
 
 use crate::differences::Differences;
 use crate::last_import::LastImport;
@@ -76,4 +77,14 @@ pub(super) async fn revoked(client: &Client, ids: Vec<Bytes>) -> Result<Option<B
         Err(error) if error.is_unknown_request() => Ok(None),
         result => result.map(Some),
     }
+}
+
+/// Returns the strings in a cluster's policies that have the form of a principal's id.
+pub(super) async fn ids_in_policies(client: &Client) -> Result<BTreeSet<Bytes>, Error> {
+    let files = client.policies().await?.sources;
+    let strings = files.iter().flat_map(|file| file.text.split('"'));
+    let ids = strings
+        .filter_map(|text| hex::decode(text).ok())
+        .filter(|id| PrincipalId::parse(id).is_ok());
+    Ok(ids.map(Bytes::from).collect())
 }

@@ -7,7 +7,7 @@ use symbolon_recovery::revocation::Revocation;
 use symbolon_wire::Message as _;
 use symbolon_wire::v1::command_body::Payload;
 
-use crate::comparison::{Comparison, revoked};
+use crate::comparison::{Comparison, ids_in_policies, revoked};
 use crate::last_import::Changed;
 
 /// Returns a cluster's issuers, each with its revision.
@@ -71,6 +71,10 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
                 ));
                 None
             }
+            Some(_) if comparison.may_add && may_name_jobs(comparison.old).await? => {
+                comparison.differences.permission_conflict(format!("the jobs of this cluster's own {name} have other ids than those that the policies name: symbolon issuer remove {}", original.name));
+                None
+            }
             Some(_) => {
                 comparison
                     .differences
@@ -89,6 +93,18 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
         }
     }
     Ok(to_write)
+}
+
+/// Returns whether a cluster's policies have an id that belongs to no agent, and so may be a job's.
+async fn may_name_jobs(client: &Client) -> Result<bool, Error> {
+    let ids = ids_in_policies(client).await?;
+    let removed = revoked(client, ids.iter().cloned().collect())
+        .await?
+        .unwrap_or_default();
+    let principals = client.principals().await?.principals;
+    Ok(ids
+        .difference(&removed)
+        .any(|id| principals.iter().all(|principal| principal.id != *id)))
 }
 
 /// Handles an issuer that the other cluster does not list. Returns whether it stays.
@@ -110,7 +126,7 @@ fn stays(issuer: &v1::SetIssuer, is_removed_there: Option<bool>, comparison: &mu
             "{name} exists only in this cluster, and the other one may have lost its removal in a restore; remove the \
              issuer if it was imported"
         )),
-        Some(false) => differences.note(format!("{name} exists only in this cluster")),
+        Some(false) => differences.note(format!("{name} was added in this cluster, and not imported")),
         None => differences.conflict(format!(
             "{name} exists only in this cluster, and the other one's build cannot tell whether it was removed there; \
              upgrade its nodes, or remove the issuer if it was imported"

@@ -89,6 +89,46 @@ pub(super) async fn report(
     Ok(())
 }
 
+/// Reports the copies outside `folder` whose originals in `old` are revoked. Imported agents could read those too.
+pub(super) async fn report_outside(
+    (old, client): (&Client, &Client),
+    folder: &str,
+    source: &Source,
+    differences: &mut Differences,
+) -> Result<(), Error> {
+    let listed = match while_waiting("listing", client.secrets_below("")).await {
+        Err(error) if error.code == Code::Denied => {
+            differences.note(format!("revocations of secrets outside {folder} are not carried over"));
+            return Ok(());
+        }
+        result => result?,
+    };
+    let prefix = format!("{folder}/");
+    let paths: Vec<&str> = listed
+        .iter()
+        .map(Path::as_str)
+        .filter(|path| !path.starts_with(&prefix))
+        .collect();
+    let originals = while_waiting("comparing", fetch_metadata(old, &paths)).await;
+    let copies = while_waiting("comparing", fetch_metadata(client, &paths)).await;
+    for (path, results) in paths.iter().zip(originals.into_iter().zip(copies)) {
+        let (original, copy) = match results {
+            (Err(error), _) | (_, Err(error)) if matches!(error.code, Code::Denied | Code::NotFound) => continue,
+            (original, copy) => (original?, copy?),
+        };
+        if has_revoked_copy(
+            &copy,
+            &source.cluster,
+            &[(hex::encode(&original.secret), &original)].into(),
+        ) {
+            differences.conflict(format!(
+                "{path} has a value that the other cluster has deleted or destroyed; import its folder too"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Returns whether a version of `stored` was imported from one of `originals` that is now deleted or destroyed, unlike it.
 fn has_revoked_copy(
     stored: &v1::MetadataReply,

@@ -262,6 +262,11 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
             continue;
         } else if changed == Changed::MaybeRestored {
             differences.permission_conflict(conflict);
+        } else if let Some(original) = new
+            .withdrawn_file_with(&their_texts)
+            .filter(|_| !has_had_theirs && !is_first_policy)
+        {
+            differences.permission_conflict(format!("the policy file {name} is a copy of {original}, which this cluster has changed or removed; make it the same in both: symbolon policy apply"));
         } else if changed == Changed::There || may_be_imported && !has_had_theirs && !is_own {
             last_import.plan(&subject, &theirs);
             merged.remove(name);
@@ -354,6 +359,21 @@ mod tests {
             merge(&[history(old), renamed], &mut last_import, &mut differences);
             assert_eq!(differences.has_outdated_permissions, has_conflict, "{old:?}");
         }
+    }
+
+    #[test]
+    fn a_file_that_was_removed_here_does_not_return_under_another_name() {
+        let file = v1::PolicySource {
+            name: "b.cedar".to_owned(),
+            text: "1".to_owned(),
+        };
+        let mut renamed = PolicyHistory::default();
+        renamed.add_earlier_version(std::slice::from_ref(&file));
+        renamed.current = files(&[file]);
+        let (mut last_import, mut differences) = (LastImport::default(), Differences::default());
+        last_import.compare("policies/a.cedar", b"text 1", b"text 1");
+        let merged = merge(&[renamed, history(&["1", ""])], &mut last_import, &mut differences);
+        assert!(merged.is_empty() && differences.has_outdated_permissions);
     }
 
     #[test]

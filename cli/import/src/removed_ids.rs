@@ -1,17 +1,15 @@
 //! Keeps the ids of removed agents from being registered in this cluster, if the imported policies still grant them access.
 //! Nodes reject an id that has existed, so each one is registered with a key that nobody has, and removed at once.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_client::{Identity, v1};
 use symbolon_recovery::revocation::Revocation;
-use symbolon_wire::ids::{PrincipalId, PrincipalKind};
+use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1::command_body::Payload;
 
 use crate::agents::agents_of;
-use crate::comparison::{Comparison, revoked};
+use crate::comparison::{Comparison, ids_in_policies, revoked};
 
 /// How long such a registration lasts if the import is interrupted. It must outlast the wait for a confirmation.
 const LIFETIME_MS: u64 = 24 * 3_600_000;
@@ -19,12 +17,7 @@ const LIFETIME_MS: u64 = 24 * 3_600_000;
 /// Adds the revocations for the ids that this cluster has never had.
 pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<(), Error> {
     let (old, new) = (comparison.old, comparison.new);
-    let files = old.policies().await?.sources;
-    let strings = files.iter().flat_map(|file| file.text.split('"'));
-    let ids = strings
-        .filter_map(|text| hex::decode(text).ok())
-        .filter(|id| PrincipalId::parse(id).is_ok());
-    let ids: BTreeSet<Bytes> = ids.map(Bytes::from).collect();
+    let ids = ids_in_policies(old).await?;
     let removed_there = revoked(old, ids.into_iter().collect()).await?.unwrap_or_default();
     let Some(removed_here) = revoked(new, removed_there.iter().cloned().collect()).await? else {
         return Ok(());

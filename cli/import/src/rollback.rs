@@ -72,7 +72,9 @@ impl Position {
         let has_new_restore = record
             .restored_ms
             .map_or(is_unconfirmed, |known_ms| known_ms < restored_ms);
-        record.restored_ms = record.restored_ms.max(Some(restored_ms));
+        // The time of a restore depends on which nodes answer, but is never later than this.
+        let latest_ms = restore.map_or(0, |restore| restore.last_node_ms);
+        record.restored_ms = record.restored_ms.max(Some(latest_ms));
         Ok(Self {
             has_new_restore,
             file,

@@ -269,10 +269,12 @@ pub(super) fn describe_harm(
     }
     // The record of an earlier import may have been removed, and builds before it have written none.
     let may_be_revoked_copy = |version: &&v1::VersionInfo| {
-        let is_unexplained = origin.source_versions.is_empty() && version.version > origin::checked_version(stored);
-        version.deleted
-            && is_unexplained
-            && version.created_ms + CLOCK_TOLERANCE_MS >= origin.created_ms(source_version)
+        let may_have_same_value = match origin.source_versions.keys().next_back() {
+            None => version.deleted && version.created_ms + CLOCK_TOLERANCE_MS >= origin.created_ms(source_version),
+            // A value may have been stored in both clusters. Deleting this one's is how an operator takes the other's.
+            Some(last_import) => version.destroyed && version.version > *last_import,
+        };
+        may_have_same_value && version.version > origin::checked_version(stored)
     };
     if let Some(revoked) = stored.versions.iter().rfind(may_be_revoked_copy) {
         return Some(format!(
