@@ -37,10 +37,14 @@ impl Exports {
                 known_gaps.push((u32::from(node), page.gaps));
             }
         }
+        // An export has no hashes of its gaps.
         let is_forgotten = |gap: &&AuditGap| {
-            known_gaps
-                .iter()
-                .any(|(node, known)| *node == gap.node && !known.contains(gap))
+            known_gaps.iter().any(|(node, known)| {
+                *node == gap.node
+                    && known
+                        .iter()
+                        .all(|known| (known.number, known.until_ms) != (gap.number, gap.until_ms))
+            })
         };
         for (directory, gaps) in &self.gaps {
             let Some(first_index) = gaps.iter().filter(is_forgotten).map(|gap| gap.surviving_size).min() else {

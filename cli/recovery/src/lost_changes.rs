@@ -10,6 +10,7 @@ use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Client, Code};
+use symbolon_monitor::nodes::frozen_nodes;
 use symbolon_wire::v1::AuditGap;
 
 use crate::exports::{self, WHOLE_LOG, warn_of_missing_entries};
@@ -192,7 +193,13 @@ pub(crate) async fn from_frozen_node(
             holders.remove(&frozen);
         }
     }
-    for (node, status) in client.status().await {
+    let statuses = client.status().await;
+    if let Some(other) = frozen_nodes(&statuses).into_iter().find(|node| *node != frozen) {
+        say(&format!(
+            "warning: this is the log of node {frozen}, but node {other} is frozen; run this with its log too"
+        ));
+    }
+    for (node, status) in statuses {
         let unrecorded_gap = status.ok().and_then(|status| status.unrecorded_gap);
         gaps.entry(node).or_default().extend(unrecorded_gap);
     }

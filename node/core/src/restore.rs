@@ -190,8 +190,7 @@ impl Member {
     /// Returns whether this node has restarted while its log awaits a gap. Nothing anchors that log, so the gap must also
     /// cover a rollback at the restart.
     fn may_hide_rollback(&self) -> bool {
-        let is_alone = self.restore.status().is_some_and(|status| !status.with_cluster);
-        is_alone
+        self.restore.status().is_some()
             && self.is_restore_unrecorded()
             && cosign::compare_anchor(self).is_ok()
             && self.audit_witness.contradiction().is_some()
