@@ -49,12 +49,6 @@ impl ClusterTimes {
     pub fn is_stale(self, rotation: &Rotation) -> bool {
         !rotation.paused && rotation.since_ms < self.restored_ms
     }
-
-    /// Returns whether a restore may have brought back an unfinished rotation, whose password has leaked since.
-    #[must_use]
-    pub fn may_resume_leaked(self, rotation: &Rotation) -> bool {
-        rotation.is_in_progress() && rotation.since_ms < self.restored_ms
-    }
 }
 
 /// Lists the secrets that are rotated, each with its rotation record.
@@ -215,7 +209,7 @@ async fn run_group(
         };
         let request = RotationRequest {
             force: times.is_stale(&rotation_record),
-            leaked: !rotation_record.paused && times.may_resume_leaked(&rotation_record),
+            leaked: false,
             now_ms: times.now_ms,
         };
         let blocked_reason = match (

@@ -138,7 +138,13 @@ pub async fn compare(client: &Client, items: &[ImportItem]) -> Result<Vec<Change
 async fn compare_one(client: &Client, item: &ImportItem, stored: Result<Opened, Error>) -> Result<Change, Error> {
     let stored = match stored {
         Ok(stored) => stored,
-        Err(error) if error.code == Code::NotFound || error.are_fragments_lost() => return Ok(Change::New),
+        Err(error) if error.code == Code::NotFound => return Ok(Change::New),
+        Err(error) if error.are_fragments_lost() && item.expected_version.is_some() => {
+            return Ok(Change::Changed {
+                version: item.expected_version.unwrap_or_default(),
+                content_type: item.content_type.clone().unwrap_or_default(),
+            });
+        }
         Err(error) => return Err(error.because(format!("{} cannot be compared", item.path))),
     };
     let same_type = item

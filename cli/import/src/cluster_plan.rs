@@ -136,10 +136,8 @@ impl Planner<'_> {
             let readable_client = (!is_first).then_some(client);
             if let Some(client) = readable_client {
                 missing_originals::report(client, folder, &source, differences).await?;
-                if import.access && !folder.is_empty() {
-                    missing_originals::report_outside((old, client), folder, &source, differences).await?;
-                }
             }
+            let cluster = source.cluster.clone();
             let is_held_back = read_error.is_some() || plan.access_differences.has_outdated_permissions;
             let mut writes = cluster::compare((old, readable_client), source, is_held_back, differences).await?;
             let policies = plan.access.as_ref().and_then(|access| access.policies.as_ref());
@@ -147,6 +145,17 @@ impl Planner<'_> {
             plan.denial = write_permissions::check(client, policies, &mut writes).await?;
             plan.lacks_rule_set = writes.len() < count;
             (plan.items, plan.changes) = writes.into_iter().unzip();
+            if import.access
+                && !folder.is_empty()
+                && !is_first
+                && let Err(error) =
+                    missing_originals::report_outside((old, client), folder, &cluster, differences).await
+            {
+                differences.conflict(format!(
+                    "the secrets outside {folder} cannot be compared: {}",
+                    error.message
+                ));
+            }
             Ok(())
         };
         let compared = compare_secrets.await;

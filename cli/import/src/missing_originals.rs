@@ -93,7 +93,7 @@ pub(super) async fn report(
 pub(super) async fn report_outside(
     (old, client): (&Client, &Client),
     folder: &str,
-    source: &Source,
+    cluster: &str,
     differences: &mut Differences,
 ) -> Result<(), Error> {
     let listed = match while_waiting("listing", client.secrets_below("")).await {
@@ -116,11 +116,7 @@ pub(super) async fn report_outside(
             (Err(error), _) | (_, Err(error)) if matches!(error.code, Code::Denied | Code::NotFound) => continue,
             (original, copy) => (original?, copy?),
         };
-        if has_revoked_copy(
-            &copy,
-            &source.cluster,
-            &[(hex::encode(&original.secret), &original)].into(),
-        ) {
+        if has_revoked_copy(&copy, cluster, &[(hex::encode(&original.secret), &original)].into()) {
             differences.conflict(format!(
                 "{path} has a value that the other cluster has deleted or destroyed; import its folder too"
             ));

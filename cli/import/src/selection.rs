@@ -171,7 +171,7 @@ impl Selection {
                 Some(_) => differences.revocations.push(Revocation::hide(path)),
                 None if self.existing_rule_sets.iter().any(|folder| path.starts_with(folder)) => {
                     differences.revocations.push(Revocation::hide(path));
-                    differences.note(format!("{path} is deleted in the other cluster, so it gets a deleted key of its own here, which no import can replace"));
+                    differences.conflict(format!("{path} is deleted in the other cluster, so it gets a deleted key of its own here, which no import can replace"));
                 }
                 None => {
                     let folder = path.rsplit_once("people/").map(|(folder, _)| folder.to_owned());

@@ -310,14 +310,10 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
 async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
     let cluster = ClusterRecords::with_policy_checks(connect_without_deadline(settings).await?).await?;
-    let times = ClusterTimes::fetch(&cluster.client).await;
-    // The rotation itself reports a record that cannot be read.
-    let record = read_rotation(&cluster, path.as_str()).await;
-    let leaked = leaked || record.is_ok_and(|(_, rotation)| times.may_resume_leaked(&rotation));
     let request = RotationRequest {
         force: true,
         leaked,
-        now_ms: times.now_ms,
+        now_ms: ClusterTimes::fetch(&cluster.client).await.now_ms,
     };
     let report_step = |step| {
         say(match step {
