@@ -211,6 +211,7 @@ async fn run_group(
             force: times.is_stale(&rotation_record),
             leaked: false,
             now_ms: times.now_ms,
+            restored_ms: times.restored_ms,
         };
         let blocked_reason = match (
             cluster.check_against_policies(path.as_str(), &rotation_record),

@@ -148,11 +148,12 @@ async fn claim<R: Records>(
             value_as_text(&read_secret(records, path).await?)?;
             return Ok(Some(rotation.due_ms()));
         }
+        let may_be_restored = rotation.call.is_some() && rotation.since_ms < request.restored_ms;
         let mut call = match rotation.call.take() {
             Some(call) => ProgramCall { is_again: true, ..call },
             None => ProgramCall::new(),
         };
-        if request.leaked {
+        if request.leaked || may_be_restored {
             // A value that is already published has leaked too.
             if call.is_taken && read_secret(records, path).await?.value.expose() == call.value.expose().as_bytes() {
                 call = ProgramCall::new();

@@ -53,6 +53,9 @@ pub struct RotationRequest {
     pub leaked: bool,
     /// The current time, in milliseconds since 1970.
     pub now_ms: u64,
+    /// When the cluster was restored from backups, or 0. The password of a rotation that was unfinished then may have been
+    /// revoked since.
+    pub restored_ms: u64,
 }
 
 /// The step that a rotation has just completed.
@@ -372,6 +375,9 @@ async fn rotate_database<R: Records>(
     let is_published = |pending: &PendingRotation| {
         pending.account == login.user && pending.password.expose() == login.password.expose()
     };
+    let restored_turn = rotation.turn.take_if(|_| rotation.since_ms < request.restored_ms);
+    let leaked = request.leaked || restored_turn.is_some_and(|pending| pending.leaked);
+    let request = RotationRequest { leaked, ..request };
     // A rotation that began before the leak, or is already published, does not revoke the leaked credentials.
     rotation.turn = rotation
         .turn

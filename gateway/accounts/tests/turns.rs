@@ -20,6 +20,7 @@ pub(crate) const NOW: RotationRequest = RotationRequest {
     force: true,
     leaked: false,
     now_ms: 1_000,
+    restored_ms: 0,
 };
 pub(crate) const WHEN_DUE: RotationRequest = RotationRequest { force: false, ..NOW };
 

@@ -310,10 +310,12 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
 async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
     let cluster = ClusterRecords::with_policy_checks(connect_without_deadline(settings).await?).await?;
+    let times = ClusterTimes::fetch(&cluster.client).await;
     let request = RotationRequest {
         force: true,
         leaked,
-        now_ms: ClusterTimes::fetch(&cluster.client).await.now_ms,
+        now_ms: times.now_ms,
+        restored_ms: times.restored_ms,
     };
     let report_step = |step| {
         say(match step {
