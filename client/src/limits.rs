@@ -108,7 +108,7 @@ pub const REPORT_WITHIN: Duration = Duration::from_secs(1);
 /// connection gets a new certificate.
 pub const CERTIFICATE_SPAN: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Maximum size of a file of an exported audit log; a log of 10 million decisions has about 5 GB.
+/// The largest file of an exported audit log that earlier builds read. This one streams files of any size.
 pub const EXPORT_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
 
 const _: () = assert!(SESSION_USED_WITHIN.as_millis() < symbolon_wire::limits::SESSION_MS_MAX as u128);

@@ -34,16 +34,22 @@ impl ClusterRestore {
         let now_ms = now_ms.unwrap_or(u64::MAX);
         restores.retain(|restore| is_agreed || restore.restored_ms <= now_ms);
         let time_ms = restores.get(answers.len() / 2).or(restores.last())?.restored_ms;
-        let indices = restores.iter().map(|restore| restore.surviving_index);
+        let is_confirmed = |time_ms: u64| {
+            let is_confirming = |(_, status): &(u16, &StatusReply)| status.restore_confirmed_ms >= time_ms;
+            statuses(answers).filter(is_confirming).count() > answers.len() / 2
+        };
+        // A node whose disk has survived this restore may still report an earlier one.
+        let is_same_loss = |restore: &&RestoreStatus| is_confirmed(time_ms) || !is_confirmed(restore.restored_ms);
+        let indices = restores
+            .iter()
+            .filter(is_same_loss)
+            .map(|restore| restore.surviving_index);
         Some(Self {
             time_ms,
             is_agreed,
             last_node_ms: restores.last()?.restored_ms,
             surviving_index: indices.filter(|index| *index != 0).min()?,
-            is_confirmed: {
-                let is_confirming = |(_, status): &(u16, &StatusReply)| status.restore_confirmed_ms >= time_ms;
-                statuses(answers).filter(is_confirming).count() > answers.len() / 2
-            },
+            is_confirmed: is_confirmed(time_ms),
         })
     }
 }
@@ -72,4 +78,32 @@ pub fn describe_backups(answers: &[Answer]) -> Option<String> {
         None => "last backups: none known".to_owned(),
         Some(_) => format!("last backups: {}", ages.collect::<Vec<_>>().join(", ")),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_surviving_node_s_earlier_restore_counts_only_while_it_is_unconfirmed() {
+        for (restore_confirmed_ms, expected) in [(0, 5), (100, 900)] {
+            let answers = [(1, 200, 900), (2, 201, 900), (3, 100, 5)].map(|(node, restored_ms, surviving_index)| {
+                let restore = RestoreStatus {
+                    restored_ms,
+                    surviving_index,
+                    with_cluster: true,
+                    rejoined: true,
+                };
+                (
+                    node,
+                    Ok(StatusReply {
+                        restore: Some(restore),
+                        restore_confirmed_ms,
+                        ..StatusReply::default()
+                    }),
+                )
+            });
+            assert_eq!(ClusterRestore::of(&answers).unwrap().surviving_index, expected);
+        }
+    }
 }

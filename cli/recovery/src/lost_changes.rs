@@ -73,6 +73,16 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
     let is_forked = exported
         .iter()
         .any(|(change, nodes)| !is_wanted(change) && nodes.len() >= threshold);
+    // A node that has caught up from a snapshot has not logged the changes in it.
+    let may_have_survived = exported.iter().any(|(change, nodes)| {
+        nodes.len() >= threshold && live.get(change).is_some_and(|holders| holders.len() < threshold)
+    });
+    if may_have_survived {
+        say(
+            "warning: some of these changes may have survived, but too few of the cluster's logs show it. This command \
+             therefore only suspends and deletes, and lists the rest",
+        );
+    }
     let live = live.into_iter().filter(|(_, nodes)| nodes.len() >= threshold);
     let (mut live, surviving): (BTreeSet<Change>, BTreeSet<Change>) =
         live.map(|(change, _)| change).partition(is_wanted);
@@ -86,7 +96,7 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
     }
 
     let mut changes = LostChanges {
-        is_certain: !is_forked,
+        is_certain: !is_forked && !may_have_survived,
         ..LostChanges::default()
     };
     let mut shared = Vec::new();

@@ -37,6 +37,11 @@ pub(crate) struct Change {
 }
 
 impl Change {
+    /// Returns whether all nodes log this change. Only the node concerned logs an unsealing, or the end of its wait.
+    pub(crate) fn is_replicated(&self) -> bool {
+        !matches!(self.action.as_str(), "unseal" | "stopWaiting")
+    }
+
     /// Returns whether this change has added or changed a policy file. If its list of files was cut off, it may have.
     fn may_touch(&self, file: &str) -> bool {
         let lists = self

@@ -307,7 +307,9 @@ fn findings(
     let single_count = changes()
         .filter(|(change, _)| change.action == "applyPolicies" && change.signers.len() == 1)
         .count();
-    let unconfirmed_count = changes().filter(|(_, entries)| entries.len() < threshold).count();
+    let unconfirmed_count = changes()
+        .filter(|(change, entries)| change.is_replicated() && entries.len() < threshold)
+        .count();
     let checks = [
         (
             metrics.rotation.leaked_and_not_replaced,

@@ -14,7 +14,6 @@ use super::{AnchorReports, Audited, Defect, Verifier, fetch_anchor_reports, fetc
 use crate::client::Client;
 use crate::error::Error;
 use crate::hello::Boot;
-use crate::limits::EXPORT_BYTES_MAX;
 use bytes::Bytes;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Write};
@@ -261,11 +260,6 @@ fn read_boots(path: &Path, rosters: &Rosters) -> Result<(u16, Vec<Boot>), Error>
 
 fn open(path: &Path) -> Result<BufReader<File>, Error> {
     let file = File::open(path).map_err(|error| damaged_export_error(path, &error))?;
-    let bytes = file.metadata().map_err(|error| io_error(path, &error))?.len();
-    if bytes > EXPORT_BYTES_MAX {
-        let message = format!("{} has {bytes} bytes; the limit is {EXPORT_BYTES_MAX}", path.display());
-        return Err(Error::new(Code::TooLarge, message));
-    }
     Ok(BufReader::new(file))
 }
 

@@ -46,12 +46,18 @@ pub(super) fn items(answers: &[Answer], statuses: &[(u16, &StatusReply)]) -> Vec
 }
 
 fn remaining_steps(restore: ClusterRestore) -> String {
+    // Gateways believe only a restore that t nodes report.
+    let paths = if restore.is_agreed {
+        ""
+    } else {
+        " PATH, for each of them"
+    };
     format!(
         "the cluster was restored at {}, and has lost the changes that no remaining disk or backup had. \
          Removed agents and operators, and erased people, \
          may be back. Keep clients away until these steps are done:\n  \
          1. repeat the lost revocations and erasures: symbolon recover --from LAST-AUDIT-EXPORT\n  \
-         2. if it rotates passwords: symbolon rotation run\n  \
+         2. if it rotates passwords: symbolon rotation run{paths}\n  \
          3. if it issues JWTs or certificates: symbolon token rekey --leaked, and symbolon ca rekey --leaked\n  \
          4. restart the programs that kept running\n  \
          5. confirm: symbolon recover --done",
