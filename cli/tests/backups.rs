@@ -180,7 +180,14 @@ async fn wrong_destinations_and_damaged_backups_are_rejected() {
     world.expect_output(1, &world.node_line(1, "backup --to x.tar.gz"), "gzip");
     assert!(!world.path("x.tar.gz").exists());
     world.expect_exit(1, &world.node_line(1, &format!("backup --to {data:?}/x.tar")));
-    world.expect_exit(1, &world.node_line(1, "backup --to - >/dev/full"));
+    for destination in [
+        "--to - >/dev/full",
+        "--to s3://bucket/node",
+        "--into host:backups",
+        "--into -",
+    ] {
+        world.expect_exit(1, &world.node_line(1, &format!("backup {destination}")));
+    }
     world.expect_output(0, "symbolon status", "last backups: none known");
 
     let backup = world.node_line(1, "backup --into backups");
@@ -317,4 +324,63 @@ async fn neither_an_empty_database_nor_a_wrong_clock_displaces_a_good_backup() {
     );
     world.expect_exit(0, &restore);
     world.expect_output(0, &world.node_line(2, "check-config"), "replaced-1 holds data");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_restored_data_nor_damaged_rosters_get_into_a_daily_backup() {
+    let mut world = World::with_a_bot().await;
+    let rosters = world.cluster.paths().data(1).join("rosters");
+    let intact = fs::read(&rosters).unwrap();
+    fs::write(&rosters, "damaged").unwrap();
+    world.back_up(1);
+    world.restore(1);
+    assert_eq!(fs::read(&rosters).unwrap(), intact);
+    world.expect_output(
+        1,
+        &world.node_line(1, "backup --into backups --keep 1"),
+        "has not served since",
+    );
+    world.cluster.start(1).unwrap();
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    world.back_up(1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_without_the_token_rejects_another_cluster_s_backup_and_creates_missing_parents() {
+    let (mut world, other) = tokio::join!(World::with(Spec::default()), World::with(Spec::default()));
+    world.back_up(1);
+    other.back_up(1);
+    world.cluster.kill(1).unwrap();
+    let paths = world.cluster.paths();
+    let data = paths.data(1).join("missing/parents");
+    world.expect_exit(
+        0,
+        &format!(
+            "mv {:?} token; sed -i 's|^data *=.*|data = {data:?}|' {:?}",
+            paths.token(1),
+            paths.config(1)
+        ),
+    );
+    let restore = |from: &World| world.node_line(1, &format!("restore --from {:?}/*.tar", from.path("backups")));
+    world.expect_output(1, &restore(&other), "lacks this cluster's roster");
+    world.expect_exit(0, &restore(&world));
+    assert!(data.join("db").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drill_does_not_empty_a_token_on_a_full_disk() {
+    let world = World::with(Spec::default()).await;
+    let probe = world.line("unshare -rm mount -t tmpfs none .").output().unwrap();
+    if !probe.status.success() {
+        return println!("skipped: this test needs a mount namespace");
+    }
+    world.back_up(1);
+    let token = world.cluster.paths().token(1);
+    let drill = world.node_line(1, "drill --from backups/*.tar");
+    let script = format!(
+        "set -e; cp -a {token:?} copy; mount -t tmpfs -o size=2m none {token:?}; cp -a copy/. {token:?}; \
+         cat /dev/zero >{token:?}/filler || true; {drill} && exit 9; rm {token:?}/filler; {drill}"
+    );
+    crate::leases::write_script(&world.path("full-disk"), &script);
+    world.expect_exit(0, "unshare -rm ./full-disk");
 }

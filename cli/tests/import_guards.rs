@@ -77,8 +77,10 @@ async fn an_unreadable_secret_holds_back_no_destruction_and_an_unrecorded_copy_i
         "symbolon policy apply policies; symbolon destroy prod/leaked --all --yes",
     );
     old.put("prod/leaked", b"replacement");
+    old.ok(&["metadata", "set", "prod/unreadable", "data=clinic"]);
     let import = "symbolon import --from old --secrets-only --yes";
     new.expect_output(4, import, "prod/leaked will have no readable value");
+    new.expect_output(0, "symbolon metadata get prod/unreadable", "clinic");
     new.expect_exit(7, "symbolon get prod/leaked --reveal");
     assert_eq!(new.ok(&["get", "prod/unreadable"]), "first");
 }
@@ -128,11 +130,14 @@ async fn what_a_restored_cluster_has_forgotten_is_a_conflict() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_that_a_restore_may_have_brought_back_is_imported_only_on_request() {
     let (mut old, new) = old_and_new().await;
-    old.add_bots(&["removed", "valid"]);
+    old.add_bots(&["blocked", "removed", "valid"]);
     old.put("prod/key", b"value");
     old.wait_for_replication();
     (1..=3).for_each(|node| old.back_up(node));
-    old.expect_exit(0, "symbolon agent remove removed; symbolon agent suspend valid");
+    old.expect_exit(
+        0,
+        "symbolon agent remove blocked; symbolon agent suspend removed; symbolon agent suspend valid",
+    );
     new.expect_exit(0, IMPORT);
     (1..=3).for_each(|node| old.restore(node));
     old.cluster.start_all(READY_TIMEOUT).await.unwrap();
@@ -143,7 +148,7 @@ async fn an_agent_that_a_restore_may_have_brought_back_is_imported_only_on_reque
     new.expect_output(8, IMPORT, "--accept valid");
     old.add_bots(&["later"]);
     new.expect_output(8, &format!("{IMPORT} --accept valid"), "--accept removed");
-    for (agent, can_read) in [("removed", false), ("valid", true), ("later", true)] {
+    for (agent, can_read) in [("blocked", false), ("removed", false), ("valid", true), ("later", true)] {
         assert_eq!(new.can_read(&old.path(agent), "prod/key"), can_read, "{agent}");
     }
     old.expect_exit(0, "symbolon agent remove removed");
@@ -344,9 +349,11 @@ async fn an_import_completes_settings_and_brings_back_no_value_person_or_host() 
     [&old, &new]
         .into_iter()
         .for_each(|world| world.put("prod/leaked", b"stored in both"));
-    new.expect_exit(0, "symbolon destroy prod/leaked --all --yes");
-    new.expect_exit(8, IMPORT);
-    new.expect_exit(7, "symbolon get prod/leaked --reveal");
+    for revocation in ["delete --all", "destroy --all --yes"] {
+        new.expect_exit(0, &format!("symbolon {revocation} prod/leaked"));
+        new.expect_exit(8, IMPORT);
+        new.expect_exit(7, "symbolon get prod/leaked --reveal");
+    }
 
     let forbid = r#"forbid(principal, action == Action::"read", resource == Secret::"prod/leaked");"#;
     fs::write(old.path("policies/hidden.cedar"), forbid).unwrap();
@@ -380,15 +387,13 @@ async fn after_a_restore_of_this_cluster_nothing_returns_until_the_operator_asks
 #[tokio::test(flavor = "multi_thread")]
 async fn no_removed_id_withdrawn_host_rule_set_or_revoked_copy_is_left_behind_unnamed() {
     let (old, new) = old_and_new().await;
-    old.add_bots(&["removed"]);
+    old.add_bots(&["removed", "rekeyed"]);
+    old.rekey_bot("rekeyed");
     for path in ["prod/undone", "prod/narrowed", "prod/deleted", "app/copied"] {
         old.put(path, b"value");
         old.ok(&["metadata", "set", path, "hosts=a.example"]);
     }
-    old.expect_exit(
-        0,
-        "symbolon allow removed --read prod/ --expires 1d; symbolon agent remove removed",
-    );
+    old.expect_exit(0, "symbolon agent remove removed");
     new.expect_exit(
         0,
         &format!("{IMPORT}; symbolon import --from old app --to team --secrets-only --yes"),
@@ -397,7 +402,9 @@ async fn no_removed_id_withdrawn_host_rule_set_or_revoked_copy_is_left_behind_un
         "symbolon agent register {:?} --owner me --purpose test --expires 1d",
         old.path("removed.pub")
     );
-    new.expect_output(8, &register, "has existed");
+    new.expect_output(8, &register, "was revoked");
+    let rekey = format!("symbolon agent rekey rekeyed {:?}", old.path("rekeyed.pub"));
+    new.expect_output(8, &rekey, "was revoked");
 
     let widen = "symbolon metadata set prod/undone hosts=a.example,b.example";
     new.expect_exit(0, widen);
@@ -408,7 +415,9 @@ async fn no_removed_id_withdrawn_host_rule_set_or_revoked_copy_is_left_behind_un
          symbolon metadata set prod/deleted data=clinic; \
          for path in prod/narrowed prod/deleted app/copied; do symbolon delete $path --all; done",
     );
+    old.add_bots(&["newcomer"]);
     new.expect_output(8, &format!("{IMPORT} other"), "app/copied");
+    assert!(!new.can_read(&old.path("newcomer"), "prod/deleted"));
     let output = new.expect_exit(8, IMPORT);
     for path in ["prod/undone", "prod/narrowed", "prod/deleted", "team/copied"] {
         assert!(

@@ -7,7 +7,7 @@ use crate::random;
 use bytes::Bytes;
 use std::time::Duration;
 use symbolon_wire::Code;
-use symbolon_wire::command::{encode_body, signing_bytes};
+use symbolon_wire::command::{dated_nonce, encode_body, signing_bytes};
 use symbolon_wire::ids::{ClusterId, PrincipalId};
 use symbolon_wire::limits::SIGNATURES_MAX;
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -55,17 +55,34 @@ impl Client {
     /// commands that several operators must sign: each signs the same bytes, and then anyone can submit them.
     #[must_use]
     pub fn build_command(&self, payload: Payload, expires_in: Duration) -> v1::Command {
-        let inner = self.inner();
-        let expires_ms = inner
-            .clock
-            .now_ms()
-            .saturating_add(u64::try_from(expires_in.as_millis()).unwrap_or(u64::MAX));
         build_command(
-            inner.net.roster.cluster,
-            inner.net.identity.principal(),
+            self.roster().cluster,
+            self.identity().principal(),
             payload,
-            expires_ms,
+            self.time_after(expires_in),
         )
+    }
+
+    /// Builds a command like [`Self::build_command`] that a restore of the whole cluster makes invalid. Use it for commands
+    /// that are kept in files.
+    pub async fn build_saved_command(&self, payload: Payload, expires_in: Duration) -> v1::Command {
+        let (now_ms, expires_ms) = (self.time_after(Duration::ZERO), self.time_after(expires_in));
+        let nonce = dated_nonce(self.agreed_node_clock_ms().await.unwrap_or(now_ms), random::bytes());
+        v1::Command {
+            body: encode_body(
+                self.roster().cluster,
+                self.identity().principal(),
+                &nonce,
+                expires_ms,
+                payload,
+            ),
+            signatures: Vec::new(),
+        }
+    }
+
+    fn time_after(&self, duration: Duration) -> u64 {
+        let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        self.inner().clock.now_ms().saturating_add(duration_ms)
     }
 
     /// Signs a command as this client.

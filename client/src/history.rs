@@ -29,11 +29,43 @@ impl Client {
         for ids in ids.chunks(REVOKED_IDS_MAX) {
             let build_request = |_, min_index| {
                 let ids = ids.to_vec();
-                Kind::Revoked(v1::RevokedRequest { min_index, ids })
+                Kind::Revoked(v1::RevokedRequest {
+                    min_index,
+                    ids,
+                    list_after: None,
+                })
             };
             let reply: v1::RevokedReply = self.inner().ask_quorum("show revocations", build_request).await?;
             revoked.extend(reply.ids);
         }
         Ok(revoked)
+    }
+
+    /// Returns the ids of all removed principals, and the SHA-256 hashes of all revoked keys. Returns `None` if the nodes
+    /// run a build that cannot list them.
+    ///
+    /// # Errors
+    /// As for [`Client::policies`].
+    pub async fn all_revoked(&self) -> Result<Option<BTreeSet<Bytes>>, Error> {
+        let (mut revoked, mut after) = (BTreeSet::new(), Bytes::new());
+        loop {
+            let build_request = |_, min_index| {
+                Kind::Revoked(v1::RevokedRequest {
+                    min_index,
+                    ids: Vec::new(),
+                    list_after: Some(after.clone()),
+                })
+            };
+            let reply: v1::RevokedReply = match self.inner().ask_quorum("list revocations", build_request).await {
+                Err(error) if error.is_unknown_request() => return Ok(None),
+                result => result?,
+            };
+            revoked.extend(reply.ids);
+            match reply.next {
+                None => return Ok(None),
+                Some(next) if next.is_empty() => return Ok(Some(revoked)),
+                Some(next) => after = next,
+            }
+        }
     }
 }

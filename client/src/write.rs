@@ -106,6 +106,21 @@ impl Client {
     /// [`Code::OutcomeUnknown`] with the command, whose bytes may be submitted again; node errors as for
     /// [`Client::get`].
     pub async fn put(&self, path: &str, value: &[u8], options: PutOptions) -> Result<Put, Error> {
+        self.put_with_metadata(path, value, options, &[]).await
+    }
+
+    /// Writes like [`Self::put`]. The first version of a secret gets `metadata`, which ascends by key, in the same step.
+    ///
+    /// # Errors
+    /// As for [`Self::put`]. Metadata needs feature level 17 and the permission `writeMetadata`, and is
+    /// [`Code::Malformed`] with any later version.
+    pub async fn put_with_metadata(
+        &self,
+        path: &str,
+        value: &[u8],
+        options: PutOptions,
+        metadata: &[v1::MetadataEntry],
+    ) -> Result<Put, Error> {
         let path = Path::parse(path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
         check_size("value in bytes", value.len(), VALUE_BYTES_MAX)
             .map_err(|error| error.next("encrypt large data, store it elsewhere, and keep only its key here"))?;
@@ -115,7 +130,7 @@ impl Client {
         let deadline = tokio::time::Instant::now() + self.inner().net.options.write_within;
         loop {
             let inner = self.inner();
-            match inner.put(&path, value, &options, &mut cached).await {
+            match inner.put(&path, value, (&options, metadata), &mut cached).await {
                 // The write was dealt for nodes that have changed since, and is recorded without effect.
                 Err(error) if error.code == Code::EpochChanged => {
                     inner.state_for_retry(&error, deadline).await.ok_or(error)?;
@@ -221,7 +236,7 @@ impl Inner {
         self: &Arc<Self>,
         path: &Path,
         value: &[u8],
-        options: &PutOptions,
+        (options, metadata): (&PutOptions, &[v1::MetadataEntry]),
         cached: &mut Option<ResolvedPath>,
     ) -> Result<Put, Error> {
         let mut conflicts = 0;
@@ -262,7 +277,7 @@ impl Inner {
             let attempt = match options.cas {
                 Some(cas) if resolved.latest == 0 && cas != 0 => AttemptResult::Refused(conflict_error(path, cas)),
                 // An error here may be about a write that was committed, so the write is not repeated.
-                _ => self.attempt(path, value, options, resolved).await?,
+                _ => self.attempt(path, value, (options, metadata), resolved).await?,
             };
             if is_from_one_node
                 && let AttemptResult::Retry {
@@ -325,7 +340,7 @@ impl Inner {
         self: &Arc<Self>,
         path: &Path,
         value: &[u8],
-        options: &PutOptions,
+        (options, metadata): (&PutOptions, &[v1::MetadataEntry]),
         resolved: ResolvedPath,
     ) -> Result<AttemptResult, Error> {
         let previous = options.cas.unwrap_or(resolved.latest);
@@ -362,6 +377,7 @@ impl Inner {
         let record_hash = dealt.record_hash;
         let mut put = self.put_message(path.as_str(), resolved, previous, version, dealt, &session);
         put.ttl_ms = options.ttl_ms;
+        put.metadata = metadata.to_vec();
         put.cas = options.cas.is_some();
         put.open = matches!(lease, AcquiredSession::New(_)).then(|| open_session(&session));
         let command = self.signed_command(write_nonce, Payload::Put(put))?;
@@ -441,6 +457,7 @@ impl Inner {
             open: None,
             ttl_ms: 0,
             cas: false,
+            metadata: Vec::new(),
         }
     }
 }

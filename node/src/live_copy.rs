@@ -150,6 +150,10 @@ async fn serve_copy(
         let reply = "it is frozen, and new backups would displace those from which it must be restored";
         return stream.write_all(reply.as_bytes()).await;
     }
+    // The backup takes this file from the disk, where it may have been damaged.
+    if let Err(error) = crate::rosters::save(data, &member.rosters) {
+        return stream.write_all(error.to_string().as_bytes()).await;
+    }
     // All nodes are backed up at the same time, so they would all stop serving at once.
     let was_in_reserve = member.store.is_in_reserve().map_err(io::Error::other)?;
     let loan = (!was_in_reserve).then(|| member.store.lend_reserve());

@@ -49,13 +49,18 @@ pub(crate) fn load_for_member(config: &Config) -> Result<Rosters, RunError> {
     load(config)?.ok_or(RunError::NotJoined(config.node))
 }
 
+/// Returns the hash of the cluster's first roster, even if the saved rosters are damaged.
+pub(crate) fn genesis_hash(config: &Config) -> Result<Hash, RunError> {
+    match load(config) {
+        Ok(Some(own)) => Ok(own.genesis().hash),
+        Err(error) if config.cluster.is_none() => Err(error),
+        _ => Ok(*cluster_endpoint(config)?.genesis()),
+    }
+}
+
 /// Returns whether the directory `backup` has rosters that do not begin with this cluster's genesis.
 pub(crate) fn are_foreign(config: &Config, backup: &Path) -> bool {
-    let pinned = match (load(config), cluster_endpoint(config)) {
-        (Ok(Some(own)), _) => own.genesis().hash,
-        (_, Ok(endpoint)) => *endpoint.genesis(),
-        _ => return false,
-    };
+    let Ok(pinned) = genesis_hash(config) else { return false };
     std::fs::read(path(backup)).is_ok_and(|encoded| Rosters::known(encoded.into(), &pinned, &AwsLc).is_err())
 }
 

@@ -21,6 +21,7 @@ use crate::unseal::Unsealing;
 use aws_lc_rs::hmac;
 use bytes::Bytes;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -457,6 +458,8 @@ struct MemberSetup {
     rosters: Rosters,
     boot: Boot,
     handover: Option<Handover>,
+    /// The nodes that the previous boot of this process ran without.
+    skipped_nodes: BTreeSet<u16>,
 }
 
 /// The reason why the node's core service, [`Member`], stopped.
@@ -469,6 +472,7 @@ enum MemberExit {
     BootOutdated {
         counter: u64,
         rosters: Box<Rosters>,
+        skipped_nodes: BTreeSet<u16>,
     },
 }
 
@@ -551,6 +555,7 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
         rosters,
         boot,
         handover: None,
+        skipped_nodes: BTreeSet::new(),
     };
     let mut spare_boots = BOOTS_AFTER_RESTORE_MAX;
     loop {
@@ -561,7 +566,9 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
             MemberExit::BootOutdated { counter, .. } if spare_boots == 0 => {
                 return Err(StartError::Superseded { counter }.into());
             }
-            MemberExit::BootOutdated { rosters, .. } => {
+            MemberExit::BootOutdated {
+                rosters, skipped_nodes, ..
+            } => {
                 spare_boots -= 1;
                 let (boot, leaf) = next_boot(&resources.store, rosters.newest(), &token, resources.config.node).await?;
                 resources.endpoint.set_server_config(Some(server_config(&leaf)?));
@@ -570,6 +577,7 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
                     rosters: *rosters,
                     boot,
                     handover: None,
+                    skipped_nodes,
                 };
             }
         }
@@ -625,6 +633,7 @@ impl NodeResources {
             rosters,
             boot,
             handover,
+            skipped_nodes,
         } = setup;
         let rosters = Arc::new(rosters);
         self.unsealing.set_rosters(&rosters);
@@ -686,6 +695,7 @@ impl NodeResources {
             inbound: InboundConnections::new(roster.nodes.len()),
             unsealing: Arc::clone(&self.unsealing),
         };
+        server.member.keep_skipping(skipped_nodes);
         self.serve(Arc::new(server), refusals).await
     }
 
@@ -699,7 +709,7 @@ impl NodeResources {
         }
         tasks.spawn(live_copy::serve(Arc::clone(&member), config.clone()));
         let states = member.serving_state.subscribe();
-        tasks.spawn(crate::backup::frozen_mark::maintain(states, config.data.clone()));
+        tasks.spawn(crate::backup::marks::maintain(states, config.data.clone()));
         tasks.spawn(announce_state(Arc::clone(&member)));
         let peers = Arc::clone(&server.peers);
         let genesis = self.genesis_chain.genesis().hash;
@@ -718,14 +728,15 @@ impl NodeResources {
                     let (rosters, boot, handover) = member.hand_over(&self.genesis_chain).await?;
                     server.inbound.close_all();
                     let handover = Some(handover);
-                    return Ok(MemberExit::RosterChanged(Box::new(MemberSetup { rosters, boot, handover })));
+                    let setup = MemberSetup { rosters, boot, handover, skipped_nodes: BTreeSet::new() };
+                    return Ok(MemberExit::RosterChanged(Box::new(setup)));
                 }
-                Err(StartError::Superseded { counter }) if member.is_rejoining() => {
+                Err(StartError::Superseded { counter }) if member.may_have_forgotten_boots() => {
                     tracing::warn!(counter, "this restored node had a later boot; it continues from there");
                     let (rosters, ..) = member.hand_over(&self.genesis_chain).await?;
                     server.inbound.close_all();
                     let rosters = Box::new(rosters);
-                    return Ok(MemberExit::BootOutdated { counter, rosters });
+                    return Ok(MemberExit::BootOutdated { counter, rosters, skipped_nodes: member.skipped_nodes() });
                 }
                 result => result?,
             },

@@ -6,7 +6,7 @@ use symbolon_settings::errors::usage;
 use symbolon_wire::v1::AuditLeaf;
 
 /// The actions that appear in audit logs but are not policy actions.
-const OTHER_ACTIONS: [&str; 27] = [
+const OTHER_ACTIONS: [&str; 28] = [
     "changeNodes",
     "refuse",
     "withdraw",
@@ -17,6 +17,7 @@ const OTHER_ACTIONS: [&str; 27] = [
     "changeAgent",
     "suspendAgent",
     "removeAgent",
+    "blockIds",
     "inviteAgent",
     "setIssuer",
     "removeIssuer",

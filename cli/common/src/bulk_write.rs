@@ -9,6 +9,8 @@ use zeroize::Zeroizing;
 
 use crate::failure::{Error, usage};
 use crate::limits::IMPORT_BYTES_MAX;
+use crate::marks::RULE_SET_KEY;
+use crate::output::say;
 use crate::progress::while_waiting;
 
 /// The number of secrets whose metadata is read or written at a time.
@@ -44,6 +46,11 @@ impl ImportItem {
             replaces_settings: false,
             expected_version: None,
         }
+    }
+
+    /// Returns the rule set, if this is a key whose API's data must be tokenized.
+    pub fn rule_set(&self) -> Option<&str> {
+        self.metadata.as_ref()?.set.get(RULE_SET_KEY).map(String::as_str)
     }
 
     /// Returns the remaining lifetime of the value, or 0 if it has no limit.
@@ -196,13 +203,7 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
         // The nodes add the lifetime to their own time, which this machine's clock may not show.
         let has_expiry = batch.iter().any(|(item, _)| item.expires_ms != 0);
         let now = if has_expiry { client.ask_the_time().await } else { 0 };
-        let writes: Vec<_> = batch
-            .iter()
-            .filter_map(|(item, change)| write_request(item, change, now))
-            .collect();
-        let results = while_waiting("writing", client.put_many(&writes)).await;
-        let results = writes.iter().zip(results);
-        failures.extend(results.filter_map(|((path, ..), result)| Some((*path, result.err()?))));
+        failures.extend(while_waiting("writing", write_values(client, batch, now)).await);
         // An interruption must leave few secrets without their settings.
         let is_written = |item: &ImportItem| failures.iter().all(|(path, _)| *path != item.path.as_str());
         let written = batch
@@ -218,6 +219,61 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
         None => Ok(()),
         Some(error) => Err(error.next("run it again to write the rest; completed writes are kept")),
     }
+}
+
+/// Writes the values that differ, and returns the failures with their paths.
+async fn write_values<'a>(client: &Client, batch: &[(&'a ImportItem, &Change)], now_ms: u64) -> Vec<(&'a str, Error)> {
+    let (mut writes, mut failures) = (Vec::new(), Vec::new());
+    for (item, change) in batch {
+        match (write_request(item, change, now_ms), item.rule_set()) {
+            (Some((path, _, options)), Some(rule_set)) => {
+                let result = write_with_rule_set(client, item, options, rule_set).await;
+                failures.extend(result.err().map(|error| (path, error)));
+            }
+            (request, _) => writes.extend(request),
+        }
+    }
+    let results = writes.iter().zip(client.put_many(&writes).await);
+    failures.extend(results.filter_map(|((path, ..), result)| Some((*path, result.err()?))));
+    failures
+}
+
+/// Writes an API key so that no agent finds it without its rule set, even if the import is interrupted.
+async fn write_with_rule_set(
+    client: &Client,
+    item: &ImportItem,
+    options: PutOptions,
+    rule_set: &str,
+) -> Result<(), Error> {
+    let path = item.path.as_str();
+    let entry = v1::MetadataEntry {
+        key: RULE_SET_KEY.to_owned(),
+        text: rule_set.to_owned(),
+    };
+    match client.metadata(path).await {
+        Ok(stored) if stored.custom.contains(&entry) => {}
+        Ok(_) => {
+            let change = MetadataChange {
+                set: [(entry.key, entry.text)].into(),
+                ..MetadataChange::default()
+            };
+            client.set_metadata(path, &change).await?;
+        }
+        Err(error) if !matches!(error.code, Code::NotFound | Code::Denied) => return Err(error),
+        Err(_) => match client
+            .put_with_metadata(path, &item.value, options.clone(), &[entry])
+            .await
+        {
+            // Earlier builds reject the unknown field.
+            Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => {
+                say(&format!(
+                    "warning: these nodes can give {path} its rule set only a moment after its value"
+                ));
+            }
+            result => return result.map(drop),
+        },
+    }
+    client.put(path, &item.value, options).await.map(drop)
 }
 
 /// Writes the metadata of an item whose value is stored. A failure comes with the item's path.

@@ -48,9 +48,7 @@ impl AccessImport {
         let policies = policies::compare(&mut comparison, &agents.namesakes);
         let policies = while_waiting("comparing the policies", policies).await?;
         let issuers = while_waiting("comparing the issuers", issuers::compare(&mut comparison)).await?;
-        if comparison.may_add {
-            removed_ids::compare(&mut comparison).await?;
-        }
+        while_waiting("comparing the revoked keys", removed_ids::compare(&mut comparison)).await?;
         // Another operator may have resolved the conflict between the two comparisons.
         if comparison.is_held_back && !comparison.differences.has_outdated_permissions {
             comparison

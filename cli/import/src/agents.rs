@@ -77,17 +77,9 @@ pub(super) struct MissingAgents {
 pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents, Error> {
     let (old, new) = (shared.old, shared.new);
     let (originals, agents) = (agents_of(old).await?, agents_of(new).await?);
-    let ids_and_keys = |agent: &v1::Principal| {
-        agent
-            .keys
-            .iter()
-            .map(key_hash)
-            .chain([agent.id.clone()])
-            .collect::<Vec<_>>()
-    };
     let mut comparison = AgentComparison {
-        revoked_there: revoked(old, agents.values().flat_map(ids_and_keys).collect()).await?,
-        revoked_here: revoked(new, originals.values().flat_map(ids_and_keys).collect())
+        revoked_there: revoked(old, agents.values().flat_map(id_and_key_hashes).collect()).await?,
+        revoked_here: revoked(new, originals.values().flat_map(id_and_key_hashes).collect())
             .await?
             .unwrap_or_default(),
         may_change: new.operators().await?.identity_signatures <= 1,
@@ -126,7 +118,12 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
         let is_namesake = taken_names.contains(&agent.name);
         result.namesakes.extend(is_namesake.then(|| agent.clone()));
         let reason = match reason_to_skip(&agent, shared.now_ms) {
-            _ if revoked_here.contains(&agent.id) => Some("was removed in this cluster".to_owned()),
+            _ if revoked_here.contains(&agent.id) => {
+                Some("was removed in this cluster, or before an earlier import".to_owned())
+            }
+            _ if agent.keys.iter().any(|key| revoked_here.contains(&key_hash(key))) => {
+                Some("has a key that is revoked in this cluster; give it a new one: symbolon agent rekey".to_owned())
+            }
             _ if is_namesake => Some("has the name of another agent of this cluster".to_owned()),
             reason => reason,
         };
@@ -151,6 +148,10 @@ pub(super) async fn agents_of(client: &Client) -> Result<BTreeMap<Bytes, v1::Pri
     let principals = client.principals().await?.principals.into_iter();
     let agents = principals.filter(|principal| !other_kinds.contains(&principal.kind));
     Ok(agents.map(|agent| (agent.id.clone(), agent)).collect())
+}
+
+pub(super) fn id_and_key_hashes(principal: &v1::Principal) -> impl Iterator<Item = Bytes> {
+    principal.keys.iter().map(key_hash).chain([principal.id.clone()])
 }
 
 fn key_hash(key: &Bytes) -> Bytes {

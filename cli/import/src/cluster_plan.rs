@@ -6,7 +6,7 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, Code};
-use symbolon_monitor::nodes::Answer;
+use symbolon_monitor::nodes::{Answer, median};
 use symbolon_monitor::restore::ClusterRestore;
 use symbolon_recovery::revocation::{self};
 
@@ -55,8 +55,20 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
         old: &old,
         client,
         restored_ms,
+        feature_level: median(&own_statuses, |status| status.feature_level.into())
+            .and_then(|level| level.try_into().ok())
+            .unwrap_or_default(),
     };
     let mut is_first = false;
+    if import.access && !folder.is_empty() && client.policies().await?.version > 0 {
+        let differences = &mut plan.access_differences;
+        if let Err(error) = missing_originals::report_outside((&old, client), folder, differences).await {
+            differences.permission_conflict(format!(
+                "the secrets outside {folder} cannot be compared: {}",
+                error.message
+            ));
+        }
+    }
     if !import.secrets_only && (import.access || old.roster().cluster != client.roster().cluster) {
         is_first = planner.add_access(&mut plan, old_settings).await?;
     }
@@ -72,6 +84,8 @@ struct Planner<'a> {
     client: &'a Client,
     /// When `old` was last restored or rolled back.
     restored_ms: Option<u64>,
+    /// The feature level of this cluster.
+    feature_level: u32,
 }
 
 impl Planner<'_> {
@@ -82,6 +96,7 @@ impl Planner<'_> {
             old,
             client,
             restored_ms,
+            ..
         } = *self;
         let mut last_import = LastImport::read(old, client, old_settings)?;
         // Even without --access, no new value may reach an imported agent that has been revoked since.
@@ -96,6 +111,7 @@ impl Planner<'_> {
         let (access, differences) = AccessImport::compare(Comparison {
             old,
             new: client,
+            feature_level: self.feature_level,
             may_add: import.access,
             is_held_back: false,
             may_have_lost_rekeys: plan.own_position.is_none(),
@@ -122,6 +138,7 @@ impl Planner<'_> {
             old,
             client,
             restored_ms,
+            ..
         } = *self;
         let mut read_error = None;
         let compare_secrets = async {
@@ -137,7 +154,6 @@ impl Planner<'_> {
             if let Some(client) = readable_client {
                 missing_originals::report(client, folder, &source, differences).await?;
             }
-            let cluster = source.cluster.clone();
             let is_held_back = read_error.is_some() || plan.access_differences.has_outdated_permissions;
             let mut writes = cluster::compare((old, readable_client), source, is_held_back, differences).await?;
             let policies = plan.access.as_ref().and_then(|access| access.policies.as_ref());
@@ -145,17 +161,6 @@ impl Planner<'_> {
             plan.denial = write_permissions::check(client, policies, &mut writes).await?;
             plan.lacks_rule_set = writes.len() < count;
             (plan.items, plan.changes) = writes.into_iter().unzip();
-            if import.access
-                && !folder.is_empty()
-                && !is_first
-                && let Err(error) =
-                    missing_originals::report_outside((old, client), folder, &cluster, differences).await
-            {
-                differences.conflict(format!(
-                    "the secrets outside {folder} cannot be compared: {}",
-                    error.message
-                ));
-            }
             Ok(())
         };
         let compared = compare_secrets.await;

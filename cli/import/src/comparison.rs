@@ -16,6 +16,8 @@ pub(super) struct Comparison<'a> {
     /// The cluster to import from.
     pub(super) old: &'a Client,
     pub(super) new: &'a Client,
+    /// The feature level of `new`.
+    pub(super) feature_level: u32,
     /// Whether the user has asked for policies, and for the issuers and agents that `new` lacks.
     pub(super) may_add: bool,
     /// Whether permissions are in conflict. Every change that could grant something then waits, because what limits it in

@@ -161,8 +161,22 @@ fn should_follow(
                 keys: original.keys.clone(),
                 ..issuer.clone()
             };
-            return with_new_keys == *original && !comparison.may_have_lost_rekeys
-                || comparison.may_grant(&format!("the change of {name}"));
+            let may_replace_keys = issuer.url == original.url && !comparison.may_have_lost_rekeys;
+            if with_new_keys == *original && may_replace_keys || comparison.may_grant(&format!("the change of {name}"))
+            {
+                return true;
+            }
+            if with_new_keys != *issuer && may_replace_keys {
+                comparison.last_import.plan(&subject, &with_new_keys.encode_to_vec());
+                let payload = Payload::SetIssuer(v1::SetIssuer {
+                    previous: revision,
+                    ..with_new_keys
+                });
+                comparison
+                    .differences
+                    .revocations
+                    .push(Revocation::command(&name, "replace its keys", payload));
+            }
         }
         Changed::Here => comparison
             .differences

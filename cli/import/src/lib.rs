@@ -20,6 +20,7 @@ mod missing_originals;
 mod move_secrets;
 mod origin;
 mod other_files;
+mod permits;
 mod plan;
 mod policies;
 mod record_file;

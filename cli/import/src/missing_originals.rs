@@ -12,7 +12,7 @@ use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::origin::{self, CHECKED_KEY, ImportedVersion, Origin};
-use crate::source_cluster::Source;
+use crate::source_cluster::{Source, short_id};
 use crate::versions::is_displaced;
 
 /// Names what this cluster has below `folder`, and `source` lacks. If that was restored, it may have
@@ -93,7 +93,6 @@ pub(super) async fn report(
 pub(super) async fn report_outside(
     (old, client): (&Client, &Client),
     folder: &str,
-    cluster: &str,
     differences: &mut Differences,
 ) -> Result<(), Error> {
     let listed = match while_waiting("listing", client.secrets_below("")).await {
@@ -113,11 +112,21 @@ pub(super) async fn report_outside(
     let copies = while_waiting("comparing", fetch_metadata(client, &paths)).await;
     for (path, results) in paths.iter().zip(originals.into_iter().zip(copies)) {
         let (original, copy) = match results {
-            (Err(error), _) | (_, Err(error)) if matches!(error.code, Code::Denied | Code::NotFound) => continue,
+            (Err(error), _) | (_, Err(error)) if error.code == Code::NotFound => continue,
+            (Err(error), _) | (_, Err(error)) if error.code == Code::Denied => {
+                differences.note(format!(
+                    "you may not see whether the other cluster has revoked the value of {path}"
+                ));
+                continue;
+            }
             (original, copy) => (original?, copy?),
         };
-        if has_revoked_copy(&copy, cluster, &[(hex::encode(&original.secret), &original)].into()) {
-            differences.conflict(format!(
+        if has_revoked_copy(
+            &copy,
+            &short_id(old),
+            &[(hex::encode(&original.secret), &original)].into(),
+        ) {
+            differences.permission_conflict(format!(
                 "{path} has a value that the other cluster has deleted or destroyed; import its folder too"
             ));
         }

@@ -9,10 +9,10 @@ use symbolon_cli_common::times::timestamp_json;
 use symbolon_client::{Client, Code};
 use symbolon_recovery::revocation::{self, Revocation};
 
+use crate::Import;
 use crate::access::AccessImport;
 use crate::differences::Differences;
 use crate::rollback::Position;
-use crate::{Import, restrictions};
 
 /// Everything that an import will do.
 #[derive(Default)]
@@ -159,12 +159,16 @@ async fn execute(mut plan: Plan, client: &Client) -> Result<(), Error> {
     let write_result = match access_result {
         Ok(()) => {
             let result = write(client, &items, &changes).await;
-            // A key gets its rule set a moment after its value, and no new agent may use it in between.
+            // No new agent may use a key that lacks its rule set.
             let may_lack_rule_set =
-                plan.lacks_rule_set || result.is_err() && items.iter().any(restrictions::has_rule_set);
+                plan.lacks_rule_set || result.is_err() && items.iter().any(|item| item.rule_set().is_some());
             match plan.access {
                 Some(_) if may_lack_rule_set => {
                     say("warning: new agents and issuers wait until every key has its rule set");
+                    result
+                }
+                Some(access) if access.count() > 0 && revocation_result.is_err() => {
+                    say("warning: new agents and issuers wait until the revoked values are revoked here too");
                     result
                 }
                 Some(access) => first_error(result, access.finish(client).await),

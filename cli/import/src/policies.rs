@@ -13,6 +13,7 @@ use symbolon_policy::{PolicySet, Source};
 use crate::comparison::Comparison;
 use crate::differences::Differences;
 use crate::last_import::{Changed, LastImport};
+use crate::permits::{PermitHistory, permits_in};
 
 /// The number of recent versions of a cluster's policies that are compared. A file that has changed more often since
 /// its import counts as changed in both clusters.
@@ -35,6 +36,7 @@ struct PolicyHistory {
     current: Files,
     /// The hashes of the files of each version, newest first.
     versions: Vec<BTreeMap<String, Hash>>,
+    permits: PermitHistory,
     /// Whether the cluster's build cannot show its earlier policies.
     is_unknown: bool,
 }
@@ -59,6 +61,7 @@ impl PolicyHistory {
     fn add_earlier_version(&mut self, sources: &[v1::PolicySource]) {
         let hash = |file: &v1::PolicySource| (file.name.clone(), sha256(file.text.as_bytes()));
         self.versions.push(sources.iter().map(hash).collect());
+        self.permits.add_earlier_version(sources);
     }
 
     /// Returns the hashes of the texts that a file has had since it was first added, oldest first. `None` is a removal.
@@ -67,18 +70,6 @@ impl PolicyHistory {
         let mut texts: Vec<_> = texts.skip_while(Option::is_none).collect();
         texts.dedup();
         texts
-    }
-
-    /// Returns the name of a file that once had the last of `texts`, unless some file still has that text.
-    fn withdrawn_file_with(&self, texts: &[Option<Hash>]) -> Option<&str> {
-        let text = texts.last()?.as_ref()?;
-        let mut names = self
-            .versions
-            .iter()
-            .map(|files| files.iter().find(|(_, hash)| *hash == text));
-        let current = names.next()?;
-        let (name, _) = names.flatten().next().filter(|_| current.is_none())?;
-        Some(name)
     }
 
     fn shares_a_file_with(&self, other: &Self) -> bool {
@@ -253,7 +244,6 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
         let is_own = has_record && changed == Changed::Unknown && !our_texts.is_empty();
         let is_only_here = their_texts.is_empty() && (!old.is_unknown || is_own);
 
-        let is_first_policy = !has_record && permits_only_operators(&new.current);
         let conflict = format!(
             "the policy file {name} differs, and {}; make it the same in both (symbolon policy show --text)",
             changed.describe_conflict()
@@ -262,23 +252,10 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
             continue;
         } else if changed == Changed::MaybeRestored {
             differences.permission_conflict(conflict);
-        } else if let Some(original) = new
-            .withdrawn_file_with(&their_texts)
-            .filter(|_| !has_had_theirs && !is_first_policy)
-        {
-            differences.permission_conflict(format!("the policy file {name} is a copy of {original}, which this cluster has changed or removed; make it the same in both: symbolon policy apply"));
         } else if changed == Changed::There || may_be_imported && !has_had_theirs && !is_own {
             last_import.plan(&subject, &theirs);
             merged.remove(name);
             merged.extend(old.current.get(name).map(|text| (name.clone(), text.clone())));
-        } else if let Some(original) = old
-            .withdrawn_file_with(&our_texts)
-            .filter(|_| is_only_here && !is_first_policy)
-        {
-            differences.permission_conflict(format!(
-                "the policy file {name} is a copy of {original}, which the other cluster has changed or removed; do the \
-                 same here: symbolon policy apply"
-            ));
         } else if is_only_here {
             differences.note(format!("the policy file {name} exists only in this cluster"));
         } else if has_had_theirs && !may_be_imported && changed != Changed::Both {
@@ -289,12 +266,42 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
             differences.permission_conflict(conflict);
         }
     }
+    // Both clusters may have begun with the first policy of the installation guide.
+    let is_first_policy = |name: &String, text: &String| {
+        new.versions.last().and_then(|files| files.get(name)) == Some(&sha256(text.as_bytes()))
+            && permits_only_operators(&[(name.clone(), text.clone())].into())
+    };
+    for (name, text) in merged.iter().filter(|(name, text)| !is_first_policy(name, text)) {
+        report_withdrawn_permits([old, new], (name, text), differences);
+    }
     merged
+}
+
+/// Reports a merged file with a permit that one cluster has withdrawn, and that the other one has moved or copied there.
+fn report_withdrawn_permits(
+    [old, new]: [&PolicyHistory; 2],
+    (name, text): (&str, &str),
+    differences: &mut Differences,
+) {
+    let permits = permits_in(text);
+    for (one, other, cluster) in [(old, new, "the other cluster"), (new, old, "this cluster")] {
+        if permits
+            .iter()
+            .any(|permit| one.permits.has_withdrawn(permit, &other.permits, name))
+        {
+            differences.permission_conflict(format!(
+                "the policy file {name} has a permit that {cluster} has changed or removed; make it the same in both: \
+                 symbolon policy apply"
+            ));
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const PERMIT: &str = "permit(principal, action, resource);";
 
     /// Builds the history of one file from its texts, oldest first. An empty text means that the file is absent.
     fn history(texts: &[&str]) -> PolicyHistory {
@@ -345,17 +352,18 @@ mod tests {
 
     #[test]
     fn a_renamed_copy_of_a_removed_file_is_a_conflict() {
-        for (old, has_conflict) in [(&["1", ""][..], true), (&["1"], false), (&["2", ""], false)] {
+        for (old, has_conflict) in [(&[PERMIT, ""][..], true), (&[PERMIT], false), (&["2", ""], false)] {
             let mut renamed = PolicyHistory::default();
             let file = v1::PolicySource {
                 name: "b.cedar".to_owned(),
-                text: "1".to_owned(),
+                text: format!("// edited\n{PERMIT}"),
             };
             renamed.add_earlier_version(std::slice::from_ref(&file));
             renamed.current = files(&[file]);
             let mut differences = Differences::default();
             let mut last_import = LastImport::default();
-            last_import.compare("policies/a.cedar", b"text 1", b"text 1");
+            let value = format!("text {PERMIT}").into_bytes();
+            last_import.compare("policies/a.cedar", &value, &value);
             merge(&[history(old), renamed], &mut last_import, &mut differences);
             assert_eq!(differences.has_outdated_permissions, has_conflict, "{old:?}");
         }
@@ -365,15 +373,16 @@ mod tests {
     fn a_file_that_was_removed_here_does_not_return_under_another_name() {
         let file = v1::PolicySource {
             name: "b.cedar".to_owned(),
-            text: "1".to_owned(),
+            text: format!("// edited\n{PERMIT}"),
         };
         let mut renamed = PolicyHistory::default();
         renamed.add_earlier_version(std::slice::from_ref(&file));
         renamed.current = files(&[file]);
         let (mut last_import, mut differences) = (LastImport::default(), Differences::default());
-        last_import.compare("policies/a.cedar", b"text 1", b"text 1");
-        let merged = merge(&[renamed, history(&["1", ""])], &mut last_import, &mut differences);
-        assert!(merged.is_empty() && differences.has_outdated_permissions);
+        let value = format!("text {PERMIT}").into_bytes();
+        last_import.compare("policies/a.cedar", &value, &value);
+        merge(&[renamed, history(&[PERMIT, ""])], &mut last_import, &mut differences);
+        assert!(differences.has_outdated_permissions);
     }
 
     #[test]

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use symbolon_cli_common::bulk_write::ImportItem;
 use symbolon_cli_common::marks::{HOSTS_KEY, LEAKED_BEFORE_KEY, LEAKED_KEY, RULE_SET_KEY};
 use symbolon_client::{MetadataChange, v1};
 use symbolon_wire::path::Path;
@@ -52,6 +51,19 @@ pub(super) fn keep_restrictions(stored: &v1::MetadataReply, change: &mut Metadat
         .set
         .extend(record.map(|text| (origin::METADATA_KEY.to_owned(), text)));
     true
+}
+
+/// Like [`keep_restrictions`], for a `change` that has all entries of `source`. Hosts and rule set stay as they are if only
+/// this cluster has changed them.
+pub(super) fn keep_source_restrictions(
+    (source, stored): (&v1::MetadataReply, &v1::MetadataReply),
+    change: &mut MetadataChange,
+    origin: &Origin,
+) -> bool {
+    if origin.entries_hash == Some(hash(&comparable_entries(source))) {
+        change.set.retain(|key, _| key != HOSTS_KEY && key != RULE_SET_KEY);
+    }
+    keep_restrictions(stored, change, origin)
 }
 
 /// Completes `change` for a secret that keeps its value in this cluster, because metadata may restrict how that value is
@@ -116,11 +128,4 @@ pub(super) fn report_missing_restrictions(
 pub(super) fn has_more_hosts(ours: &Entries<'_>, theirs: &Entries<'_>) -> bool {
     let [ours, theirs] = [ours, theirs].map(|entries| hosts_in(entries.get(HOSTS_KEY).unwrap_or(&"")));
     !ours.is_subset(&theirs)
-}
-
-/// Returns whether `item` is a key whose API's data must be tokenized.
-pub(super) fn has_rule_set(item: &ImportItem) -> bool {
-    item.metadata
-        .as_ref()
-        .is_some_and(|change| change.set.contains_key(RULE_SET_KEY))
 }

@@ -132,6 +132,12 @@ impl Selection {
             restrictions::report_missing_restrictions(path, (&secret.metadata, stored), origin, differences);
         }
         match &secret.read_error {
+            None if stored.is_none() && rule_set_of_keys(path).is_some() => {
+                self.skip_rule_set_of(path);
+                differences.note(format!(
+                    "{path} is deleted, so its whole rule set is skipped; one with new keys would show the erased people again"
+                ));
+            }
             None => self.unreadable_paths.push(path.to_owned()),
             Some(error) if error.are_fragments_lost() => {
                 let is_copy = |version: &v1::VersionInfo| {
@@ -145,6 +151,23 @@ impl Selection {
             }
             // The import fails with this error.
             Some(_) => {}
+        }
+        let entries = secret
+            .metadata
+            .custom
+            .iter()
+            .map(|entry| (entry.key.clone(), entry.text.clone()));
+        let mut change = MetadataChange {
+            set: entries.collect(),
+            ..MetadataChange::default()
+        };
+        if let Some(stored) = stored.filter(|_| secret.read_error.is_some() && !origin.source_versions.is_empty())
+            && restrictions::keep_source_restrictions((&secret.metadata, stored), &mut change, origin)
+        {
+            self.metadata_items.push(ImportItem {
+                metadata: Some(change),
+                ..ImportItem::new(secret.target.clone(), b"")
+            });
         }
     }
 

@@ -28,7 +28,7 @@ pub(super) struct SourceSecret {
 
 /// The secrets of the other cluster.
 pub(super) struct Source {
-    /// The beginning of its id, as the origin of a secret records it.
+    /// Its [`short_id`].
     pub(super) cluster: String,
     /// When it was last restored as a whole, in Unix milliseconds.
     pub(super) restored_ms: Option<u64>,
@@ -82,9 +82,14 @@ pub(super) async fn read(
     }
     Ok(Source {
         restored_ms,
-        cluster: hex::encode(&client.roster().cluster.bytes()[..4]),
+        cluster: short_id(client),
         secrets,
         targets,
         error: combine_failures(failures, paths.len()),
     })
+}
+
+/// Returns the beginning of a cluster's id, as the origin of a secret records it.
+pub(super) fn short_id(client: &Client) -> String {
+    hex::encode(&client.roster().cluster.bytes()[..4])
 }

@@ -271,8 +271,8 @@ pub(super) fn describe_harm(
     let may_be_revoked_copy = |version: &&v1::VersionInfo| {
         let may_have_same_value = match origin.source_versions.keys().next_back() {
             None => version.deleted && version.created_ms + CLOCK_TOLERANCE_MS >= origin.created_ms(source_version),
-            // A value may have been stored in both clusters. Deleting this one's is how an operator takes the other's.
-            Some(last_import) => version.destroyed && version.version > *last_import,
+            // A value may have been stored in both clusters.
+            Some(last_import) => version.deleted && version.version > *last_import,
         };
         may_have_same_value && version.version > origin::checked_version(stored)
     };
@@ -290,7 +290,7 @@ pub(super) fn describe_harm(
     if let Some(own) = own_latest.filter(|own| !own.deleted && !origin.source_versions.is_empty()) {
         return Some(format!(
             "{path} has a new value in each cluster, and this one keeps its own. Store the right one in both; or to take \
-             the other's: symbolon delete {path} --versions {}",
+             the other's: symbolon delete {path} --versions {0}; symbolon metadata set {path} {CHECKED_KEY}={0}",
             own.version
         ));
     }

@@ -7,8 +7,6 @@ use symbolon_client::{Client, Code, v1};
 use symbolon_monitor::access::{TENANT, applicable_rules, compile_active};
 use symbolon_policy::{Action, Effect, Resource};
 
-use crate::restrictions::has_rule_set;
-
 /// Returns the error for the `writes` that will certainly be denied, and removes those that would leave a key without its
 /// rule set. Only an operator can find that out.
 pub(super) async fn check(
@@ -49,7 +47,7 @@ pub(super) async fn check(
         if lacks_metadata || change.writes_value() && is_denied(Action::Write, path) {
             denied.push(item.path.clone());
         }
-        !(lacks_metadata && has_rule_set(item))
+        !(lacks_metadata && item.rule_set().is_some())
     });
     Ok(denied.first().map(|path| {
         let secrets = format_count(denied.len(), "secret", "secrets");

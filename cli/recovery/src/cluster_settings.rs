@@ -77,6 +77,10 @@ pub(crate) async fn plan(
                  --withdraw), or suspend the agent until it ends",
             ),
             _ if BOOKKEEPING_ACTIONS.contains(&change.action.as_str()) => {}
+            _ if change.action == "blockIds" => plan.report(
+                change,
+                "what the old cluster had revoked can be registered here, until you repeat the import",
+            ),
             _ if change.action == "approve" => {
                 plan.report(change, "the agent asks again if it still needs the approval")
             }

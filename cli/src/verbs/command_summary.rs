@@ -147,6 +147,10 @@ pub(super) fn describe_command(command: &ParsedCommand) -> (&'static str, String
         Payload::Certify(_) => ("cert", "records a new certificate".to_owned()),
         Payload::RevokeCertificate(revoke) => ("cert revoke", hex::encode(&revoke.serial)),
         Payload::RecordGaps(record) => ("audit gap record", super::audit_gap::describe(&record.gaps)),
+        Payload::BlockIds(block) => (
+            "block",
+            format!("{} ids and keys can never be registered", block.ids.len()),
+        ),
         Payload::ConfirmRestore(confirmation) => (
             "recover --done",
             format!(

@@ -223,7 +223,7 @@ pub(super) fn check_unreachable(nodes: &[u16], answers: &[Answer]) -> Result<(),
     Ok(())
 }
 
-/// Fails if one of `nodes` would answer a restarted node. A frozen node answers only operators.
+/// Fails if one of `nodes` would answer a restarted node. A frozen node may answer only operators.
 pub(super) fn check_overridable(nodes: &[u16], answers: &[Answer]) -> Result<(), Error> {
     let frozen = frozen_nodes(answers);
     let others: Vec<u16> = nodes.iter().copied().filter(|node| !frozen.contains(node)).collect();

@@ -115,7 +115,9 @@ pub(super) async fn deliver(
 ) -> Result<Delivery, Error> {
     saving.check(signatures_needed)?;
     if let Some(path) = &saving.save {
-        let mut message = client.build_command(payload, saving.validity(signatures_needed)?);
+        let mut message = client
+            .build_saved_command(payload, saving.validity(signatures_needed)?)
+            .await;
         client.sign_command(&mut message)?;
         let encoded = Bytes::from(message.encode_to_vec());
         saving.write(path, &encoded)?;

@@ -115,13 +115,7 @@ async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_eras
     // Nodes 2 and 3 continue without those changes.
     world.cluster.kill(1).unwrap();
     world.restore(3);
-    for node in [2, 3] {
-        world.cluster.start(node).unwrap();
-    }
-    for node in [2, 3] {
-        world.wait_for_warning(&format!("node {node} is booting")).await;
-    }
-    world.ok(&["operator", "override", "1"]);
+    continue_without(&mut world, 1, &[2, 3]).await;
     (0..30).for_each(|_| world.put("prod/key", b"value"));
     world.cluster.start(1).unwrap();
     let export = "symbolon audit export --node 1 --to frozen-1";
@@ -129,4 +123,93 @@ async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_eras
     world.expect_output(9, export, "unconfirmed");
     world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "this person was erased");
     assert!(!world.can_read(&world.path("thief"), "prod/key"));
+}
+
+/// Starts `nodes`, and lets them serve although `missing` does not answer.
+async fn continue_without(world: &mut World, missing: u16, nodes: &[u16]) {
+    for node in nodes {
+        world.cluster.start(*node).unwrap();
+    }
+    for node in nodes {
+        world.wait_for_warning(&format!("node {node} is booting")).await;
+    }
+    world.ok(&["operator", "override", &missing.to_string()]);
+    wait_until_serving(world, nodes).await;
+}
+
+async fn wait_until_serving(world: &World, nodes: &[u16]) {
+    for node in nodes {
+        eventually("the node serves", async || {
+            world.cluster.is_ready(*node).await.unwrap_or(false)
+        })
+        .await;
+    }
+}
+
+/// Returns a cluster whose paused node 1 has a lost history, with a longer log and later boots of node 3. It ends with the
+/// destruction of `prod/key`.
+async fn with_lost_history() -> World {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    world.back_up(1);
+    world.back_up(3);
+    world.cluster.stop(2).await.unwrap();
+    for _ in 0..2 {
+        world.cluster.stop(3).await.unwrap();
+        continue_without(&mut world, 2, &[3]).await;
+    }
+    (0..60).for_each(|_| world.put("prod/lost", b"value"));
+    world.ok(&["destroy", "prod/key", "--all", "--yes"]);
+    world.cluster.pause(1).unwrap();
+    world.restore(3);
+    continue_without(&mut world, 1, &[2, 3]).await;
+    world
+}
+
+async fn expect_only_node_1_frozen(world: &World) {
+    world.wait_for_warning("symbolon audit export --node 1").await;
+    eventually("the others serve", async || {
+        let write_and_read = "printf new | symbolon put prod/new - && symbolon get prod/new --reveal";
+        world.line(write_and_read).output().unwrap().status.success()
+    })
+    .await;
+    assert_eq!(world.ok(&["get", "prod/key"]), "value");
+    world.expect_exit(7, "symbolon get prod/lost --reveal");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_starts_with_a_lost_history_neither_leads_nor_stops_the_others() {
+    let mut world = with_lost_history().await;
+    world.cluster.kill(1).unwrap();
+    world.cluster.start(1).unwrap();
+    expect_only_node_1_frozen(&world).await;
+    world.cluster.stop_all().await.unwrap();
+    super::NODES
+        .into_iter()
+        .for_each(|node| world.cluster.start(node).unwrap());
+    expect_only_node_1_frozen(&world).await;
+
+    // This backup is too old to show that node 1 differs.
+    world.restore(3);
+    world.cluster.stop(1).await.unwrap();
+    for node in [1, 3] {
+        world.cluster.start(node).unwrap();
+    }
+    wait_until_serving(&world, &[3]).await;
+    expect_only_node_1_frozen(&world).await;
+    world.restore_and_start(1).await;
+    world.cluster.stop(3).await.unwrap();
+    world.put("prod/new", b"value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_returns_with_a_lost_history_without_a_restart_does_no_harm_either() {
+    let mut world = with_lost_history().await;
+    world.cluster.resume(1).unwrap();
+    expect_only_node_1_frozen(&world).await;
+    world.cluster.stop(2).await.unwrap();
+    world.cluster.start(2).unwrap();
+    expect_only_node_1_frozen(&world).await;
 }

@@ -96,3 +96,20 @@ async fn the_password_of_a_rotation_that_a_backup_has_interrupted_does_not_stay(
     restore_all(&mut world).await;
     world.expect_exit(0, "symbolon rotation run; test -s door; ! cmp -s door leaked");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_saved_command_does_not_work_again_after_a_restore() {
+    let mut world = World::with_a_bot().await;
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    let save = "symbolon agent register thief.pub --owner me --purpose test --expires 1d --save saved --force";
+    let submit = "symbolon command submit saved";
+    world.expect_exit(
+        0,
+        &format!(
+            "symbolon identity new spiffe://acme/thief --out thief; {save}; {submit}; symbolon agent remove thief"
+        ),
+    );
+    restore_all(&mut world).await;
+    world.expect_output(0, &format!("! {submit}"), "saved before the cluster was restored");
+    world.expect_exit(0, &format!("{save}; {submit}"));
+}

@@ -320,6 +320,7 @@ async fn neither_a_wrong_clock_nor_a_rollback_before_its_recording_shortens_a_ga
     world.wait_for_warning("symbolon audit gap record 3").await;
 
     world.copy_disk(3).await;
+    // Gaps are listed to the second, and the rollback must fall into a later one.
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     let gap = |world: &World| world.records(&["audit", "gap", "list"]).pop().unwrap_or_default();
     let first = gap(&world);

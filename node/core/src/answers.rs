@@ -17,6 +17,7 @@ use symbolon_custody::replies::refusal_error;
 use symbolon_policy::Action;
 use symbolon_state::query::{self, Child};
 use symbolon_state::records::{PrincipalRecord, SecretRecord};
+use symbolon_state::revoked_ids;
 use symbolon_state::{Fault, levels};
 use symbolon_wire::limits::{LIST_MAX, RESPONSE_BYTES_MAX, REVOKED_IDS_MAX, VERSIONS_MAX};
 use symbolon_wire::path::Path;
@@ -348,7 +349,7 @@ impl RequestContext<'_> {
         Ok(response::Result::Principals(reply.await?))
     }
 
-    /// Returns those of the request's ids and keys that were removed or replaced.
+    /// Returns those of the request's ids and keys that were removed or replaced, or a page of all of them.
     pub(crate) async fn revoked(&self, request: v1::RevokedRequest) -> Answer {
         if request.ids.len() > REVOKED_IDS_MAX {
             let message = format!("at most {REVOKED_IDS_MAX} ids are answered");
@@ -356,14 +357,17 @@ impl RequestContext<'_> {
         }
         self.wait_until_current(request.min_index).await?;
         let reply = self.as_operator_or(Action::ReadPolicy, |context| {
-            let mut ids = Vec::new();
+            let page = request.list_after.map(|after| revoked_ids::list(context.view, &after));
+            let (ids, next) = page.transpose()?.unzip();
+            let mut ids = ids.unwrap_or_default();
             for id in request.ids {
-                if query::is_revoked(context.view, &id)? {
+                if revoked_ids::is_revoked(context.view, &id)? {
                     ids.push(id);
                 }
             }
             Ok(v1::RevokedReply {
                 ids,
+                next: next.map(Into::into),
                 state_index: context.state_index,
             })
         });

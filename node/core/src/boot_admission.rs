@@ -1,10 +1,10 @@
 //! Admission of a booted node to consensus: it asks the other nodes for their log positions, and answers the same
-//! question for them. It also notices when a newer boot of this node replaces it
-//! (docs/contributing/design/boot-and-restore.md).
+//! question for them. See docs/contributing/design/boot-and-restore.md.
 
 use crate::duplicate_processes;
+use crate::histories;
 use crate::member::{Member, ServingState, error};
-use crate::start::{StartError, store_boot_counter};
+use crate::start::StartError;
 use crate::succession::check_boot;
 use bytes::Bytes;
 use prost::Message;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use symbolon_consensus::TermAndLogEnd;
-use symbolon_custody::admission::{self, Admission, BootId, LogReport};
+use symbolon_custody::admission::{self, Admission, LogReport};
 use symbolon_wire::Code;
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::v1::{self, command_body::Payload, peer_request, peer_response, response};
@@ -31,8 +31,10 @@ const NOT_ADMITTED_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Asks the other nodes for their log positions until enough have answered, then joins consensus.
 pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
     let mut admission = Admission::new(&member.roster, member.boot.statement.clone());
+    let was_outvoted = histories::was_outvoted(member)?;
     let mut lost_nodes = member.lost.subscribe();
     admission.mark_lost(&member.published.load().lost);
+    admission.mark_lost(&lost_nodes.borrow());
     // The nodes that reject this boot because an earlier boot still answers them.
     let mut rejections = BTreeMap::new();
     let (answers, mut answer_receiver) = mpsc::unbounded_channel();
@@ -43,6 +45,12 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
     }
 
     let position = loop {
+        if let Some(index) = admission.contradicted_index(was_outvoted) {
+            queries.abort_all();
+            tracing::error!(index, against = ?admission.differing(), "this node's log is contradicted; it freezes");
+            member.set_serving_state(ServingState::Frozen(index));
+            return std::future::pending().await;
+        }
         if let Some(position) = admission.verdict() {
             break position;
         }
@@ -54,7 +62,7 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
         }
         let wait_reason = match member.peers.rejection_reason() {
             Some(refusal) => refusal,
-            None => waiting_for(&admission.missing()),
+            None => waiting_for(&admission),
         };
         member.set_serving_state(ServingState::Booting(wait_reason));
         // The channel never closes: this function holds a sender.
@@ -77,23 +85,10 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
             }
         };
         rejections.remove(&node);
-        // A new node has seen no boots, and must not take part with an old one.
-        for statement in &answer.fences {
-            if let Some((fenced_node, _)) = check_boot(&member.rosters, member.provider.as_ref(), statement)
-                && fenced_node != member.node
-            {
-                member.fences.raise(fenced_node, statement).await?;
-            }
-        }
-        highest_applied = highest_applied.max(answer.applied);
-        if answer.rejoining {
-            member.note_rejoining_peer(node).await;
-        }
-        // If this node's term is far behind, frames from the other nodes raise it step by step.
-        let term_max = member.consensus.max_plausible_term().await?;
-        let result = admission.record_answer(node, &answer, term_max, &member.roster, member.provider.as_ref());
-        if let Err(refused) = result {
-            tracing::warn!(node, %refused, "rejected a response to this boot");
+        if record_answer(member, &mut admission, node, &answer).await? {
+            highest_applied = highest_applied.max(answer.applied);
+        } else if answer.admitted {
+            // Such an answer has ended the polling.
             let retry = poll_log_position(Arc::clone(member), node, answers.clone());
             queries.spawn(async {
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -115,10 +110,61 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
     member.note_surviving_index(highest_applied.min(log_end)).await;
     let has_lost_node = !(member.published.load().lost.is_empty() && lost_nodes.borrow().is_empty());
     member.is_without_a_node.store(has_lost_node, Ordering::Relaxed);
+    for node in admission.unmatched() {
+        member.unmatched_nodes.lock().insert(node);
+        member.tasks.spawn(wait_for_same_history(Arc::clone(member), node));
+    }
+    histories::store_outvoted(member, false).await?;
     member.consensus.admit(report).await?;
     tracing::info!(term = position.term, last = ?position.last, "admitted: all other nodes have answered");
     member.set_serving_state(ServingState::Booting(WAITING_FOR_BOOT_KEYS.to_owned()));
     Ok(())
+}
+
+/// Records another node's answer to this boot. Returns whether its log position counts.
+async fn record_answer(
+    member: &Member,
+    admission: &mut Admission,
+    node: u16,
+    answer: &v1::AdmissionAnswer,
+) -> Result<bool, StartError> {
+    if let Some(index) = histories::differing_index(member, &answer.chain)? {
+        // An outvoted node reports no log.
+        admission.record_difference(node, answer.last.map(|_| index));
+        return Ok(false);
+    }
+    // A new node has seen no boots, and must not take part with an old one.
+    for statement in &answer.fences {
+        if let Some((fenced_node, _)) = check_boot(&member.rosters, member.provider.as_ref(), statement)
+            && fenced_node != member.node
+        {
+            member.fences.raise(fenced_node, statement).await?;
+        }
+    }
+    if answer.rejoining {
+        member.note_rejoining_peer(node).await;
+    }
+    // If this node's term is far behind, frames from the other nodes raise it step by step.
+    let term_max = member.consensus.max_plausible_term().await?;
+    let result = admission.record_answer(node, answer, term_max, &member.roster, member.provider.as_ref());
+    if let Err(refused) = result {
+        tracing::warn!(node, %refused, "rejected a response to this boot");
+    }
+    Ok(result.is_ok())
+}
+
+/// Accepts Raft frames from `node` as soon as it shows the same history. It may return without a boot of its own.
+async fn wait_for_same_history(member: Arc<Member>, node: u16) {
+    while !member.is_lost(node) && member.consensus.fault().is_none() {
+        let request = peer_request::Kind::Admission(admission_question(&member).await);
+        if let Ok(peer_response::Result::Admission(answer)) = member.peers.ask(node, request, ANSWER_TIMEOUT).await
+            && matches!(histories::differing_index(&member, &answer.chain), Ok(None))
+        {
+            member.unmatched_nodes.lock().remove(&node);
+            return;
+        }
+        tokio::time::sleep(NOT_ADMITTED_RETRY_DELAY).await;
+    }
 }
 
 /// Handles the operators' command that lets a booting node stop waiting for lost nodes. The command declares a node
@@ -191,9 +237,17 @@ pub(crate) async fn continue_without_nodes(
 /// the replicated log.
 pub(crate) const WAITING_FOR_BOOT_KEYS: &str = "waiting for its boot keys in the log";
 
-fn waiting_for(nodes: &[u16]) -> String {
-    let nodes: Vec<String> = nodes.iter().map(u16::to_string).collect();
-    format!("waiting for an answer of node {}", nodes.join(" and "))
+fn waiting_for(admission: &Admission) -> String {
+    let list = |nodes: Vec<u16>| nodes.iter().map(u16::to_string).collect::<Vec<_>>().join(" and ");
+    match (admission.missing(), admission.differing()) {
+        (missing, differing) if missing.is_empty() && !differing.is_empty() => {
+            format!(
+                "its log differs from that of node {}; see docs/operations/frozen-node.md",
+                list(differing)
+            )
+        }
+        (missing, _) => format!("waiting for an answer of node {}", list(missing)),
+    }
 }
 
 /// Builds the request with which a booting node asks the others for their log positions. It contains this boot's
@@ -205,6 +259,7 @@ async fn admission_question(member: &Member) -> v1::AdmissionQuestion {
         boot: Some(member.boot.statement.clone()),
         last: last.map(|(term, index)| v1::LogPlace { term, index }),
         rejoining: member.is_rejoining(),
+        applied: member.published.load().applied,
     }
 }
 
@@ -248,8 +303,13 @@ pub(crate) async fn answer(
     requester: &v1::BootKeys,
     question: &v1::AdmissionQuestion,
 ) -> peer_response::Result {
-    if let Some(code) = member.serving_state().stopped_code() {
-        let message = format!("node {} {}", member.node, member.serving_state().reason());
+    // A frozen node answers, because no other could restart otherwise.
+    let state = member.serving_state();
+    if let Some(code) = state
+        .stopped_code()
+        .filter(|_| !matches!(state, ServingState::Frozen(_)))
+    {
+        let message = format!("node {} {}", member.node, state.reason());
         return peer_response::Result::Error(error(code, message, ""));
     }
     if member.fences.newest(node).as_ref() != Some(requester)
@@ -266,101 +326,56 @@ pub(crate) async fn answer(
     if question.rejoining {
         member.note_rejoining_peer(node).await;
     }
-    let signed_answer = async {
-        let position = member
-            .consensus
-            .term_and_log_end()
-            .await
-            .map_err(|stopped| stopped.to_string())?;
-        let position = LogReport {
-            term: position.term,
-            last: position.last,
-            admitted: member
-                .consensus
-                .counts_for_admission(question.last.map(|last| (last.term, last.index))),
-        };
-        let (boot, signing_key) = (&member.boot, &member.boot.signing);
-        admission::answer(&boot.signer, &boot.statement, requester, &position, |message| {
-            signing_key.sign(message)
-        })
-        .map_err(|_| "cannot sign the response to a booted node".to_owned())
-    };
-    match signed_answer.await {
-        Ok(answer) => {
-            let fences = member.fences.all();
-            #[cfg(feature = "sabotage")]
-            let fences = match symbolon_sabotage::Bug::FencesNotHandedOn.on() {
-                true => Vec::new(),
-                false => fences,
-            };
-            peer_response::Result::Admission(v1::AdmissionAnswer {
-                fences,
-                rejoining: member.is_rejoining(),
-                applied: member.published.load().applied,
-                ..answer
-            })
-        }
+    match build_answer(member, requester, question).await {
+        Ok(answer) => peer_response::Result::Admission(answer),
         Err(reason) => peer_response::Result::Error(error(Code::Internal, reason, "")),
     }
 }
 
-/// Waits for a boot statement that proves that a newer boot of this node has replaced this one. If this process has
-/// joined consensus by then, it stays up, and rejects requests with that reason. Otherwise it exits. It stores the
-/// newer boot counter first, so that its next start continues from there.
-///
-/// A restored node that has not served yet always stops, because it has merely forgotten its later boots.
-pub(crate) async fn watch(
-    member: &Arc<Member>,
-    mut superseding_boots: mpsc::UnboundedReceiver<v1::BootKeys>,
-) -> Result<(), StartError> {
-    let mut serving_state = member.serving_state.subscribe();
-    loop {
-        if let (ServingState::Superseded(counter), true) = (member.serving_state(), member.is_rejoining()) {
-            return Err(StartError::Superseded { counter });
-        }
-        let statement = tokio::select! {
-            biased;
-            Some(statement) = superseding_boots.recv() => statement,
-            // The member holds the sender, so this never fails.
-            _ = serving_state.changed() => continue,
-        };
-        let checked = check_boot(&member.rosters, member.provider.as_ref(), &statement);
-        let own_boot = BootId::of(&member.boot.statement);
-        let is_newer = checked.is_some_and(|(node, _)| node == member.node) && BootId::of(&statement) > own_boot;
-        if !is_newer || matches!(member.serving_state(), ServingState::Superseded(_)) {
-            continue;
-        }
-        let counter = statement.boot_counter;
-        let was_admitted = member.consensus.is_admitted();
-        supersede(member, counter);
-        store_boot_counter(&member.local, counter).await?;
-        if !was_admitted {
-            return Err(StartError::Superseded { counter });
-        }
+async fn build_answer(
+    member: &Member,
+    requester: &v1::BootKeys,
+    question: &v1::AdmissionQuestion,
+) -> Result<v1::AdmissionAnswer, String> {
+    let chain = histories::chain_points(member, question.applied).map_err(|fault| fault.to_string())?;
+    let sign = |report: LogReport| {
+        let boot = &member.boot;
+        admission::answer(&boot.signer, &boot.statement, requester, &report, |message| {
+            boot.signing.sign(message)
+        })
+        .map_err(|_| "cannot sign the response to a booted node".to_owned())
+    };
+    // No leader will ever have this log, so a node that is too far behind to see the difference must not wait for it.
+    if histories::is_outvoted(member) {
+        return Ok(v1::AdmissionAnswer {
+            chain,
+            ..sign(LogReport::default())?
+        });
     }
-}
-
-/// Leaves consensus if the log records another boot of this node whose counter is at least as high as this boot's.
-/// Equal counters occur because a node whose disk was restored reuses a counter, and the log accepts each counter only
-/// once.
-pub(crate) fn retire_if_superseded(member: &Member) {
-    let logged_counter = member.published.load().boots.get(&member.node).map(|boot| boot.counter);
-    if let Some(counter) = logged_counter.filter(|counter| *counter >= member.boot.signer.boot_counter)
-        && !member.is_announced()
-    {
-        supersede(member, counter);
+    if !member.consensus.is_admitted() && histories::was_outvoted(member).map_err(|fault| fault.to_string())? {
+        return Err(format!(
+            "node {} was frozen, and is still comparing its log",
+            member.node
+        ));
     }
-}
-
-/// Makes this node leave consensus permanently, because a newer boot of the same node has replaced this one. `counter`
-/// is the newer boot's counter.
-fn supersede(member: &Member, counter: u64) {
-    tracing::error!(
-        counter,
-        "a newer boot of this node has taken over; this process no longer participates"
-    );
-    member.consensus.retire();
-    member.set_serving_state(ServingState::Superseded(counter));
+    let position = member.consensus.term_and_log_end().await;
+    let TermAndLogEnd { term, last } = position.map_err(|stopped| stopped.to_string())?;
+    let admitted = member
+        .consensus
+        .counts_for_admission(question.last.map(|last| (last.term, last.index)));
+    let fences = member.fences.all();
+    #[cfg(feature = "sabotage")]
+    let fences = match symbolon_sabotage::Bug::FencesNotHandedOn.on() {
+        true => Vec::new(),
+        false => fences,
+    };
+    Ok(v1::AdmissionAnswer {
+        fences,
+        rejoining: member.is_rejoining(),
+        applied: member.published.load().applied,
+        chain,
+        ..sign(LogReport { term, last, admitted })?
+    })
 }
 
 /// Encodes the response that tells a node why all of its boots are rejected.

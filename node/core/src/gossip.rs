@@ -81,13 +81,12 @@ fn sign_head_before_snapshot(member: &Member) -> bool {
 
 /// Returns whether this node currently sends signed hashes of its replicated log ("heads") to the other nodes.
 ///
-/// It sends them while it is serving, and while it is frozen because others contradict its log. It also sends them
-/// while booting, once it has joined consensus. That matters if no node can serve until another one has installed a
-/// snapshot.
+/// It sends them once it has joined consensus, even while it is frozen or still booting. The latter matters if no node can
+/// serve until another one has installed a snapshot. A node that froze at its boot sends none, so it cannot freeze others.
 fn reports_heads(member: &Member) -> bool {
     match member.serving_state() {
-        ServingState::Serving | ServingState::Frozen(_) => true,
-        ServingState::Booting(_) => member.consensus.is_admitted(),
+        ServingState::Serving => true,
+        ServingState::Booting(_) | ServingState::Frozen(_) => member.consensus.is_admitted(),
         ServingState::Sealed(_) | ServingState::Diverged(_) | ServingState::Failed(_) | ServingState::Superseded(_) => {
             false
         }
@@ -245,7 +244,10 @@ pub(crate) fn handle_message(member: &Arc<Member>, from: u16, gossip: v1::Gossip
         .filter_map(|statement| member.cache_boot(statement))
         .collect();
 
-    for head in gossip.heads.into_iter().take(HEADS_MAX) {
+    // A node with a lost history remembers what restored nodes have signed there, which would exclude them.
+    let may_forward = !member.unmatched_nodes.lock().contains(&from);
+    let heads = gossip.heads.into_iter().take(HEADS_MAX);
+    for head in heads.filter(|head| may_forward || head.node == u32::from(from)) {
         handle_head(member, from, head, &attached_boots);
     }
 
@@ -283,7 +285,8 @@ pub(crate) fn handle_message(member: &Arc<Member>, from: u16, gossip: v1::Gossip
 /// cache or the log.
 fn handle_head(member: &Arc<Member>, from: u16, head: v1::Head, attached_boots: &[VerifiedBootStatement]) {
     let Ok(node) = u16::try_from(head.node) else { return };
-    if node == member.node {
+    // Before this node joins consensus, its admission compares the logs. Heads are repeated, so none is missed.
+    if node == member.node || !member.consensus.is_admitted() {
         return;
     }
     let is_signing_boot =

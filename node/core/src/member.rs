@@ -217,6 +217,8 @@ pub struct Member {
     pub(crate) restore: RestoreState,
     /// Whether this boot has joined consensus without a node that operators have declared lost.
     pub(crate) is_without_a_node: Arc<AtomicBool>,
+    /// The nodes that may have another history. No Raft frame is exchanged with them until a comparison shows otherwise.
+    pub(crate) unmatched_nodes: Arc<Mutex<BTreeSet<u16>>>,
     /// When the newest complete backup of this node began, in Unix milliseconds, or 0 if none is known.
     pub backed_up_ms: AtomicU64,
     /// The address at which others reach this node, according to its configuration.

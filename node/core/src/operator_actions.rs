@@ -258,6 +258,11 @@ pub(crate) fn change_entry(
             "audit".to_owned(),
             v1::AuditGap::to_purpose(&record.gaps),
         ),
+        Payload::BlockIds(block) => (
+            "blockIds",
+            "agents".to_owned(),
+            format!("{} ids and keys", block.ids.len()),
+        ),
         Payload::ConfirmRestore(confirmation) => {
             let details = format!("restored at {}", format_timestamp(confirmation.restored_ms));
             ("confirmRestore", "nodes".to_owned(), details)

@@ -132,6 +132,10 @@ pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys
             drop(fence_guard);
             boot_admission::answer(member, node, statement, &question).await
         }
+        Ok(Some(peer_request::Kind::Raft(_))) if member.unmatched_nodes.lock().contains(&node) => {
+            let message = format!("node {node} may have another history than node {}", member.node);
+            peer_response::Result::Error(error(Code::Conflict, message, ""))
+        }
         Ok(Some(peer_request::Kind::Raft(frame))) => {
             if member.serving_state().stopped_code().is_some() || member.heads.lock().is_outvoted(node) {
                 return None;

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use std::collections::BTreeMap;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,6 +71,8 @@ pub(crate) struct RaftTransport {
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) epochs: Arc<Epochs>,
     pub(crate) silent: SilenceFlag,
+    /// The nodes that may have another history, whose votes and acknowledgements must not count.
+    pub(crate) unmatched_nodes: Arc<Mutex<BTreeSet<u16>>>,
 }
 
 /// A flag that stops a node from sending consensus messages. A leader stops serving when another node contradicts its
@@ -91,7 +94,7 @@ impl Transport for RaftTransport {
     fn call(&self, to: u64, frame: Bytes, timeout: Duration) -> Call<'_> {
         let call: BoxFuture<'_, Result<Bytes, TransportError>> = Box::pin(async move {
             let node = node_at_seat(&self.epochs, to).ok_or(TransportError::Unreachable { to })?;
-            if self.silent.is_set() {
+            if self.silent.is_set() || self.unmatched_nodes.lock().contains(&node) {
                 return Err(TransportError::Unreachable { to });
             }
             match self.peers.ask(node, peer_request::Kind::Raft(frame), timeout).await {

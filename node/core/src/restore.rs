@@ -1,5 +1,5 @@
 //! What a restored node finds out while it rejoins: whether it was restored alone or with the whole cluster, and how far
-//! the replicated log has survived. No decision depends on it, but `symbolon status` and `symbolon recover` use it.
+//! the replicated log has survived. `symbolon status` and `symbolon recover` use it, and it makes saved commands invalid.
 
 use crate::machine::ViewAdapter;
 use crate::member::Member;
@@ -156,6 +156,12 @@ impl Member {
     /// Returns whether this node was restored from a backup, and has not served since.
     pub fn is_rejoining(&self) -> bool {
         self.restore.status().is_some_and(|status| !status.rejoined)
+    }
+
+    /// Returns whether another node may know boots of this one from a history that was lost: this node was restored, or
+    /// operators have let it continue without another one.
+    pub fn may_have_forgotten_boots(&self) -> bool {
+        self.restore.status().is_some() || !self.lost.borrow().is_empty()
     }
 
     /// Notes that `node` is rejoining too, or is lost. Once that holds for t nodes, no majority has the log as it was.

@@ -12,6 +12,7 @@ use crate::fragment_inventory::{self, FragmentInventory};
 use crate::fragments::{self, AppliedDealing, FragmentEvent};
 use crate::full_disk;
 use crate::gossip;
+use crate::histories;
 use crate::host::Host;
 use crate::issuer_keys::{self, IssuerKeyFetcher, IssuerKeySource};
 
@@ -21,6 +22,7 @@ use crate::feature_level;
 use crate::machine::{NodeMachine, ViewAdapter, empty_published_state};
 use crate::member::{Boot, Counters, Member, ServingState};
 use crate::message_memory::MemoryBudgets;
+use crate::newer_boots;
 use crate::old_clients::OldClients;
 use crate::operator_actions::{self, PendingAuditEntries};
 use crate::peers::{Peers, RaftTransport, SilenceFlag, raft_id};
@@ -297,10 +299,12 @@ impl Member {
         settings.node = raft_id(&epochs, node);
         let voters = roster.indices().into_iter();
         settings.voters = voters.map(|node| raft_id(&epochs, node)).collect();
+        let unmatched_nodes = Arc::default();
         let transport: Arc<dyn Transport> = Arc::new(RaftTransport {
             peers: Arc::clone(&peers),
             epochs: Arc::clone(&epochs),
             silent: silent.clone(),
+            unmatched_nodes: Arc::clone(&unmatched_nodes),
         });
         #[cfg(feature = "sabotage")]
         let transport = malice.transport(transport);
@@ -345,6 +349,7 @@ impl Member {
             unseal,
             restore,
             is_without_a_node,
+            unmatched_nodes,
             backed_up_ms: AtomicU64::new(0),
             address,
             silent,
@@ -435,7 +440,7 @@ impl Member {
             () = wait_for_consensus_panic(self) => Err(StartError::ConsensusPanicked),
             reason = succession::watch(self) => Err(reason),
             result = join(self) => result,
-            result = boot_admission::watch(self, replaced_by) => result,
+            result = newer_boots::watch(self, replaced_by) => result,
         }
     }
 
@@ -475,7 +480,8 @@ async fn wait_for_consensus_panic(member: &Member) {
     }
 }
 
-/// Periodically checks whether the node's database has failed, and records when the replicated log advances.
+/// Periodically checks whether the node's database has failed, and records when the replicated log advances
+/// or is outvoted.
 async fn monitor_health(member: Arc<Member>) {
     let mut interval = tokio::time::interval(HEALTH_CHECK_INTERVAL);
     let mut applied = 0;
@@ -486,6 +492,11 @@ async fn monitor_health(member: Arc<Member>) {
         }
         if let Some(fault) = member.consensus.fault() {
             member.set_serving_state(ServingState::Failed(fault.to_string()));
+        }
+        if histories::is_outvoted(&member)
+            && let Err(fault) = histories::store_outvoted(&member, true).await
+        {
+            tracing::error!(%fault, "failed to store that this node is outvoted");
         }
     }
 }
@@ -514,7 +525,7 @@ async fn handle_effects(
                 Ok(()) => {
                     // The state was replaced, and this node may lack fragments of some of its versions.
                     member.inventory.request_recount();
-                    boot_admission::retire_if_superseded(&member);
+                    newer_boots::retire_if_superseded(&member);
                     disconnect_lost_nodes(&member).await;
                     continue;
                 }
@@ -546,7 +557,7 @@ async fn handle_effects(
                     feature_level::raise(&member).await;
                 }
                 if node == member.node {
-                    boot_admission::retire_if_superseded(&member);
+                    newer_boots::retire_if_superseded(&member);
                 }
             }
             Effect::Destroyed { secret, version } => {

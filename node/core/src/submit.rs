@@ -142,6 +142,7 @@ pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) 
         {
             return Ok(answer);
         }
+        check_saved_command(member, &bytes)?;
     }
     match member.consensus.propose(consensus::Payload { kind, bytes }).await {
         Ok(proposed) => {
@@ -164,6 +165,18 @@ pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) 
         )),
         Err(ProposeError::Unknown | ProposeError::Fatal { .. }) => Err(outcome_unknown_error()),
     }
+}
+
+/// Rejects a command that was saved before this node was restored with its cluster. The replicated state knows of that
+/// restore only once operators have confirmed it.
+fn check_saved_command(member: &Member, encoded: &Bytes) -> Result<(), v1::Error> {
+    let restore = member.restore.status().filter(|restore| restore.with_cluster);
+    let rejection = restore.and_then(|restore| {
+        ParsedCommand::parse(encoded.clone())
+            .ok()?
+            .rejection_after_restore(restore.restored_ms)
+    });
+    rejection.map_or(Ok(()), Err)
 }
 
 /// Builds the response to a client's command. A command that was sent again is reported at the log index where it was
@@ -213,6 +226,7 @@ pub(crate) async fn submit(context: &RequestContext<'_>, submit: v1::Submit) -> 
         return Err(error(Code::WrongCluster, message, "check the context: symbolon doctor"));
     }
     check_ttl_clock(member, &parsed.payload)?;
+    check_saved_command(member, &encoded)?;
     if let Payload::LoseNode(lose) = &parsed.payload {
         // Whether a node can be declared lost depends on the other nodes' builds. A leader that runs an earlier build
         // cannot report this, so check it here.

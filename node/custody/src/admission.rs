@@ -96,6 +96,8 @@ pub struct Admission {
     reports: BTreeMap<u16, Option<LogReport>>,
     /// The nodes that operators have declared lost.
     lost: BTreeSet<u16>,
+    /// The nodes that have applied other entries than this one. See [`Self::record_difference`].
+    differing: BTreeMap<u16, Option<u64>>,
 }
 
 impl Admission {
@@ -110,23 +112,55 @@ impl Admission {
             threshold: roster.threshold.into(),
             reports: reports.collect(),
             lost: BTreeSet::new(),
+            differing: BTreeMap::new(),
             own_boot,
         }
     }
 
     /// Returns the nodes that have not yet reported their log position to this booting node, except those that
-    /// operators have declared lost.
+    /// operators have declared lost, and those with another history.
     pub fn missing(&self) -> Vec<u16> {
         let missing = self.reports.iter().filter(|(_, report)| report.is_none());
         missing
             .map(|(node, _)| *node)
-            .filter(|node| !self.lost.contains(node))
+            .filter(|node| !self.lost.contains(node) && !self.differing.contains_key(node))
             .collect()
     }
 
     /// Stops waiting for answers from the nodes in `lost`, which operators have declared lost.
     pub fn mark_lost(&mut self, lost: &BTreeSet<u16>) {
         self.lost.extend(lost);
+    }
+
+    /// Records that the log of `node` differs from this node's at `index`. Its position says nothing about this history, so
+    /// it does not count. `index` is `None` if that node is outvoted, so that it cannot help to outvote this one.
+    pub fn record_difference(&mut self, node: u16, index: Option<u64>) {
+        if let Some(report) = self.reports.get_mut(&node) {
+            *report = None;
+            self.differing.insert(node, index);
+        }
+    }
+
+    /// Returns the nodes whose logs differ from this node's.
+    pub fn differing(&self) -> Vec<u16> {
+        self.differing.keys().copied().collect()
+    }
+
+    /// Returns an index at which t nodes contradict this node's log, if they do. If it `was_outvoted` before this boot, one is
+    /// enough, because the others may have been restored to a time before the difference.
+    pub fn contradicted_index(&self, was_outvoted: bool) -> Option<u64> {
+        let indices = self.differing.values().flatten().copied();
+        indices
+            .clone()
+            .max()
+            .filter(|_| was_outvoted || indices.count() >= self.threshold)
+    }
+
+    /// Returns the nodes that may have another history: those that differ, and those that operators have declared lost
+    /// before they answered.
+    pub fn unmatched(&self) -> BTreeSet<u16> {
+        let skipped = self.lost.iter().filter(|node| self.reports.get(node) == Some(&None));
+        skipped.chain(self.differing.keys()).copied().collect()
     }
 
     /// Verifies and records the answer in which the node `from` reports its Raft term and log position to this booting
@@ -172,6 +206,7 @@ impl Admission {
         if report.term > term_max || report.last.is_some_and(|(term, _)| term > report.term) {
             return Err(BadAnswer::Term);
         }
+        self.differing.remove(&from);
         let previous = slot.unwrap_or_default();
         *slot = Some(LogReport {
             term: report.term.max(previous.term),

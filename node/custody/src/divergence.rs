@@ -253,6 +253,11 @@ impl Heads {
         self.outvoted.contains(&node)
     }
 
+    /// Returns whether t other nodes contradict this node's log, so that it can never have the support of t.
+    pub fn is_own_log_outvoted(&self) -> bool {
+        self.differing.len() >= self.threshold
+    }
+
     /// Returns the indices at which another node's signed hash contradicts this node's replicated log, and fewer than t
     /// nodes agree with this node. While there are any, the node does not serve.
     pub fn contested(&self) -> impl Iterator<Item = u64> {

@@ -164,3 +164,22 @@ fn boots_are_ordered_by_counter_and_then_by_key() {
 fn each_seeded_bug_is_found_by_its_test_here() {
     symbolon_sabotage::caught_in(file!());
 }
+
+#[test]
+fn another_history_neither_counts_nor_is_waited_for() {
+    let fixture = Fixture::new(3);
+    let mut admission = fixture.admission();
+    fixture.receive_answer(&mut admission, 1, raft_state(9, (9, 900), true));
+    admission.record_difference(2, Some(40));
+    admission.record_difference(3, None);
+    assert_eq!(admission.contradicted_index(true), Some(40));
+    assert_eq!((admission.verdict(), admission.contradicted_index(false)), (None, None));
+    admission.record_difference(3, Some(41));
+    assert_eq!(
+        (admission.verdict(), admission.contradicted_index(false)),
+        (None, Some(41))
+    );
+    fixture.receive_answer(&mut admission, 2, raft_state(5, (3, 41), false));
+    assert_eq!(admission.verdict(), Some(raft_state(5, (3, 41), true)));
+    assert_eq!(admission.unmatched(), [2].into());
+}

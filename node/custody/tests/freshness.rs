@@ -129,6 +129,7 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
             | Payload::SetIssuer(_)
             | Payload::RecordGaps(_)
             | Payload::ConfirmRestore(_)
+            | Payload::BlockIds(_)
             | Payload::RemoveIssuer(_) => false,
         }
     }
@@ -147,6 +148,7 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
                     Payload::Destroy(versions),
                     Payload::RecordGaps(Default::default()),
                     Payload::ConfirmRestore(Default::default()),
+                    Payload::BlockIds(Default::default()),
                     Payload::Metadata(v1::SetMetadata {
                         path: path.to_owned(),
                         secret: secret.bytes().to_vec().into(),

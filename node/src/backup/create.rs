@@ -2,6 +2,7 @@
 //! is written to the data directory, and the database is never opened for writing.
 
 use super::archive::{self, Contents, HashingWriter, MANIFEST_FILE, Manifest};
+use super::marks::Mark;
 use super::times::Event;
 use super::{BackupCommandError, KEY_FILE, Room, STORE_DIR, file_error, is_stream, sync};
 use crate::config::Config;
@@ -31,6 +32,7 @@ enum Destination<'a> {
 
 /// Backs up a node to a tar file, a directory or standard output. Returns a summary for the user.
 pub(crate) fn backup(config: &Config, to: &Path) -> Result<String, BackupCommandError> {
+    require_local(to)?;
     let extension = to.extension().unwrap_or_default().to_ascii_lowercase();
     let destination = match extension.to_str().unwrap_or_default() {
         _ if is_stream(to) => Destination::StandardOutput,
@@ -47,13 +49,22 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<String, BackupCommand
 /// it removes this node's oldest backups there, so that `keep` remain, or fewer if they crowd the node's own disk. Returns
 /// a summary for the user.
 pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize) -> Result<String, BackupCommandError> {
+    if is_stream(directory) {
+        return Err(BackupCommandError::BadDestination {
+            place: "standard output with --into, only with --to -",
+        });
+    }
+    require_local(directory)?;
     require_outside_data(config, directory)?;
+    if Mark::Restored.is_set(&config.data) && !Mark::Frozen.is_set(&config.data) {
+        return Err(BackupCommandError::NotRejoined);
+    }
     token::create_data_directory(directory).map_err(file_error(directory))?;
     let _lock = lock_directory(directory)?;
     // Nodes of several clusters may share the directory.
-    let rosters = crate::rosters::load_for_member(config)
+    let genesis = crate::rosters::genesis_hash(config)
         .map_err(|error| file_error(&config.data)(io::Error::other(error.to_string())))?;
-    let prefix = format!("node-{}-{:.8}-", config.node, hex::encode(rosters.genesis().hash));
+    let prefix = format!("node-{}-{:.8}-", config.node, hex::encode(genesis));
     let dated_path = || {
         let time = format_time(clocks::wall_ms()).replace(['-', ':'], "");
         directory.join(format!("{prefix}{time}.tar"))
@@ -146,8 +157,16 @@ fn write_backup(
 ) -> Result<String, BackupCommandError> {
     let room = destination.check(config)?;
     require_usable_keys(config)?;
-    super::frozen_mark::require_absent(&config.data)?;
-    let taken_ms = clocks::wall_ms();
+    if Mark::Frozen.is_set(&config.data) {
+        return Err(BackupCommandError::Frozen);
+    }
+    // Restored data is as old as its backup.
+    let restored_backup_ms = Mark::Restored
+        .is_set(&config.data)
+        .then(|| Event::Backup.time_ms(&config.data));
+    let taken_ms = restored_backup_ms
+        .filter(|time_ms| *time_ms != 0)
+        .unwrap_or_else(clocks::wall_ms);
     let live_copy = live_copy::request_copy(config).map_err(file_error(&config.data))?;
     let store = match &live_copy {
         Some(copy) => copy.store.clone(),
@@ -214,6 +233,19 @@ pub(crate) fn format_time(time_ms: u64) -> String {
     // RFC 3339 has no form for years after 9999.
     let seconds = (time_ms / 1000).min(253_402_300_799);
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds)).to_string()
+}
+
+/// Fails for a destination such as `s3://bucket` or `host:backups`, which would become a local directory.
+fn require_local(path: &Path) -> Result<(), BackupCommandError> {
+    let text = path.to_string_lossy();
+    let is_remote = text.split_once(':').is_some_and(|(host, rest)| {
+        // A name may contain a time of day.
+        !host.contains('/') && !rest.starts_with(|character: char| character.is_ascii_digit())
+    });
+    match is_remote {
+        true => Err(BackupCommandError::RemoteDestination { path: path.to_owned() }),
+        false => Ok(()),
+    }
 }
 
 /// Fails if a backup at `path` would be lost together with the data directory, or would leave root's files there.

@@ -4,7 +4,7 @@
 
 mod archive;
 mod create;
-pub(crate) mod frozen_mark;
+pub(crate) mod marks;
 mod restore;
 mod space;
 pub(crate) mod times;
@@ -72,6 +72,20 @@ pub(crate) enum BackupCommandError {
         "this node is frozen, and new backups would displace those from which it must be restored (docs/operations/frozen-node.md)"
     )]
     Frozen,
+    /// The node has not served since it was restored.
+    #[error(
+        "this node has not served since its restore, so a new backup would displace one that is at least as recent"
+    )]
+    NotRejoined,
+    /// The destination names another machine.
+    #[error(
+        "{} looks like a remote location, which needs a pipe: symbolon-node backup --to - | ssh HOST 'cat >FILE'. For a \
+         local path of this name, begin it with ./", path.display()
+    )]
+    RemoteDestination {
+        /// The destination.
+        path: PathBuf,
+    },
     /// The backup's rosters are invalid here, and the token cannot show whose keys it has.
     #[error("this backup lacks this cluster's roster; if it is this node's, make the token usable, and try again")]
     OtherCluster,

@@ -2,6 +2,7 @@
 
 use super::archive::{self, Contents, Manifest};
 use super::create::format_time;
+use super::marks::Mark;
 use super::times::{self, Event};
 use super::{
     BackupCommandError, KEY_FILE, Room, STORE_DIR, file_error, is_stream, remove_working_directory, require_epoch_key,
@@ -240,7 +241,8 @@ fn move_into_place(backup: &Path, data: &Path, taken_ms: Option<u64>) -> Result<
     let rename = |from: &Path, to: &Path| std::fs::rename(from, to).map_err(file_error(to));
     let now_ms = clocks::wall_ms();
     Event::Restore.record(data, now_ms)?;
-    super::frozen_mark::remove(data)?;
+    Mark::Frozen.remove(data)?;
+    Mark::Restored.set(data)?;
     times::mark_unopened(data, &backup.join(STORE_DIR))?;
     Event::Backup.record(data, taken_ms.unwrap_or_default())?;
     if rosters::path(backup).exists() {

@@ -66,7 +66,7 @@ pub(crate) fn remove_unopened_mark(data: &Path) -> Result<(), BackupCommandError
     sync(data)
 }
 
-fn replace_file(path: &Path, content: &[u8]) -> Result<(), BackupCommandError> {
+pub(super) fn replace_file(path: &Path, content: &[u8]) -> Result<(), BackupCommandError> {
     let temporary = path.with_extension("new");
     // Root may run this, and must not follow a link that the node's user has put there.
     let _ = std::fs::remove_file(&temporary);

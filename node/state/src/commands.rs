@@ -20,6 +20,7 @@ use crate::operators;
 use crate::policies;
 use crate::records::{Done, PrincipalUse};
 use crate::restores;
+use crate::revoked_ids;
 use crate::secrets;
 use crate::signing_keys;
 use crate::suspensions;
@@ -364,7 +365,7 @@ impl Machine {
             }),
             Payload::LoseNode(lose) => lost::declare_lost(self, records, position.index, lose),
             Payload::RecordGaps(record) => restores::record_gaps(self, records, position.index, command, &record.gaps),
-            Payload::ConfirmRestore(confirmation) => restores::confirm(records, command, confirmation),
+            Payload::ConfirmRestore(confirmation) => restores::confirm(records, command, confirmation, self.level),
             Payload::SetOperators(set) => {
                 let next = operators::set(records, &self.roster, &self.operators, command, set)?;
                 self.operators = Arc::new(next);
@@ -381,6 +382,7 @@ impl Machine {
             }
             Payload::Join(join) => identity::join(records, author, join).map(|()| principals_changed()),
             Payload::Remove(remove) => identity::remove(records, remove).map(|()| principals_changed()),
+            Payload::BlockIds(block) => revoked_ids::block(records, block).map(|()| principals_changed()),
             Payload::Rekey(rekey) => identity::rekey(records, rekey, self.level).map(|()| principals_changed()),
             Payload::Suspend(suspend) => identity::suspend(records, suspend).map(|()| principals_changed()),
             Payload::Change(change) => {

@@ -5,6 +5,7 @@ use crate::keys;
 use crate::levels;
 use crate::query::{self, is_registrable};
 use crate::records::{KeyOwner, PrincipalRecord};
+use crate::revoked_ids::{is_removed_principal, require_unblocked};
 use crate::view::{Fault, Records, View, load, store};
 use bytes::Bytes;
 use symbolon_crypto::sign::VerifyingKey;
@@ -58,11 +59,10 @@ pub(crate) fn replace_operators(
                 .next("an operator who stays keeps the name")
                 .into());
         }
+        require_unblocked(records, operator.id.bytes())?;
+        require_unblocked(records, &operator.key.fingerprint())?;
         let id_taken = records.get(&keys::principal(operator.id))?.is_some();
-        let tenant = roster.first_tenant;
-        let name_taken = records
-            .name_get(keys::NAME_PRINCIPAL, tenant.bytes(), operator.name.as_bytes())?
-            .is_some();
+        let name_taken = id_of_name(records, roster.first_tenant, &operator.name)?.is_some();
         if counterpart.is_none() && (id_taken || name_taken) {
             let message = format!("{} is, or was, registered", operator.name);
             return Err(Refusal::new(Code::Exists, message)
@@ -110,13 +110,40 @@ pub(crate) fn replace_operators(
     Ok(())
 }
 
+/// Returns the id of the principal that has this name, or else of one that has had it.
+pub(crate) fn id_of_name(view: &(impl View + ?Sized), tenant: TenantId, name: &str) -> Result<Option<Bytes>, Fault> {
+    let look_up = |kind| view.name_get(kind, tenant.bytes(), name.as_bytes());
+    match look_up(keys::NAME_CURRENT_PRINCIPAL)? {
+        // Earlier builds update only the first index.
+        Some(id) if !is_removed_principal(view, &id)? => Ok(Some(id)),
+        _ => look_up(keys::NAME_PRINCIPAL),
+    }
+}
+
 fn index_name(records: &mut (impl Records + ?Sized), tenant: TenantId, name: &str, id: PrincipalId) {
-    records.name_put(
-        keys::NAME_PRINCIPAL,
-        tenant.bytes(),
-        name.as_bytes(),
-        Bytes::copy_from_slice(id.bytes()),
-    );
+    for kind in [keys::NAME_PRINCIPAL, keys::NAME_CURRENT_PRINCIPAL] {
+        records.name_put(
+            kind,
+            tenant.bytes(),
+            name.as_bytes(),
+            Bytes::copy_from_slice(id.bytes()),
+        );
+    }
+}
+
+/// Corrects the names that refer to a removed principal, because an earlier build has installed a snapshot.
+pub(crate) fn repair_names(records: &mut (impl Records + ?Sized), tenant: TenantId) -> Result<(), Fault> {
+    for record in query::principals(records, &[], usize::MAX)? {
+        if id_of_name(records, tenant, &record.name)?.as_ref() != Some(&record.id) {
+            records.name_put(
+                keys::NAME_CURRENT_PRINCIPAL,
+                tenant.bytes(),
+                record.name.as_bytes(),
+                record.id,
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Registers an invited principal. Its only key is the invitation's key, until it joins.
@@ -168,6 +195,7 @@ fn insert_principal(
     invited_until_ms: u64,
 ) -> Result<(), ApplyError> {
     let (id, tenant) = check_form(rules, command, now_ms)?;
+    require_unblocked(records, id.bytes())?;
     if records.get(&keys::principal(id))?.is_some() {
         return Err(Refusal::new(Code::Exists, "this principal id exists or has existed").into());
     }
@@ -196,7 +224,7 @@ fn insert_principal(
 /// Returns whether a principal has this name. Below feature level [`levels::PRINCIPALS`], names of removed principals
 /// count too.
 fn is_name_taken(view: &(impl View + ?Sized), tenant: TenantId, name: &str, level: u32) -> Result<bool, Fault> {
-    let Some(id) = view.name_get(keys::NAME_PRINCIPAL, tenant.bytes(), name.as_bytes())? else {
+    let Some(id) = id_of_name(view, tenant, name)? else {
         return Ok(false);
     };
     let id = PrincipalId::parse(&id).map_err(|_| Fault::InvariantViolated {
@@ -301,6 +329,7 @@ fn add_keys(
         if own_keys.contains(spki) {
             continue;
         }
+        require_unblocked(records, &key.fingerprint())?;
         if new_record_keys.contains(&record_key) || records.get(&record_key)?.is_some() {
             return Err(Refusal::new(
                 Code::Exists,

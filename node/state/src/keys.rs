@@ -74,6 +74,8 @@ pub const CERTIFICATE_COUNTERS: u8 = 0x32;
 pub const AUDIT_GAP: u8 = 0x33;
 /// Record kind for the operators' last confirmation that a restore of the whole cluster is complete.
 pub const CONFIRMED_RESTORE: u8 = 0x34;
+/// Record kind for the ids and key hashes that another cluster has revoked. The record is empty.
+pub const BLOCKED_ID: u8 = 0x35;
 /// The byte that selects the namespace of secrets in the index of names. Each secret's name is stored under its tenant
 /// and folder.
 pub const NAME_SECRET: u8 = 0x40;
@@ -82,6 +84,9 @@ pub const NAME_SECRET: u8 = 0x40;
 pub const NAME_FOLDER: u8 = 0x41;
 /// The kind byte of the index that looks up principals by name. Each name is stored under its tenant.
 pub const NAME_PRINCIPAL: u8 = 0x42;
+/// The kind byte of a second index of principals. When a snapshot rebuilds the first one, a removed principal can hide the
+/// one that has reused its name. This one is rebuilt without removed principals.
+pub const NAME_CURRENT_PRINCIPAL: u8 = 0x43;
 
 fn key(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
     let mut key = Vec::with_capacity(1 + parts.iter().map(|part| part.len()).sum::<usize>());
@@ -105,6 +110,11 @@ pub fn audit_gaps(node: u16) -> Vec<u8> {
 /// Returns the record key of one gap in a node's audit log.
 pub fn audit_gap(node: u16, number: u64) -> Vec<u8> {
     key(AUDIT_GAP, &[&node.to_be_bytes(), &number.to_be_bytes()])
+}
+
+/// Returns the record key that blocks a principal's id, or the hash of a key.
+pub fn blocked_id(id: &[u8]) -> Vec<u8> {
+    key(BLOCKED_ID, &[id])
 }
 
 /// Returns the record key of the last confirmed restore.

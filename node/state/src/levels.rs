@@ -95,6 +95,18 @@ pub const LASTING_REVOCATIONS: u32 = 16;
 /// The feature level from which a listing names the secrets that a suspension hides.
 pub const WITHHELD_SECRETS: u32 = 16;
 
+/// The feature level from which operators can block the ids and keys that another cluster has revoked.
+pub const BLOCKED_IDS: u32 = symbolon_wire::BLOCKED_IDS_LEVEL;
+
+/// The feature level from which the first write of a secret can set its metadata.
+pub const INITIAL_METADATA: u32 = 17;
+
+/// The feature level from which a confirmed restore invalidates the commands that were saved before it.
+pub const DATED_COMMANDS: u32 = 17;
+
+/// The feature level at whose beginning each node corrects its index of principals' names.
+pub const REPAIRED_NAMES: u32 = 17;
+
 /// The feature level of a simulated future build, for tests of rolling upgrades. From this level on, a secret without
 /// its own limit keeps only its newest [`NEXT_VERSIONS_KEPT`] versions, and each write destroys the version that falls
 /// outside them.
@@ -131,7 +143,15 @@ pub fn needed_for_size(bytes: usize) -> u32 {
 }
 
 fn needed_for_kind(payload: &Payload) -> u32 {
+    let write = match payload {
+        Payload::Put(put) => Some(put),
+        Payload::DealSigningKey(deal) => deal.carrier.as_ref(),
+        Payload::DealCaKey(ca) => ca.key.as_ref().and_then(|deal| deal.carrier.as_ref()),
+        _ => None,
+    };
     match payload {
+        _ if write.is_some_and(|put| !put.metadata.is_empty()) => INITIAL_METADATA,
+        Payload::BlockIds(_) => BLOCKED_IDS,
         Payload::Put(put) if put.cas => METADATA,
         Payload::Metadata(_) => METADATA,
         Payload::SetOperators(_) | Payload::GoOn(_) => OPERATORS,

@@ -32,6 +32,7 @@ mod policies;
 mod policy_suspensions;
 pub mod query;
 pub mod restores;
+pub mod revoked_ids;
 pub mod rosters;
 mod sealing_sessions;
 mod secrets;

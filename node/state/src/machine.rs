@@ -478,7 +478,11 @@ impl Machine {
             return Ok(Vec::new());
         }
         self.level = check_level_supported(level)?;
-        if (query::feature_level(records)? + 1..=level).contains(&levels::LASTING_REVOCATIONS) {
+        let new_levels = query::feature_level(records)? + 1..=level;
+        if new_levels.contains(&levels::REPAIRED_NAMES) {
+            crate::identity::repair_names(records, self.roster.first_tenant)?;
+        }
+        if new_levels.contains(&levels::LASTING_REVOCATIONS) {
             certificates::mark_lists_changed(records)?;
         }
         store(records, keys::level(), &Level { level });

@@ -79,6 +79,35 @@ pub(crate) fn set(
     })
 }
 
+/// Returns the metadata with which `put` creates its secret, if it has any. Its version is 0, because nobody has changed it.
+pub(crate) fn check_initial(
+    machine: &Machine,
+    position: LogPosition<'_>,
+    author: &Subject,
+    put: &v1::PutSecret,
+) -> Result<Option<MetadataRecord>, ApplyError> {
+    if put.metadata.is_empty() {
+        return Ok(None);
+    }
+    if put.version != 1 {
+        return Err(Refusal::new(Code::Malformed, "only the first write of a secret can set metadata").into());
+    }
+    let change = v1::SetMetadata {
+        tenant: put.tenant.clone(),
+        path: put.path.clone(),
+        set: put.metadata.clone(),
+        ..v1::SetMetadata::default()
+    };
+    let path = check_form(author, &change)?;
+    check_permission(machine, position, author, Action::WriteMetadata, &path, None)?;
+    Ok(Some(MetadataRecord {
+        version: 0,
+        entries: merge_entries(Vec::new(), &change)?,
+        changed_ms: position.now_ms,
+        author: Bytes::copy_from_slice(author.id.bytes()),
+    }))
+}
+
 /// Returns whether `secret` would keep fewer versions under the new `settings` than it does now. `level` is the
 /// cluster's feature level.
 fn keeps_fewer(secret: &SecretRecord, settings: &v1::SecretSettings, level: u32) -> bool {

@@ -34,12 +34,14 @@ pub fn names_of(key: &[u8], value: &Bytes) -> Result<Vec<NameEntry>, Fault> {
         }
         Some(&keys::PRINCIPAL) => {
             let record: PrincipalRecord = decode(key, value.clone())?;
-            Ok(vec![NameEntry {
-                kind: keys::NAME_PRINCIPAL,
+            let entry = |kind| NameEntry {
+                kind,
                 parent: record.tenant.to_vec(),
-                name: record.name.into_bytes(),
-                value: record.id,
-            }])
+                name: record.name.clone().into_bytes(),
+                value: record.id.clone(),
+            };
+            let current = (!record.removed).then_some(keys::NAME_CURRENT_PRINCIPAL);
+            Ok(current.into_iter().chain([keys::NAME_PRINCIPAL]).map(entry).collect())
         }
         _ => Ok(Vec::new()),
     }

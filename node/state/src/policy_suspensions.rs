@@ -91,7 +91,7 @@ fn find_holder(
     author: &Subject,
     name: &str,
 ) -> Result<Option<(PrincipalId, PrincipalRecord)>, ApplyError> {
-    let Some(id) = records.name_get(keys::NAME_PRINCIPAL, author.tenant.bytes(), name.as_bytes())? else {
+    let Some(id) = crate::identity::id_of_name(records, author.tenant, name)? else {
         return Ok(None);
     };
     match load_registered(records, &id) {

@@ -100,19 +100,6 @@ pub fn principals(view: &(impl View + ?Sized), after: &[u8], limit: usize) -> Re
     }
 }
 
-/// Returns whether `id` names a removed principal or issuer, or is the hash of a key that was replaced.
-pub fn is_revoked(view: &(impl View + ?Sized), id: &[u8]) -> Result<bool, Fault> {
-    if let Ok(key) = Hash::try_from(id) {
-        return Ok(load::<KeyOwner>(view, &keys::registered_key(&key))?.is_some_and(|owner| owner.retired));
-    }
-    let Ok(principal) = PrincipalId::parse(id) else {
-        return Ok(false);
-    };
-    let principal: Option<PrincipalRecord> = load(view, &keys::principal(principal))?;
-    Ok(principal.is_some_and(|principal| principal.removed)
-        || crate::issuers::issuer(view, id)?.is_some_and(|issuer| issuer.removed))
-}
-
 /// Returns the secret at `path`.
 pub fn secret_at(
     view: &(impl View + ?Sized),

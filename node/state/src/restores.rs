@@ -5,7 +5,7 @@ use crate::commands::{ApplyError, Refusal, Success};
 use crate::machine::{Effect, Machine};
 use crate::records::AnchorRecord;
 use crate::view::{Fault, Records, View, load, store};
-use crate::{keys, query};
+use crate::{keys, levels, query};
 use prost::Message;
 use symbolon_wire::audit_gaps::GAPS_MAX;
 use symbolon_wire::command::ParsedCommand;
@@ -16,9 +16,28 @@ const CREATE_AGAIN: &str = "see symbolon audit gap list, and create the command 
 
 /// Returns the recorded gaps of a node's audit log, oldest first.
 pub fn gaps(view: &(impl View + ?Sized), node: u16) -> Result<Vec<v1::RecordedAuditGap>, Fault> {
+    scan_gaps(view, &keys::audit_gaps(node))
+}
+
+fn scan_gaps(view: &(impl View + ?Sized), prefix: &[u8]) -> Result<Vec<v1::RecordedAuditGap>, Fault> {
     let decode = |(_, value)| v1::RecordedAuditGap::decode(value).map_err(|_| Fault::Corrupt { kind: keys::AUDIT_GAP });
-    let rows = view.scan(&keys::audit_gaps(node), None, usize::MAX)?;
-    rows.into_iter().map(decode).collect()
+    view.scan(prefix, None, usize::MAX)?.into_iter().map(decode).collect()
+}
+
+/// Fails if `command` was saved before the last confirmed restore. A confirmation needs only one signature, so it counts
+/// only up to the last recorded gap. One operator could otherwise invalidate whatever the others are signing.
+pub(crate) fn check_saved_command(view: &(impl View + ?Sized), command: &ParsedCommand) -> Result<(), ApplyError> {
+    if command.rejection_after_restore(confirmed_ms(view)?).is_none() {
+        return Ok(());
+    }
+    let gaps = scan_gaps(view, &[keys::AUDIT_GAP])?.into_iter();
+    let last_gap_ms = gaps.filter_map(|recorded| Some(recorded.gap?.until_ms)).max();
+    match last_gap_ms.and_then(|time_ms| command.rejection_after_restore(time_ms)) {
+        Some(rejection) => Err(Refusal::new(Code::Expired, rejection.message)
+            .next(rejection.next)
+            .into()),
+        None => Ok(()),
+    }
 }
 
 /// Returns the time of the last restore that an operator has confirmed, in Unix milliseconds, or 0.
@@ -32,12 +51,16 @@ pub(crate) fn confirm(
     records: &mut dyn Records,
     command: &ParsedCommand,
     confirmation: &v1::ConfirmRestore,
+    level: u32,
 ) -> Result<Success, ApplyError> {
     if confirmation.restored_ms > command.expires_ms {
         let refusal = Refusal::new(Code::Malformed, "the restore is dated after this command");
         return Err(refusal.next("check the nodes' clocks, and try again").into());
     }
-    store(records, keys::confirmed_restore(), confirmation);
+    // An earlier time would make saved commands valid again.
+    if level < levels::DATED_COMMANDS || confirmation.restored_ms > confirmed_ms(records)? {
+        store(records, keys::confirmed_restore(), confirmation);
+    }
     Ok(recorded())
 }
 

@@ -5,6 +5,7 @@ use crate::commands::{ApplyError, LogPosition, Refusal, Success};
 use crate::keys;
 use crate::levels;
 use crate::machine::{Effect, Machine};
+use crate::metadata;
 use crate::names;
 use crate::query;
 use crate::records::{PendingDealing, SecretRecord, VersionRecord, VersionState};
@@ -52,8 +53,12 @@ pub(crate) fn put(
             .into());
     }
     let digests = check_dealing(machine, command, author, put, id)?;
+    let initial_metadata = metadata::check_initial(machine, position, author, put)?;
     check_session(machine, records, position, author, put)?;
 
+    if let Some(record) = initial_metadata {
+        store(records, keys::metadata(id), &record);
+    }
     if secret.latest == 0 {
         names::index_secret(records, author.tenant, &path, id)?;
     }

@@ -2,8 +2,8 @@
 
 use crate::access::Subject;
 use crate::commands::{ApplyError, Refusal, ValidationContext};
-use crate::identity;
 use crate::view::View;
+use crate::{identity, levels, restores};
 use symbolon_wire::Code;
 use symbolon_wire::command::{ParsedCommand, signing_bytes};
 use symbolon_wire::limits::{EXPIRY_AHEAD_MS_MAX, EXPIRY_AHEAD_SEVERAL_MS_MAX};
@@ -47,6 +47,9 @@ impl ValidationContext<'_> {
                 .into());
         }
         if needed > 0 {
+            if self.level >= levels::DATED_COMMANDS {
+                restores::check_saved_command(view, command)?;
+            }
             self.verify_operator_signatures(view, now_ms, command, needed)
         } else {
             self.verify_author_signature(view, now_ms, command)
@@ -153,10 +156,11 @@ fn signatures_needed(payload: &Payload, operators: &Operators) -> u32 {
     match payload {
         Payload::SetOperators(_) | Payload::GoOn(_) | Payload::LoseNode(_) => operators.needed,
         Payload::Policies(_) | Payload::RecordGaps(_) => operators.policy_signatures,
-        // This only silences a reminder.
+        // This grants nothing.
         Payload::ConfirmRestore(_) => 1,
         Payload::Register(_)
         | Payload::Remove(_)
+        | Payload::BlockIds(_)
         | Payload::Rekey(_)
         | Payload::Change(_)
         | Payload::Invite(_)

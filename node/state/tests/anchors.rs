@@ -284,9 +284,9 @@ fn a_gap_must_describe_the_current_state_of_its_log() {
 }
 
 #[test]
-fn a_future_restore_cannot_be_confirmed() {
+fn neither_a_future_nor_an_earlier_restore_can_be_confirmed() {
     let mut world = Fixture::new().world;
-    for restored_ms in [5, u64::MAX] {
+    for restored_ms in [5, u64::MAX, 4] {
         world.submit_as_operators(Payload::ConfirmRestore(v1::ConfirmRestore { restored_ms }));
         assert_eq!(restores::confirmed_ms(&world.records).unwrap(), 5);
     }
@@ -319,4 +319,33 @@ fn a_gap_that_names_no_anchor_leaves_the_anchor_in_place() {
 #[test]
 fn each_seeded_bug_is_found_by_its_test_here() {
     symbolon_sabotage::caught_in(file!());
+}
+
+#[test]
+fn a_confirmation_invalidates_only_the_commands_that_were_saved_before_a_signed_gap() {
+    let (Fixture { mut world, .. }, gap) = restored_log();
+    let until_ms = world.log_time_ms();
+    let submit_saved = |world: &mut TestCluster, saved_ms: u64| {
+        let agent = world.unregistered_author();
+        let payload = Payload::Register(world.registration(&agent, &saved_ms.to_string()));
+        let nonce = symbolon_wire::command::dated_nonce(saved_ms, [1; 32]);
+        let command = world.command_with(payload, &[&world.operators[0], &world.operators[1]], &nonce);
+        world.submit(&command).code
+    };
+    let restored_ms = until_ms + 10;
+    assert_eq!(
+        world
+            .submit_as_operators(Payload::ConfirmRestore(v1::ConfirmRestore { restored_ms }))
+            .code,
+        0
+    );
+    assert_eq!(submit_saved(&mut world, until_ms - 2), 0);
+    assert_eq!(
+        world
+            .submit_as_operators(record_gap(&v1::AuditGap { until_ms, ..gap }))
+            .code,
+        0
+    );
+    assert_eq!(submit_saved(&mut world, until_ms - 1), Code::Expired as u32);
+    assert_eq!(submit_saved(&mut world, until_ms), 0);
 }

@@ -12,6 +12,7 @@ mod changes;
 mod clocks;
 mod commands;
 mod fragments;
+mod imports;
 mod invitations;
 mod issuers;
 mod levels;

@@ -199,3 +199,26 @@ fn below_its_feature_level_the_action_does_not_exist_and_above_it_old_policies_s
 fn each_seeded_bug_is_found_by_its_test_here() {
     symbolon_sabotage::caught_in(file!());
 }
+
+#[test]
+fn after_a_snapshot_a_reused_name_still_means_its_current_agent() {
+    let (mut world, responder, _) = set_up(FOR_TESTERS);
+    // A snapshot lists principals by id, so the removed one comes last.
+    let id = Bytes::from_static(&[0xff; 16]);
+    register(&mut world, "reused", |registration| registration.id = id.clone());
+    assert_eq!(
+        world
+            .submit_as_operators(Payload::Remove(v1::RemovePrincipal { id }))
+            .code,
+        0
+    );
+    world.agent("reused");
+    world.records = world.records.reindexed().unwrap();
+    assert_eq!(suspend(&mut world, &responder, "reused", 5), 0);
+    let third = world.unregistered_author();
+    let registration = world.registration(&third, "reused");
+    assert_eq!(
+        world.submit_as_operators(Payload::Register(registration)).code,
+        Code::Exists as u32
+    );
+}

@@ -15,6 +15,10 @@ use symbolon_crypto::enc::{enc, sha256};
 
 const SIGNING_LABEL: &[u8] = b"symbolon/v1/command";
 
+/// The beginning of a nonce that contains the time at which its command was saved. The time is no field of the body,
+/// because earlier builds could then not sign the file.
+const DATED_NONCE_PREFIX: &[u8; 8] = b"saved-at";
+
 /// The reason why bytes are not a valid command (a signed request to change the replicated state). None of these
 /// reasons depends on the cluster's state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -83,7 +87,7 @@ pub struct ParsedCommand {
     pub cluster: ClusterId,
     /// The principal that issues the command.
     pub principal: PrincipalId,
-    /// The command's nonce of 32 random bytes. If the command writes a secret version, this also serves as the nonce of
+    /// The command's nonce, which is random or a [`dated_nonce`]. If the command writes a secret version, this also serves as the nonce of
     /// that write.
     pub nonce: [u8; 32],
     /// The log time in ms after which the command is invalid.
@@ -145,6 +149,29 @@ impl ParsedCommand {
     /// [`FrameError::TooManyFields`].
     pub fn check_fields(command: &[u8]) -> Result<(), FrameError> {
         frame::check_fields(command, NESTING_DEPTH + 1, FIELDS_MAX)
+    }
+
+    /// Returns the error for a command that was saved before a restore of the whole cluster, which may have forgotten
+    /// both its use and a later revocation. Commands that grant nothing stay valid.
+    pub fn rejection_after_restore(&self, restored_ms: u64) -> Option<v1::Error> {
+        let saved_ms = u64::from_be_bytes(*self.nonce.strip_prefix(DATED_NONCE_PREFIX)?.first_chunk()?);
+        let grants_nothing = matches!(
+            self.payload,
+            Payload::Remove(_)
+                | Payload::Suspend(_)
+                | Payload::Limit(_)
+                | Payload::RemoveIssuer(_)
+                | Payload::RecordGaps(_)
+                | Payload::GoOn(_)
+                | Payload::LoseNode(_)
+        );
+        (saved_ms < restored_ms && !grants_nothing).then(|| v1::Error {
+            code: Code::Expired as u32,
+            message: "the command was saved before the cluster was restored, so it may have been used already"
+                .to_owned(),
+            next: "if it is still needed, create it again".to_owned(),
+            ..v1::Error::default()
+        })
     }
 
     /// Returns the SHA-256 hash of the body, by which a retry is recognized.
@@ -257,6 +284,13 @@ pub fn fixed<const N: usize>(field: &'static str, bytes: &[u8]) -> Result<[u8; N
 /// Returns the bytes that each signer of a command signs.
 pub fn signing_bytes(body: &[u8]) -> Vec<u8> {
     enc(&[SIGNING_LABEL, body])
+}
+
+/// Returns the nonce for a command that is saved to a file at `saved_ms`.
+pub fn dated_nonce(saved_ms: u64, mut random: [u8; 32]) -> [u8; 32] {
+    random[..8].copy_from_slice(DATED_NONCE_PREFIX);
+    random[8..16].copy_from_slice(&saved_ms.to_be_bytes());
+    random
 }
 
 /// Encodes a command body. These exact bytes are signed, sent and stored.

@@ -132,5 +132,5 @@ pub const ISSUER_KEY_BYTES_MAX: usize = 2 * 1024;
 /// Maximum number of token claims that an OIDC issuer's configuration may use to identify a job.
 pub const ISSUER_WHO_MAX: usize = 4;
 
-/// The maximum number of ids in one request for those that are revoked.
+/// The maximum number of ids in one request for those that are revoked, or in one command that blocks them.
 pub const REVOKED_IDS_MAX: usize = 256;

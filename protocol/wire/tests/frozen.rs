@@ -28,14 +28,14 @@ messages! {
     RegisterPrincipal RemovePrincipal RekeyPrincipal SuspendPrincipal ChangePrincipal Groups OpenSession SetOperators GoOn LoseNode InvitePrincipal JoinPrincipal SetIssuer ClaimValue IssuerKey RemoveIssuer IssuerKeys BootRef OperatorsRequest OperatorsReply
     BootKeys Tick Ticks FragmentOk Complaint FeatureLevel SnapshotMark AuditAnchor
     Head SnapshotSignature SnapshotEvidence PeerRequest Propose Gossip PeerResponse GossipAck Cosign Cosigned
-    AdmissionQuestion AdmissionAnswer LogPlace Repair Helper Dealing Repaired MaskKeyQuestion MaskKey UnsealKeysQuestion UnsealKeysAnswer
+    AdmissionQuestion AdmissionAnswer ChainPoint LogPlace Repair Helper Dealing Repaired MaskKeyQuestion MaskKey UnsealKeysQuestion UnsealKeysAnswer
     Hello Request Response Error Submit Submitted Outcome
     OutcomesRequest CommandRef OutcomesReply RecordedOutcome
     ReadRequest ReadReply StoredVersion Resharing LostFragmentsRequest LostFragmentsReply LostFragment ListRequest ListReply ListEntry MetadataRequest MetadataReply VersionInfo
     ResolveRequest ResolveReply StatusRequest StatusReply NodeAddress ClockReading PlatformFault UnsealStatus UnsealHolder AuditRequest AuditReply
     AnchorRequest AnchorReply ProofRequest ProofReply WatchRequest WatchReply Change
     PoliciesRequest PoliciesReply PrincipalsRequest PrincipalsReply Principal LoginRequest LoginReply IssuersRequest IssuersReply Issuer HeadReport Reported
-    AuditLeaf AuditGap RecordAuditGaps RecordedAuditGap ConfirmRestore RestoreStatus RevokedRequest RevokedReply
+    AuditLeaf AuditGap RecordAuditGaps RecordedAuditGap ConfirmRestore RestoreStatus RevokedRequest RevokedReply BlockIds
     DealSigningKey ThresholdKey SetSigningKeys Audience SetAudience Authority AuthorityKey Audiences StoredAudience
     AuthoritiesRequest AuthoritiesReply IssueRequest IssueReply UnsignedToken
     RootCertificate DealCaKey SetCaKeys CaChain CertificateProposal Certify RevokeCertificate CertificateRecord CaRequest CaReply

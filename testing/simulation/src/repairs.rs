@@ -321,9 +321,8 @@ fn who_answers_a_booted_node_names_the_newest_boots_of_the_others() {
         let (world, _) = start_world(false).await;
         let [asker, other] = [DAMAGED_NODE, 2].map(|node| member(&world, node).boot.statement.clone());
         let question = v1::AdmissionQuestion {
-            rejoining: false,
             boot: Some(asker),
-            last: None,
+            ..v1::AdmissionQuestion::default()
         };
         let (answer, _) = ask(&world, DAMAGED_NODE, 1, peer_request::Kind::Admission(question)).await;
         let peer_response::Result::Admission(answer) = answer else {

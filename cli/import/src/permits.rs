@@ -1,0 +1,104 @@
+//! Follows single permits through the versions of a cluster's policies, because operators move them between files.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use symbolon_client::v1;
+
+/// Returns the permits of a policy file without their annotations, comments and spacing. The result only serves to recognize
+/// copies, so it need not be valid Cedar.
+pub(super) fn permits_in(text: &str) -> BTreeSet<String> {
+    let (mut permits, mut statement) = (BTreeSet::new(), String::new());
+    let mut is_in_string = false;
+    for line in text.lines() {
+        let mut characters = line.chars().peekable();
+        while let Some(character) = characters.next() {
+            is_in_string ^= character == '"';
+            match character {
+                '\\' => statement.extend(characters.next()),
+                _ if is_in_string => statement.push(character),
+                '/' if characters.peek() == Some(&'/') => break,
+                ';' => {
+                    permits.extend(
+                        statement
+                            .split_once("permit(principal")
+                            .map(|(_, rest)| rest.to_owned()),
+                    );
+                    statement.clear();
+                }
+                _ if character.is_whitespace() => {}
+                _ => statement.push(character),
+            }
+        }
+    }
+    permits
+}
+
+/// The permits that a cluster has had.
+#[derive(Default)]
+pub(super) struct PermitHistory {
+    version_count: usize,
+    permits: BTreeMap<String, Occurrences>,
+}
+
+#[derive(Default)]
+struct Occurrences {
+    /// The ages of the versions that have the permit. The current version has the age 0.
+    ages: BTreeSet<usize>,
+    file_names: BTreeSet<String>,
+}
+
+impl PermitHistory {
+    pub(super) fn add_earlier_version(&mut self, sources: &[v1::PolicySource]) {
+        for file in sources {
+            for permit in permits_in(&file.text) {
+                let occurrences = self.permits.entry(permit).or_default();
+                occurrences.ages.insert(self.version_count);
+                occurrences.file_names.insert(file.name.clone());
+            }
+        }
+        self.version_count += 1;
+    }
+
+    /// Returns whether this cluster has withdrawn `permit`, which `other` has in the file `name`. It does not count if
+    /// `other` has withdrawn it too, and has granted it again in a file that had it here.
+    pub(super) fn has_withdrawn(&self, permit: &str, other: &Self, name: &str) -> bool {
+        let (Some(ours), Some(theirs)) = (self.permits.get(permit), other.permits.get(permit)) else {
+            return false;
+        };
+        let is_granted_again = theirs.ages.last() >= Some(&theirs.ages.len()) && ours.file_names.contains(name);
+        !ours.ages.contains(&0) && !is_granted_again
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PERMIT: &str = r#"permit(principal == Agent::"spiffe://a/b;", action, resource);"#;
+
+    /// Takes the newest text first.
+    fn history(texts: &[&str]) -> PermitHistory {
+        let mut history = PermitHistory::default();
+        for text in texts {
+            history.add_earlier_version(&[v1::PolicySource {
+                name: String::new(),
+                text: (*text).to_owned(),
+            }]);
+        }
+        history
+    }
+
+    #[test]
+    fn an_edited_copy_is_recognized_but_a_new_grant_is_none() {
+        let edited = format!(
+            "// moved; \"\nforbid(principal, action, resource); @id(\"x\") {}",
+            PERMIT.replace(' ', "\n")
+        );
+        let (permit, withdrawn) = (permits_in(PERMIT).pop_first().unwrap(), history(&["", PERMIT]));
+        let is_copy = |texts: &[&str], name| withdrawn.has_withdrawn(&permit, &history(texts), name);
+        assert!(is_copy(&[&edited, PERMIT, ""], ""));
+        assert!(is_copy(&[PERMIT, "", PERMIT], "renamed"));
+        assert!(!is_copy(&[PERMIT, "", PERMIT], ""));
+        assert!(!is_copy(&[&PERMIT.replace("a/b", "a/c")], ""));
+    }
+}
