@@ -53,7 +53,7 @@ impl Change {
 
     /// Describes who signed this, such as `ada, bob (policies/7 of 2027-03-14)`. Before the period, a later change may be
     /// among the entries that are only hashes.
-    pub(crate) fn describe_signers(&self, period: Period) -> String {
+    fn describe_signers(&self, period: Period) -> String {
         let caveat = if self.time_ms < period.since_ms {
             ", before the period"
         } else {
@@ -108,13 +108,14 @@ impl Changes {
         changes.filter(move |(change, _)| period.contains(change.time_ms))
     }
 
-    /// Returns the changes of policies that `threshold` logs have.
+    /// Returns the changes of policies. Those that `threshold` logs have are certain.
     pub(crate) fn policy_history(&self, threshold: usize) -> PolicyHistory<'_> {
-        let confirmed = self
-            .0
-            .values()
-            .filter(|(change, entries)| change.action == "applyPolicies" && entries.len() >= threshold);
-        PolicyHistory(confirmed.map(|(change, _)| change).collect())
+        let changes = self.0.values().filter(|(change, _)| change.action == "applyPolicies");
+        PolicyHistory(
+            changes
+                .map(|(change, entries)| (change, entries.len() >= threshold))
+                .collect(),
+        )
     }
 
     pub(crate) fn table(&self, period: Period) -> String {
@@ -139,21 +140,71 @@ pub(crate) fn cells(change: &Change, entries: &BTreeMap<u16, u64>) -> [String; 7
     ]
 }
 
-/// The changes of policies, oldest first.
-pub(crate) struct PolicyHistory<'a>(Vec<&'a Change>);
+/// The changes of policies, oldest first, each with whether it is certain.
+pub(crate) struct PolicyHistory<'a>(Vec<(&'a Change, bool)>);
 
 impl PolicyHistory<'_> {
     /// Returns the number of changes that had been applied at a position of the replicated log.
     pub(crate) fn length_at(&self, state_index: u64) -> usize {
-        self.0.partition_point(|change| change.state_index <= state_index)
+        self.0.partition_point(|(change, _)| change.state_index <= state_index)
     }
 
-    /// Returns the last of the first `length` changes that has touched a policy file.
-    pub(crate) fn last_change(&self, file: &str, length: usize) -> Option<&Change> {
-        self.0
+    /// Describes who has signed a policy file, as it was after the first `length` changes. Restored nodes may lack a change,
+    /// and a single node can invent one, so this names the last change and the last certain one.
+    pub(crate) fn describe_signers(&self, file: &str, length: usize, period: Period) -> String {
+        let mut changes = self
+            .0
             .iter()
             .take(length)
-            .rfind(|change| change.may_touch(file))
-            .copied()
+            .rev()
+            .filter(|(change, _)| change.may_touch(file));
+        match changes.next() {
+            None => String::new(),
+            Some((last, true)) => last.describe_signers(period),
+            Some((last, false)) => {
+                let certain = changes.find(|(_, is_certain)| *is_certain);
+                let certain =
+                    certain.map_or_else(|| "unknown".to_owned(), |(change, _)| change.describe_signers(period));
+                format!(
+                    "{} according to too few logs, otherwise {certain}",
+                    last.describe_signers(period)
+                )
+            }
+        }
+    }
+
+    /// Returns the history from which earlier builds have made their reports.
+    pub(crate) fn only_certain(&self) -> Self {
+        Self(self.0.iter().copied().filter(|(_, is_certain)| *is_certain).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_that_few_logs_have_is_named_beside_the_last_certain_one() {
+        let [first, second, third] = ["op-1", "op-2", "op-3"].map(|signer| Change {
+            state_index: 0,
+            time_ms: 0,
+            action: "applyPolicies".to_owned(),
+            subject: "policies".to_owned(),
+            details: "changed a.cedar".to_owned(),
+            signers: vec![signer.to_owned()],
+        });
+        let history = PolicyHistory(vec![(&first, true), (&second, true), (&third, false)]);
+        let text = history.describe_signers(
+            "a.cedar",
+            3,
+            Period {
+                since_ms: 0,
+                until_ms: 1,
+            },
+        );
+        assert!(
+            text.starts_with("op-3") && text.contains("otherwise op-2") && !text.contains("op-1"),
+            "{text}"
+        );
     }
 }

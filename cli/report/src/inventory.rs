@@ -228,7 +228,7 @@ impl Inventory {
                     .last_uses
                     .get(&principal.id[..])
                     .and_then(|uses| uses.get(&*rule.policy.id));
-                let change = history.last_change(&rule.policy.file, usize::MAX);
+                let signers = history.describe_signers(&rule.policy.file, usize::MAX, period);
                 let permission = [
                     actions.join(", "),
                     rule.resource.clone(),
@@ -236,7 +236,7 @@ impl Inventory {
                     rule.policy.id.to_string(),
                     format!("{}:{}", rule.policy.file, rule.policy.line),
                     describe_last_use(last_ms.copied(), &actions),
-                    change.map(|change| change.describe_signers(period)).unwrap_or_default(),
+                    signers,
                 ];
                 table += &csv::row(&[&identity[..], &permission].concat());
             }

@@ -129,14 +129,9 @@ impl UseTable<'_> {
         let history_length = self.policy_history.length_at(leaf.state_index);
         let mut signed_by: Vec<String> = Vec::new();
         for (_, file) in policies.iter().filter_map(|line| parse_permit(line)) {
-            let find = || {
-                self.policy_history
-                    .last_change(file, history_length)
-                    .map(|change| change.describe_signers(self.period))
-            };
             let text = signers
                 .entry((file.to_owned(), history_length))
-                .or_insert_with(|| find().unwrap_or_default());
+                .or_insert_with(|| self.policy_history.describe_signers(file, history_length, self.period));
             signed_by.extend((!text.is_empty() && !signed_by.contains(text)).then(|| text.clone()));
         }
         let approvers: Vec<&str> = leaf

@@ -116,7 +116,18 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
         threshold,
         policy_history: &changes.policy_history(threshold),
     };
-    match check_tables(&table, &changes) {
+    let check_earlier_form = |error| {
+        let policy_history = &table.policy_history.only_certain();
+        check_tables(
+            &UseTable {
+                policy_history,
+                ..table
+            },
+            &changes,
+        )
+        .or(Err(error))
+    };
+    match check_tables(&table, &changes).or_else(check_earlier_form) {
         // A gap is the likeliest cause, so it comes first.
         Err(error) if !verification.gaps.is_empty() => {
             let incomplete = broken("the report is incomplete".to_owned());
