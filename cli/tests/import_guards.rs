@@ -107,12 +107,19 @@ async fn what_a_restored_cluster_has_forgotten_is_a_conflict() {
     new.expect_output(8, IMPORT, "the other cluster was restored");
     old.expect_exit(0, "symbolon recover --done");
     old.put("prod/stored-again", b"replacement");
+    old.ok(&["delete", "prod/rolled-back", "--all"]);
     let without_record = format!(
         "mv .config/symbolon/imports saved; {} --dry-run",
         IMPORT.replace(" --yes", "")
     );
     new.expect_output(8, &without_record, "may have lost its removal");
     let output = new.expect_exit(8, &format!("mv -T saved .config/symbolon/imports; {IMPORT}"));
+    assert_eq!(
+        new.ok(&["get", "prod/rolled-back"]),
+        "leaked",
+        "it may be the only good copy"
+    );
+    old.ok(&["undelete", "prod/rolled-back", "--versions", "1"]);
     for name in ["forgotten", "stored-again", "rolled-back"] {
         let destroy = format!("symbolon destroy prod/{name} --versions 1");
         assert!(
@@ -437,4 +444,68 @@ async fn no_removed_id_withdrawn_host_rule_set_or_revoked_copy_is_left_behind_un
     );
     new.expect_exit(4, IMPORT);
     new.expect_exit(7, "symbolon get prod/api-key --reveal");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_was_done_by_hand_here_is_neither_widened_nor_punished_nor_overwritten() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["renewed"]);
+    old.put("prod/full", b"leaked");
+    old.expect_exit(0, "symbolon metadata set prod/full $(seq -f k%g=v 64)");
+    new.expect_exit(0, IMPORT);
+    old.add_bots(&["pilot"]);
+    new.expect_exit(
+        0,
+        &format!(
+            "symbolon agent register {:?} --owner me --purpose test --expires 1h",
+            old.path("pilot.pub")
+        ),
+    );
+    for world in [&old, &new] {
+        world.ok(&["agent", "change", "renewed", "--expires", "90d"]);
+    }
+    new.put("prod/full", b"fresh");
+    new.expect_output(8, IMPORT, "store the right one in both");
+    assert_eq!(new.ok(&["get", "prod/full"]), "fresh");
+    assert!(new.can_read(&old.path("renewed"), "prod/full") && !new.can_read(&old.path("pilot"), "prod/full"));
+
+    let file = new.path("leaver.pub");
+    let add = format!("symbolon operator add {file:?} --signatures 1");
+    new.expect_exit(
+        0,
+        &format!("symbolon operator new spiffe://acme/operator/leaver --out leaver; {add}"),
+    );
+    old.expect_exit(
+        0,
+        &format!("{add}; symbolon operator remove spiffe://acme/operator/leaver --signatures 1"),
+    );
+    new.expect_output(8, IMPORT, "has revoked the key of the operator");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_that_may_not_be_destroyed_is_deleted_after_its_successor_is_written() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"leaked");
+    new.expect_exit(0, IMPORT);
+    old.put("prod/key", b"fresh");
+    old.add_bots(&["newcomer"]);
+    fs::write(
+        old.path("policies/keep.cedar"),
+        r#"forbid(principal, action == Action::"destroy", resource) unless { context.approvals >= 1 };"#,
+    )
+    .unwrap();
+    old.expect_exit(
+        0,
+        "symbolon destroy prod/key --versions 1 --yes; symbolon policy apply policies; \
+         symbolon identity new spiffe://acme/lead --out lead; \
+         symbolon agent register lead.pub --kind person --owner me --purpose test --expires 1d",
+    );
+    new.expect_output(5, IMPORT, "only deleted now");
+    let agents = new.ok(&["agent", "list"]);
+    assert!(agents.contains("acme/lead") && !agents.contains("newcomer"), "{agents}");
+    let log = new.ok(&["audit", "tail", "--node", "1", "-o", "jsonl"]);
+    assert!(
+        log.rfind(r#""action":"write""#) < log.rfind(r#""action":"delete""#),
+        "{log}"
+    );
 }

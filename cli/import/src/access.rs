@@ -10,6 +10,7 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, v1};
 use symbolon_recovery::revocation;
 use symbolon_wire::Code;
+use symbolon_wire::ids::PrincipalKind;
 
 use crate::comparison::{Comparison, revoked};
 use crate::differences::Differences;
@@ -104,21 +105,32 @@ impl AccessImport {
     /// Adds the new issuers and agents, and records the import.
     pub(super) async fn finish(self, client: &Client) -> Result<(), Error> {
         write_issuers(client, self.issuers).await?;
-        let agent_count = self.agents.len();
-        for agent in self.agents {
-            let name = agent.name.clone();
-            let result = while_waiting("registering agents", client.register(agent)).await;
-            result.map_err(|error| with_signature_advice(error).because(format!("{name} was not registered")))?;
-        }
-        if agent_count > 0 {
-            say(&format!(
-                "{} registered with their old identities",
-                format_count(agent_count, "agent", "agents")
-            ));
-        }
+        register(client, self.agents).await?;
         self.last_import.finish();
         Ok(())
     }
+
+    /// Registers only the people, so that they can approve a revocation.
+    pub(super) async fn register_people(mut self, client: &Client) -> Result<(), Error> {
+        self.agents.retain(|agent| agent.kind == PrincipalKind::Person as u32);
+        register(client, self.agents).await
+    }
+}
+
+async fn register(client: &Client, agents: Vec<v1::RegisterPrincipal>) -> Result<(), Error> {
+    let agent_count = agents.len();
+    for agent in agents {
+        let name = agent.name.clone();
+        let result = while_waiting("registering agents", client.register(agent)).await;
+        result.map_err(|error| with_signature_advice(error).because(format!("{name} was not registered")))?;
+    }
+    if agent_count > 0 {
+        say(&format!(
+            "{} registered with their old identities",
+            format_count(agent_count, "agent", "agents")
+        ));
+    }
+    Ok(())
 }
 
 async fn suspend_changed_agents(client: &Client, differences: &Differences) {

@@ -15,6 +15,9 @@ use symbolon_wire::v1::command_body::Payload;
 use crate::comparison::{Comparison, revoked};
 use crate::last_import::Changed;
 
+/// How far apart two expiries may be if an operator has run the same renewal in both clusters.
+const SAME_RENEWAL_MS: u64 = 3_600_000;
+
 /// What the comparison of all agents shares.
 struct AgentComparison<'a, 'b> {
     /// The ids and key hashes of this cluster's agents that the other cluster has revoked, or `None` if it cannot tell.
@@ -255,11 +258,15 @@ impl AgentComparison<'_, '_> {
     fn compare_part(&mut self, part: Part, agent: &v1::Principal, original: &v1::Principal) -> Changed {
         let (subject, last_import) = (part.subject(agent), &mut self.shared.last_import);
         let changed = last_import.compare(&subject, &part.value(agent), &part.value(original));
-        let changed = last_import
-            .allow_for_restore(&subject, changed)
-            .refined_by(agent.revision, original.revision);
-        // Both clusters may have granted the same, and only the other one has taken it back. Keys never return.
-        let may_be_undone = part != Part::Keys && last_import.may_have_changed_back(&subject, original.revision);
+        let changed = match last_import.allow_for_restore(&subject, changed) {
+            // An operator has registered this agent here.
+            Changed::Unknown if original.revision == 1 => Changed::Here,
+            Changed::Unknown if last_import.exists => Changed::Both,
+            changed => changed.refined_by(agent.revision, original.revision),
+        };
+        // Both clusters may have granted the same, and only the other one has taken it back. Keys and times never return.
+        let may_be_undone = matches!(part, Part::Groups | Part::Description)
+            && last_import.may_have_changed_back(&subject, original.revision);
         if changed == Changed::Here && may_be_undone && self.may_restrict(part, agent, original) {
             return Changed::Both;
         }
@@ -329,6 +336,12 @@ impl AgentComparison<'_, '_> {
                 _ if part == Part::Expiry && original.expires_ms <= self.shared.now_ms => {
                     needs_full_suspension |= agent.expires_ms > self.shared.now_ms;
                 }
+                Changed::Both if part == Part::Expiry => match agent.expires_ms.abs_diff(original.expires_ms) {
+                    0..SAME_RENEWAL_MS => self.shared.differences.note(text + " by less than an hour"),
+                    _ => self.shared.differences.permission_conflict(
+                        text + ", which both clusters have changed; make it the same in both: symbolon agent change",
+                    ),
+                },
                 Changed::There if !self.may_change || self.may_take(part, agent, original) => parts.push(part),
                 Changed::There => needs_full_suspension |= self.may_restrict(part, agent, original),
                 changed => {

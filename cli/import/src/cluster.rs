@@ -244,7 +244,7 @@ fn record_origin((item, change): (&mut ImportItem, &mut Change), candidate: Cand
     let other_keys: BTreeSet<&String> = stored_keys.chain(metadata.set.keys()).collect();
     if other_keys.iter().filter(|key| **key != origin::METADATA_KEY).count() >= METADATA_ENTRIES_MAX {
         return differences.note(format!(
-            "{} has no room for more metadata, so a later import cannot delete or destroy it",
+            "{} has no room for more metadata, so a later import cannot replace, delete or destroy it",
             item.path
         ));
     }

@@ -100,7 +100,7 @@ impl Planner<'_> {
         } = *self;
         let mut last_import = LastImport::read(old, client, old_settings)?;
         // Even without --access, no new value may reach an imported agent that has been revoked since.
-        let has_record = last_import.has_any("");
+        let has_record = last_import.exists;
         let was_imported =
             has_record || (!import.access || restored_ms.is_some()) && access::was_imported(old, client).await?;
         last_import.note_restore(restored_ms.unwrap_or_default(), was_imported);

@@ -73,6 +73,8 @@ struct Record {
 /// The values that were the same in both clusters after the last import.
 #[derive(Clone, Default)]
 pub(super) struct LastImport {
+    /// Whether an earlier import has left a record.
+    pub(super) exists: bool,
     file: RecordFile,
     record: Record,
     /// The values that an import which did not finish may have written.
@@ -93,6 +95,7 @@ impl LastImport {
         let file = RecordFile::of(old, new, settings, "json");
         let mut record: Record = file.read()?;
         Ok(Self {
+            exists: !(record.shared.is_empty() && record.planned.is_empty()),
             unfinished: std::mem::take(&mut record.planned),
             record,
             file,

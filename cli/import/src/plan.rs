@@ -1,5 +1,7 @@
 //! Shows what an import will do, asks for confirmation, and carries it out in a safe order.
 
+use std::collections::BTreeMap;
+
 use symbolon_cli_common::bulk_write::{Change, ImportItem, write};
 use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error};
@@ -149,34 +151,28 @@ async fn execute(mut plan: Plan, client: &Client) -> Result<(), Error> {
     };
     // No failure may keep a secret from being revoked, and no such revocation keeps other secrets from being imported.
     let secret_revocations = plan.secret_differences.revocations.iter().cloned();
-    let (erasures, others): (Vec<_>, Vec<_>) = secret_revocations.partition(Revocation::hides_person);
+    let (erasures, mut others): (Vec<_>, Vec<_>) = secret_revocations.partition(Revocation::hides_person);
     let erasure_result = revocation::apply_all(client, &erasures).await;
     // With a rule set, an agent would get the records of a person whose erasure is missing.
     let is_safe = |(item, _): &(ImportItem, Change)| erasure_result.is_ok() || !item.path.as_str().starts_with("data/");
     let (items, changes): (Vec<_>, Vec<_>) = plan.items.into_iter().zip(plan.changes).filter(is_safe).unzip();
     let erasure_result = erasure_result.map_err(|error| error.because("nothing in the folder data was imported"));
+    let after_writes = split_off_replaced(&mut others, &items, &changes);
     let revocation_result = first_error(erasure_result, revocation::apply_all(client, &others).await);
-    let write_result = match access_result {
-        Ok(()) => {
-            let result = write(client, &items, &changes).await;
-            // No new agent may use a key that lacks its rule set.
-            let may_lack_rule_set =
-                plan.lacks_rule_set || result.is_err() && items.iter().any(|item| item.rule_set().is_some());
-            match plan.access {
-                Some(_) if may_lack_rule_set => {
-                    say("warning: new agents and issuers wait until every key has its rule set");
-                    result
-                }
-                Some(access) if access.count() > 0 && revocation_result.is_err() => {
-                    say("warning: new agents and issuers wait until the revoked values are revoked here too");
-                    result
-                }
-                Some(access) => first_error(result, access.finish(client).await),
-                None => result,
-            }
-        }
+    let access = plan.access.filter(|_| access_result.is_ok());
+    let mut write_result = match access_result {
+        Ok(()) => write(client, &items, &changes).await,
         Err(error) => Err(error.because("no secret was written, because they must not meet outdated permissions")),
     };
+    let revocation_result = first_error(revocation_result, revocation::apply_all(client, &after_writes).await);
+    if let Some(access) = access {
+        let may_lack_rule_set =
+            plan.lacks_rule_set || write_result.is_err() && items.iter().any(|item| item.rule_set().is_some());
+        write_result = first_error(
+            write_result,
+            finish_access(client, access, may_lack_rule_set, &revocation_result).await,
+        );
+    }
     let revocation_result = revocation_result.map_err(|error| match write_result.is_ok() {
         true => error.because("everything else was imported"),
         false => error,
@@ -188,6 +184,39 @@ async fn execute(mut plan: Plan, client: &Client) -> Result<(), Error> {
     }
     say(&summary);
     require_no_conflicts()
+}
+
+/// Takes the versions that `items` replace out of `revocations`. Programs must find the new value before the old one goes.
+fn split_off_replaced(revocations: &mut [Revocation], items: &[ImportItem], changes: &[Change]) -> Vec<Revocation> {
+    let writes = items.iter().zip(changes).filter(|(_, change)| change.writes_value());
+    let replaced: BTreeMap<&str, u64> = writes
+        .filter_map(|(item, _)| Some((item.path.as_str(), item.expected_version?)))
+        .collect();
+    let split = |revocation: &mut Revocation| revocation.split_off(*replaced.get(revocation.subject.as_str())?);
+    revocations.iter_mut().filter_map(split).collect()
+}
+
+/// Adds the new agents and issuers, unless they could get a revoked value, or a key without its rule set.
+async fn finish_access(
+    client: &Client,
+    access: AccessImport,
+    may_lack_rule_set: bool,
+    revocation_result: &Result<(), Error>,
+) -> Result<(), Error> {
+    if may_lack_rule_set {
+        say("warning: new agents and issuers wait until every key has its rule set");
+        return Ok(());
+    }
+    match revocation_result {
+        Err(error) if access.count() > 0 => {
+            say("warning: new agents and issuers wait until the revoked values are revoked here too");
+            match error.code {
+                Code::ApprovalMissing => access.register_people(client).await,
+                _ => Ok(()),
+            }
+        }
+        _ => access.finish(client).await,
+    }
 }
 
 /// Returns the first of two errors, and prints the other.

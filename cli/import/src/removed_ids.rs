@@ -18,6 +18,22 @@ use crate::comparison::{Comparison, ids_in_policies, revoked};
 pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<(), Error> {
     let new = comparison.new;
     let mut ids = revoked_there(comparison).await?;
+    let operators = new.operators().await?;
+    let keys = operators
+        .list
+        .iter()
+        .map(|operator| Bytes::copy_from_slice(&operator.key.fingerprint()));
+    ids.extend(revoked(comparison.old, keys.collect()).await?.unwrap_or_default());
+    for operator in operators
+        .list
+        .iter()
+        .filter(|operator| ids.contains(&operator.key.fingerprint()[..]))
+    {
+        comparison.differences.permission_conflict(format!(
+            "the other cluster has revoked the key of the operator {}: symbolon operator replace, or operator remove",
+            operator.name
+        ));
+    }
     let registered = new.principals().await?.principals;
     let revoked_here = revoked(new, ids.iter().cloned().collect()).await?.unwrap_or_default();
     for id in registered.iter().flat_map(id_and_key_hashes).chain(revoked_here) {
@@ -30,7 +46,6 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<(), Error
     let obstacle = if comparison.feature_level < BLOCKED_IDS_LEVEL {
         Some("until its nodes are upgraded")
     } else {
-        let operators = new.operators().await?;
         let is_operator = operators
             .list
             .iter()

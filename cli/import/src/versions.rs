@@ -6,6 +6,7 @@ use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, Code, Opened, v1};
 use symbolon_data::erase::values_folder_of_key;
 use symbolon_recovery::revocation::{Revocation, describe_versions};
+use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
@@ -38,10 +39,11 @@ pub(super) fn carry_revocations(
             Some(source) if source.deleted && !version.deleted => to_delete.push(version.version),
             None if is_displaced(*source_number, &secret.metadata) => to_destroy.push(version.version),
             // The other cluster has replaced this value, and no longer serves any.
-            _ if secret.latest.is_none()
-                && secret.read_error.is_none()
-                && version.version == stored.latest
-                && !version.deleted =>
+            Some(_)
+                if secret.latest.is_none()
+                    && secret.read_error.is_none()
+                    && version.version == stored.latest
+                    && !version.deleted =>
             {
                 let has_expired_too = *source_number == secret.metadata.latest;
                 to_delete.extend((!has_expired_too).then_some(version.version));
@@ -265,6 +267,11 @@ pub(super) fn describe_harm(
         return Some(format!(
             "each cluster has created its own key for the person at {path}, so this one cannot reveal that person in the \
              other's copies; tokenize that data again, and then: symbolon metadata set {path} {CHECKED_KEY}=1"
+        ));
+    }
+    if origin.source_versions.is_empty() && stored.custom.len() >= METADATA_ENTRIES_MAX {
+        return Some(format!(
+            "{path} differs, and has no room for the metadata that shows which value is newer; store the right one in both"
         ));
     }
     // The record of an earlier import may have been removed, and builds before it have written none.

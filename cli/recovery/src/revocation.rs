@@ -86,6 +86,17 @@ impl Revocation {
         matches!(self.operation, Operation::Erase | Operation::Hide)
     }
 
+    /// Moves `version` of a secret into a revocation of its own, if this one deletes or destroys it.
+    pub fn split_off(&mut self, version: u64) -> Option<Self> {
+        let (versions, single) = match &mut self.operation {
+            Operation::Delete(versions) => (versions, Self::delete(&self.subject, vec![version])),
+            Operation::Destroy(versions) => (versions, Self::destroy(&self.subject, vec![version])),
+            _ => return None,
+        };
+        versions.remove(versions.iter().position(|other| *other == version)?);
+        single
+    }
+
     fn new(subject: &str, action: String, operation: Operation) -> Self {
         Self {
             subject: subject.to_owned(),
@@ -106,15 +117,28 @@ impl Revocation {
                 }
             }
             Operation::Destroy(versions) => {
+                let mut result = Ok(());
                 for versions in versions.chunks(DELETE_VERSIONS_MAX) {
-                    client.destroy(path, versions).await?;
+                    result = result.and(destroy_or_delete(client, path, versions).await);
                 }
+                result?;
             }
             Operation::Hide => symbolon_data::erase::hide_key(client, path).await?,
             Operation::Erase => symbolon_data::erase::erase_key(client, path).await?,
         }
         Ok(())
     }
+}
+
+/// Destroys versions. If that fails, for example for lack of a permission, it at least tries to make them unreadable.
+async fn destroy_or_delete(client: &Client, path: &str, versions: &[u64]) -> Result<(), Error> {
+    let Err(error) = client.destroy(path, versions).await else {
+        return Ok(());
+    };
+    Err(match client.delete(path, versions).await {
+        Ok(_) => error.because("they are only deleted now"),
+        Err(second) => error.because(format!("deleting them failed too: {}", second.message)),
+    })
 }
 
 /// Returns the time on the nodes' clocks. By this machine's, a suspension might seem to have ended.
