@@ -10,7 +10,8 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{AuditRange, Client};
-use symbolon_wire::v1::AuditGap;
+use symbolon_monitor::nodes::median;
+use symbolon_wire::v1::{AuditGap, AuditLeaf};
 
 use crate::secrets::is_about_secret;
 
@@ -24,12 +25,16 @@ pub(crate) struct Exports {
     pub(crate) changes: Tally,
     /// The recorded gaps of each log, with its directory.
     gaps: Vec<(PathBuf, Vec<AuditGap>)>,
+    /// The log time up to which t of the logs reach.
+    end_ms: u64,
+    /// The newest generation of unseal keys that a log names, or 0.
+    pub(crate) unseal_generation: u64,
 }
 
 impl Exports {
-    /// Adds the changes after each gap that the cluster does not know. They may follow a restore from older backups, so
-    /// their indices say nothing about whether they have survived.
-    pub(crate) async fn add_changes_after_forgotten_gaps(&mut self, client: &Client) -> Result<(), Error> {
+    /// Adds the changes that may belong to another history, so that their indices say nothing about whether they have
+    /// survived: those after the oldest restored backup, and those after a gap that the cluster does not know.
+    pub(crate) async fn add_changes_of_other_histories(&mut self, client: &Client) -> Result<(), Error> {
         let mut known_gaps = Vec::new();
         for node in client.roster().indices() {
             // The comparison names a node that does not answer.
@@ -46,12 +51,21 @@ impl Exports {
                         .all(|known| (known.number, known.until_ms) != (gap.number, gap.until_ms))
             })
         };
+        let last_gaps = known_gaps.iter().filter_map(|(_, gaps)| gaps.last());
+        let backup_ms = last_gaps
+            .filter(|gap| gap.until_ms >= self.end_ms && gap.from_ms != 0)
+            .map(|gap| gap.from_ms)
+            .min();
+        // A gap that was never recorded also covers the earlier restores, whose losses are settled.
+        let confirmed_ms = median(&client.status().await, |status| status.restore_confirmed_ms);
+        let backup_ms = backup_ms.map(|time_ms| time_ms.max(confirmed_ms.unwrap_or_default()));
         for (directory, gaps) in &self.gaps {
-            let Some(first_index) = gaps.iter().filter(is_forgotten).map(|gap| gap.surviving_size).min() else {
-                continue;
-            };
+            let first_index = gaps.iter().filter(is_forgotten).map(|gap| gap.surviving_size).min();
             scan_export(directory, client.endpoint().genesis(), WHOLE_LOG, |entry| {
-                self.changes.add(&entry, |_| entry.index >= first_index);
+                self.changes.add(&entry, |change| {
+                    first_index.is_some_and(|index| entry.index >= index)
+                        || backup_ms.is_some_and(|time_ms| change.log_time_ms >= time_ms)
+                });
                 Ok(())
             })?;
         }
@@ -70,6 +84,7 @@ pub(crate) fn read(
     let mut ends: Vec<(u64, u16)> = Vec::new();
     let mut first_damage: Option<Error> = None;
     let mut has_secret_change = false;
+    let mut unseal_generation = 0;
     for directory in directories {
         let exports = if directory.is_file() {
             Vec::new()
@@ -86,6 +101,7 @@ pub(crate) fn read(
             let scanned = scan_export(&export, client.endpoint().genesis(), WHOLE_LOG, |entry| {
                 end_ms = end_ms.max(entry.leaf.log_time_ms);
                 has_secret_change = has_secret_change || Change::of(&entry.leaf).as_ref().is_some_and(is_about_secret);
+                unseal_generation = unseal_generation.max(unseal_generation_in(&entry.leaf).unwrap_or_default());
                 tally.add(&entry, &is_wanted);
                 Ok(())
             });
@@ -131,7 +147,17 @@ pub(crate) fn read(
          them from your own records",
         format_timestamp(*end_ms)
     ));
-    Ok(Exports { changes: tally, gaps })
+    Ok(Exports {
+        changes: tally,
+        gaps,
+        end_ms: *end_ms,
+        unseal_generation,
+    })
+}
+
+fn unseal_generation_in(leaf: &AuditLeaf) -> Option<u64> {
+    let generation = leaf.resource.strip_prefix("keys/")?.parse().ok();
+    generation.filter(|_| leaf.action == "unseal" && leaf.allowed)
 }
 
 pub(crate) fn warn_of_missing_entries(name: &str, counts: &ScanCounts) {

@@ -96,7 +96,13 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
         Some(export) => lost_changes::from_frozen_node(&client, export, recover.since).await?,
         None => lost_changes::from_exports(&client, &recover.from, loss(recover.since, restore)?).await?,
     };
-    let plan = make_plan(&client, &changes, &operators).await?;
+    let mut plan = make_plan(&client, &changes, &operators).await?;
+    let mut statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    if statuses.any(|status| status.unseal.as_ref().map_or(0, |unseal| unseal.generation) < changes.unseal_generation) {
+        let advice = "a log names newer ones, so whatever opened the backups opens the nodes again: symbolon ceremony \
+                      rekey, or ceremony init if there are none";
+        plan.advise("unseal keys", advice);
+    }
     print_plan(&plan, settings)?;
     if let Some(first) = changes.lost.first().filter(|_| recover.frozen.is_some()) {
         let time = format_timestamp(first.log_time_ms);
@@ -136,8 +142,8 @@ fn loss(since_ms: Option<u64>, restore: Option<ClusterRestore>) -> Result<Loss, 
             surviving_index: restore.surviving_index,
         }),
         (None, None) => Err(no_restore_error().next(
-            "nothing is lost if nodes are restored one at a time. If an earlier build or a disk snapshot has restored \
-             the cluster, pass the time of its oldest backup: --since TIME",
+            "nothing is lost if nodes are restored one at a time. After an override, or if an earlier build or a disk \
+             snapshot has restored the cluster, pass the time of the oldest backup: --since TIME",
         )),
     }
 }

@@ -15,7 +15,7 @@ use symbolon_wire::v1::AuditGap;
 
 use crate::exports::{self, WHOLE_LOG, warn_of_missing_entries};
 
-/// How far back from its last change a frozen node's log is compared with the others by default, in milliseconds.
+/// How far back from its last change a frozen node's log is compared with the others at first, in milliseconds.
 const FROZEN_HISTORY_MS: u64 = 7 * 24 * 3_600_000;
 
 /// The changes that a cluster has lost, and those that it has applied since. All lists are oldest first.
@@ -31,6 +31,8 @@ pub(crate) struct LostChanges {
     pub(crate) doubtful_grants: Vec<Change>,
     /// The changes that the cluster has applied since the loss.
     pub(crate) later: Vec<Change>,
+    /// The newest generation of unseal keys before the loss, or 0 if none is known.
+    pub(crate) unseal_generation: u64,
 }
 
 /// Where the search for lost changes begins.
@@ -59,7 +61,7 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
     };
     let mut exports = exports::read(client, directories, is_wanted)?;
     if let Loss::Restore { .. } = loss {
-        exports.add_changes_after_forgotten_gaps(client).await?;
+        exports.add_changes_of_other_histories(client).await?;
     }
     let mut exported: Vec<_> = exports.changes.into_changes().collect();
     // One node can understate what has survived, so the cluster's logs must cover the same changes.
@@ -97,6 +99,7 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
 
     let mut changes = LostChanges {
         is_certain: !is_forked && !may_have_survived,
+        unseal_generation: exports.unseal_generation,
         ..LostChanges::default()
     };
     let mut shared = Vec::new();
@@ -188,10 +191,22 @@ pub(crate) async fn from_frozen_node(
     warn_of_missing_entries(&export.display().to_string(), &counts);
     let mut exported: BTreeSet<Change> = exported.into_changes().map(|(change, _)| change).collect();
     let end_ms = exported.last().map_or(0, |change| change.log_time_ms);
-    let since_ms = since_ms.unwrap_or(end_ms.saturating_sub(FROZEN_HISTORY_MS));
-    exported.retain(|change| change.log_time_ms >= since_ms);
-    let (live, mut gaps) = read_logs(client, since_ms, |change| change.log_time_ms >= since_ms).await?;
-    let mut holders: BTreeMap<Change, BTreeSet<u16>> = live.into_changes().collect();
+    let threshold = usize::from(client.roster().threshold);
+    let mut start_ms = since_ms.unwrap_or(end_ms.saturating_sub(FROZEN_HISTORY_MS));
+    let (mut holders, mut gaps) = loop {
+        let (live, gaps) = read_logs(client, start_ms, |change| change.log_time_ms >= start_ms).await?;
+        let holders: BTreeMap<Change, BTreeSet<u16>> = live.into_changes().collect();
+        let first = exported.iter().find(|change| change.log_time_ms >= start_ms);
+        let is_shared = first
+            .and_then(|first| holders.get(first))
+            .is_some_and(|nodes| nodes.iter().filter(|node| **node != frozen).count() >= threshold);
+        if since_ms.is_some() || is_shared || first == exported.first() {
+            break (holders, gaps);
+        }
+        // The histories may have parted earlier.
+        start_ms = start_ms.saturating_sub(end_ms - start_ms);
+    };
+    exported.retain(|change| change.log_time_ms >= start_ms);
     for change in &exported {
         holders.entry(change.clone()).or_default();
     }
@@ -222,10 +237,14 @@ pub(crate) async fn from_frozen_node(
     let compared = holders.into_iter().map(|(change, holders)| ComparedChange {
         is_exported: exported.contains(&change),
         is_only_missing_in_gaps: !is_lacking(&change, &holders),
+        is_in_a_gap: gaps
+            .values()
+            .flatten()
+            .any(|gap| gap.overlaps(change.log_time_ms, change.log_time_ms)),
         holder_count: holders.len(),
         change,
     });
-    let (compared, threshold) = (compared.collect::<Vec<_>>(), usize::from(client.roster().threshold));
+    let compared: Vec<_> = compared.collect();
     warn_of_excused_changes(&compared, threshold);
     Ok(sort_out(compared, threshold))
 }
@@ -255,6 +274,8 @@ struct ComparedChange {
     holder_count: usize,
     /// Whether each of the other logs that lacks it has a gap at that time.
     is_only_missing_in_gaps: bool,
+    /// Whether any other log has a gap at that time.
+    is_in_a_gap: bool,
 }
 
 /// Decides which of a frozen node's changes are lost. `compared` is oldest first.
@@ -268,8 +289,10 @@ fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
     for (position, compared) in compared.into_iter().enumerate() {
         // A node that catches up from a snapshot logs none of its changes. But a false leader can also append its own
         // history to the true one, so a later change that all have does not prove that an earlier one has survived.
-        let may_have_survived =
-            (Some(position) < last_common || compared.is_only_missing_in_gaps) && compared.holder_count > 0;
+        let may_have_survived = match compared.holder_count {
+            0 => Some(position) < last_common && compared.is_in_a_gap,
+            _ => Some(position) < last_common || compared.is_only_missing_in_gaps,
+        };
         if compared.holder_count >= threshold && changes.lost.is_empty() {
             only_in_cluster.extend((!compared.is_exported).then_some(compared.change));
         } else if compared.holder_count >= threshold {
@@ -279,7 +302,7 @@ fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
             let is_earlier = |other: &Change| other.subject == compared.change.subject && common.contains(other);
             changes.later.retain(|other| !is_earlier(other));
             changes.lost.push(compared.change);
-        } else if compared.is_exported && !is_addition(&compared.change) {
+        } else if compared.is_exported && (compared.holder_count == 0 || !is_addition(&compared.change)) {
             changes.unconfirmed.push(compared.change);
         }
     }
@@ -338,6 +361,8 @@ mod tests {
     fn a_change_that_only_a_restored_log_lacks_is_not_lost() {
         let changes = [("write", 2), ("delete", 1), ("write", 1), ("delete", 0)];
         assert_eq!(sorted_indices(&changes, true), [vec![4], vec![2], vec![]]);
+        let changes = [("delete", 0), ("write", 2), ("delete", 0)];
+        assert_eq!(sorted_indices(&changes, true), [vec![3], vec![1], vec![]]);
     }
 
     #[test]
@@ -356,6 +381,7 @@ mod tests {
                 is_exported,
                 holder_count: if is_exported { 0 } else { 2 },
                 is_only_missing_in_gaps: false,
+                is_in_a_gap: false,
             }
         };
         let changes = sort_out([(1, 1, false), (2, 2, false), (3, 2, true)].map(write).into(), 2);
@@ -375,6 +401,7 @@ mod tests {
             };
             ComparedChange {
                 change: Change::of(&leaf).unwrap(),
+                is_in_a_gap: is_only_missing_in_gaps,
                 is_exported: true,
                 holder_count,
                 is_only_missing_in_gaps,

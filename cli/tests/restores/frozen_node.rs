@@ -115,7 +115,7 @@ async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_eras
     // Nodes 2 and 3 continue without those changes.
     world.cluster.kill(1).unwrap();
     world.restore(3);
-    continue_without(&mut world, 1, &[2, 3]).await;
+    world.continue_without(1, &[2, 3]).await;
     (0..30).for_each(|_| world.put("prod/key", b"value"));
     world.cluster.start(1).unwrap();
     let export = "symbolon audit export --node 1 --to frozen-1";
@@ -125,46 +125,25 @@ async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_eras
     assert!(!world.can_read(&world.path("thief"), "prod/key"));
 }
 
-/// Starts `nodes`, and lets them serve although `missing` does not answer.
-async fn continue_without(world: &mut World, missing: u16, nodes: &[u16]) {
-    for node in nodes {
-        world.cluster.start(*node).unwrap();
-    }
-    for node in nodes {
-        world.wait_for_warning(&format!("node {node} is booting")).await;
-    }
-    world.ok(&["operator", "override", &missing.to_string()]);
-    wait_until_serving(world, nodes).await;
-}
-
-async fn wait_until_serving(world: &World, nodes: &[u16]) {
-    for node in nodes {
-        eventually("the node serves", async || {
-            world.cluster.is_ready(*node).await.unwrap_or(false)
-        })
-        .await;
-    }
-}
-
 /// Returns a cluster whose paused node 1 has a lost history, with a longer log and later boots of node 3. It ends with the
 /// destruction of `prod/key`.
 async fn with_lost_history() -> World {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);
     world.put("prod/key", b"value");
+    world.add_bots(&["thief"]);
     world.wait_for_replication();
-    world.back_up(1);
-    world.back_up(3);
+    super::NODES.into_iter().for_each(|node| world.back_up(node));
     world.cluster.stop(2).await.unwrap();
     for _ in 0..2 {
         world.cluster.stop(3).await.unwrap();
-        continue_without(&mut world, 2, &[3]).await;
+        world.continue_without(2, &[3]).await;
     }
     (0..60).for_each(|_| world.put("prod/lost", b"value"));
     world.ok(&["destroy", "prod/key", "--all", "--yes"]);
     world.cluster.pause(1).unwrap();
     world.restore(3);
-    continue_without(&mut world, 1, &[2, 3]).await;
+    world.continue_without(1, &[2, 3]).await;
     world
 }
 
@@ -197,7 +176,7 @@ async fn a_node_that_starts_with_a_lost_history_neither_leads_nor_stops_the_othe
     for node in [1, 3] {
         world.cluster.start(node).unwrap();
     }
-    wait_until_serving(&world, &[3]).await;
+    world.wait_until_serving(&[3]).await;
     expect_only_node_1_frozen(&world).await;
     world.restore_and_start(1).await;
     world.cluster.stop(3).await.unwrap();
@@ -212,4 +191,18 @@ async fn a_node_that_returns_with_a_lost_history_without_a_restart_does_no_harm_
     world.cluster.stop(2).await.unwrap();
     world.cluster.start(2).unwrap();
     expect_only_node_1_frozen(&world).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keeping_the_longer_history_loses_no_revocation_of_the_shorter_one() {
+    let mut world = with_lost_history().await;
+    world.cluster.kill(1).unwrap();
+    world.ok(&["agent", "suspend", "thief"]);
+    for node in [2, 3] {
+        world.export_log_with("suspendAgent", node).await;
+    }
+    [2, 3].into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.expect_exit(0, "symbolon recover --from 2 --from 3 --yes");
+    assert!(!world.can_read(&world.path("thief"), "prod/lost"));
 }

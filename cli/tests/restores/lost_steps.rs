@@ -113,3 +113,17 @@ async fn a_saved_command_does_not_work_again_after_a_restore() {
     world.expect_output(0, &format!("! {submit}"), "saved before the cluster was restored");
     world.expect_exit(0, &format!("{save}; {submit}"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_restored_again_remembers_a_loss_until_it_is_confirmed() {
+    let mut world = World::with_a_bot().await;
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    restore_all(&mut world).await;
+    world.back_up(3);
+    for is_open in [true, false] {
+        world.restore_and_start(3).await;
+        let status = world.cluster.operator().await.unwrap().node_status(3).await.unwrap();
+        assert_eq!(status.restore.unwrap().with_cluster, is_open);
+        world.expect_exit(0, "symbolon recover --done");
+    }
+}

@@ -112,6 +112,11 @@ impl World {
 
     /// Exports the audit logs once all of them have the only change with this action.
     async fn export_after(&self, action: &str, directory: &str) {
+        self.wait_until_logged(action).await;
+        self.ok(&["audit", "export", "--to", directory]);
+    }
+
+    async fn wait_until_logged(&self, action: &str) {
         eventually("all nodes have logged the change", async || {
             let changes = self.records(&["audit", "search", "--action", action]);
             changes
@@ -119,7 +124,38 @@ impl World {
                 .is_some_and(|change| change["entries"].as_array().unwrap().len() == 3)
         })
         .await;
-        self.ok(&["audit", "export", "--to", directory]);
+    }
+
+    /// Exports one node's audit log to a directory of its number, once it has an entry with this action.
+    async fn export_log_with(&self, action: &str, node: u16) {
+        let export =
+            format!("rm -rf {node}; symbolon audit export --node {node} --to {node}; grep -q {action} {node}/leaves");
+        eventually("the export has the change", async || {
+            self.line(&export).output().unwrap().status.success()
+        })
+        .await;
+    }
+
+    /// Starts `nodes`, and lets them serve although `missing` does not answer.
+    async fn continue_without(&mut self, missing: u16, nodes: &[u16]) {
+        for node in nodes {
+            self.cluster.start(*node).unwrap();
+        }
+        for node in nodes {
+            self.wait_for_warning(&format!("node {node} is booting")).await;
+        }
+        // A node that needs a snapshot may serve only after this command has given up waiting.
+        self.expect_exit(0, &format!("symbolon operator override {missing} || test $? = 6"));
+        self.wait_until_serving(nodes).await;
+    }
+
+    async fn wait_until_serving(&self, nodes: &[u16]) {
+        for node in nodes {
+            eventually("the node serves", async || {
+                self.cluster.is_ready(*node).await.unwrap_or(false)
+            })
+            .await;
+        }
     }
 
     async fn restore_and_start(&mut self, node: u16) {

@@ -333,3 +333,29 @@ async fn neither_a_wrong_clock_nor_a_rollback_before_its_recording_shortens_a_ga
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_other_node_passes_on_a_snapshot_that_it_has_received_itself() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.cluster.stop(1).await.unwrap();
+    world.put("prod/key", b"value");
+    world.ok(&["get", "prod/key"]);
+    world.back_up(2);
+    let leader = world
+        .cluster
+        .leader(&world.cluster.operator().await.unwrap())
+        .await
+        .unwrap();
+    world.write_until_purged(leader, "prod/later").await;
+    world.cluster.start(1).unwrap();
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    world.cluster.kill(3).unwrap();
+    eventually("node 3 is lost", async || {
+        world.run(&["operator", "lost", "3"]).status.success()
+    })
+    .await;
+    world.cluster.stop(1).await.unwrap();
+    world.restore(2);
+    world.continue_without(3, &[1, 2]).await;
+    world.put("prod/key", b"value");
+}

@@ -172,12 +172,11 @@ async fn recover_spares_what_was_done_since_the_restore_and_no_receipt_blames_a_
     world.expect_output(0, recover, "symbolon undelete prod/corrected --versions 1");
     world.expect_exit(7, "symbolon get prod/limited --version 1 --reveal");
     world.expect_exit(0, "symbolon undelete prod/corrected --versions 1");
-    world.wait_for_replication();
-    world.expect_exit(0, recover);
-    assert!(
-        world.can_read(&world.path("reused"), "prod/corrected")
-            && world.can_read(&world.path("reused"), "prod/limited")
-    );
+    world.wait_until_logged("undelete").await;
+    let output = world.expect_exit(0, recover);
+    for path in ["prod/corrected", "prod/limited"] {
+        assert!(world.can_read(&world.path("reused"), path), "{path}: {output}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -228,13 +227,7 @@ async fn a_restore_beside_a_stale_disk_and_a_lost_one_counts_as_a_loss() {
     world.cluster.stop(2).await.unwrap();
     world.ok(&["agent", "remove", "removed"]);
     for node in [1, 3] {
-        let export = format!(
-            "rm -rf {node}; symbolon audit export --node {node} --to {node}; grep -q removeAgent {node}/leaves"
-        );
-        eventually("the export has the removal", async || {
-            world.line(&export).output().unwrap().status.success()
-        })
-        .await;
+        world.export_log_with("removeAgent", node).await;
     }
     world.cluster.kill(3).unwrap();
     world.restore(1);

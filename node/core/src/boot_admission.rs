@@ -32,6 +32,7 @@ const NOT_ADMITTED_RETRY_DELAY: Duration = Duration::from_millis(200);
 pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
     let mut admission = Admission::new(&member.roster, member.boot.statement.clone());
     let was_outvoted = histories::was_outvoted(member)?;
+    let mut has_outvoted_peer = false;
     let mut lost_nodes = member.lost.subscribe();
     admission.mark_lost(&member.published.load().lost);
     admission.mark_lost(&lost_nodes.borrow());
@@ -85,6 +86,7 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
             }
         };
         rejections.remove(&node);
+        has_outvoted_peer |= histories::is_from_outvoted_node(&answer);
         if record_answer(member, &mut admission, node, &answer).await? {
             highest_applied = highest_applied.max(answer.applied);
         } else if answer.admitted {
@@ -109,7 +111,9 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
         .max(member.published.load().applied);
     member.note_surviving_index(highest_applied.min(log_end)).await;
     let has_lost_node = !(member.published.load().lost.is_empty() && lost_nodes.borrow().is_empty());
-    member.is_without_a_node.store(has_lost_node, Ordering::Relaxed);
+    // A restored node may need a snapshot, for which an outvoted node cannot vouch.
+    let is_without_a_node = has_lost_node || has_outvoted_peer && member.is_rejoining();
+    member.is_without_a_node.store(is_without_a_node, Ordering::Relaxed);
     for node in admission.unmatched() {
         member.unmatched_nodes.lock().insert(node);
         member.tasks.spawn(wait_for_same_history(Arc::clone(member), node));
@@ -129,8 +133,7 @@ async fn record_answer(
     answer: &v1::AdmissionAnswer,
 ) -> Result<bool, StartError> {
     if let Some(index) = histories::differing_index(member, &answer.chain)? {
-        // An outvoted node reports no log.
-        admission.record_difference(node, answer.last.map(|_| index));
+        admission.record_difference(node, (!histories::is_from_outvoted_node(answer)).then_some(index));
         return Ok(false);
     }
     // A new node has seen no boots, and must not take part with an old one.

@@ -179,7 +179,7 @@ pub struct Guard {
     /// Whether another node needs a snapshot, but too few nodes have signed the available one. The leader then proposes
     /// a new snapshot.
     pub snapshot_wanted: Arc<AtomicBool>,
-    /// Whether this node has joined consensus without a node that operators have declared lost.
+    /// Whether this node has joined consensus without a node that is lost, or that was outvoted at its restore.
     pub is_without_a_node: Arc<AtomicBool>,
 }
 
@@ -217,6 +217,8 @@ impl SnapshotGuard for Guard {
     }
 
     fn may_replace_state(&self, applied: u64) -> bool {
-        self.heads.lock().check_replaceable(applied)
+        self.heads
+            .lock()
+            .check_replaceable(applied, self.is_without_a_node.load(Ordering::Relaxed))
     }
 }

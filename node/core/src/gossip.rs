@@ -10,6 +10,7 @@ use crate::unseal_keys;
 use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use symbolon_crypto::Hash;
 use symbolon_crypto::sign::VerifyingKey;
@@ -244,8 +245,10 @@ pub(crate) fn handle_message(member: &Arc<Member>, from: u16, gossip: v1::Gossip
         .filter_map(|statement| member.cache_boot(statement))
         .collect();
 
-    // A node with a lost history remembers what restored nodes have signed there, which would exclude them.
-    let may_forward = !member.unmatched_nodes.lock().contains(&from);
+    // A node with a lost history remembers what restored nodes have signed there, which would exclude them. But a node
+    // that is neither frozen nor skipped by operators must be heard, or both histories could continue.
+    let is_set_aside = !gossip.contested.is_empty() || member.lost.borrow().contains(&from);
+    let may_forward = !(is_set_aside && member.unmatched_nodes.lock().contains(&from));
     let heads = gossip.heads.into_iter().take(HEADS_MAX);
     for head in heads.filter(|head| may_forward || head.node == u32::from(from)) {
         handle_head(member, from, head, &attached_boots);
@@ -380,6 +383,9 @@ pub(crate) async fn announce_boot_keys(member: Arc<Member>) {
         if member.is_announced() {
             unseal_keys::catch_up(&member).await;
             member.note_rejoined().await;
+            // This node has caught up, so only a permanent loss still excuses a node from vouching for a snapshot.
+            let has_lost_node = !member.published.load().lost.is_empty();
+            member.is_without_a_node.fetch_and(has_lost_node, Ordering::Relaxed);
             member.set_serving_state(ServingState::Serving);
             return;
         }

@@ -47,6 +47,11 @@ pub(crate) fn is_outvoted(member: &Member) -> bool {
         && (!member.consensus.is_admitted() || member.heads.lock().is_own_log_outvoted())
 }
 
+/// Returns whether a node that has applied entries answers a boot as if it had none.
+pub(crate) fn is_from_outvoted_node(answer: &v1::AdmissionAnswer) -> bool {
+    answer.last.is_none() && !answer.chain.is_empty()
+}
+
 /// Returns whether this node has been outvoted since it was last admitted.
 pub(crate) fn was_outvoted(member: &Member) -> Result<bool, StoreFault> {
     Ok(member.local.get(OUTVOTED_KEY)?.is_some())

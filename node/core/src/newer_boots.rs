@@ -95,9 +95,9 @@ fn supersede(member: &Member, counter: u64) {
 }
 
 impl Member {
-    /// Returns the nodes that this boot runs without, because they may have another history.
+    /// Returns the nodes that operators have let this boot skip, and that may still have another history.
     pub fn skipped_nodes(&self) -> BTreeSet<u16> {
-        self.unmatched_nodes.lock().clone()
+        &*self.unmatched_nodes.lock() & &*self.lost.borrow()
     }
 
     /// Lets this boot join without the [`Self::skipped_nodes`] of the previous one. That must have been in the same process,

@@ -31,6 +31,9 @@ struct Remains {
     earlier_restored_ms: Option<u64>,
     #[prost(uint64, tag = "4")]
     earlier_audit_size: u64,
+    /// Whether that was a restore of the whole cluster, whose steps operators had not confirmed.
+    #[prost(bool, tag = "5")]
+    is_earlier_unconfirmed: bool,
 }
 
 impl Remains {
@@ -78,9 +81,10 @@ fn unconfirmed_surviving_index(store: &Store) -> Result<Option<u64>, StoreFault>
 /// [`StoreFault`].
 pub async fn record_restore(store: &Store, node: u16, restored_ms: u64, audit_size: u64) -> Result<(), StoreFault> {
     let (earlier_restored_ms, earlier_audit_size) = earlier_restore(store, node)?.unzip();
+    let unconfirmed_index = unconfirmed_surviving_index(store)?;
     let status = v1::RestoreStatus {
         restored_ms,
-        surviving_index: unconfirmed_surviving_index(store)?.unwrap_or_default(),
+        surviving_index: unconfirmed_index.unwrap_or_default(),
         ..v1::RestoreStatus::default()
     };
     let remains = Remains {
@@ -88,6 +92,7 @@ pub async fn record_restore(store: &Store, node: u16, restored_ms: u64, audit_si
         audit_size,
         earlier_restored_ms,
         earlier_audit_size: earlier_audit_size.unwrap_or_default(),
+        is_earlier_unconfirmed: unconfirmed_index.is_some(),
     };
     let records = vec![
         LocalOp::Put(RESTORE_KEY.to_vec(), status.encode_to_vec().into()),
@@ -187,16 +192,28 @@ impl Member {
     /// a date that is too early would hide a part of the gap.
     pub(crate) async fn note_rejoined(&self) {
         let now_ms = self.host.wall_ms().max(self.published.load().clocks_ms);
+        self.update_restore(|status, _| status.with_cluster |= self.has_unconfirmed_earlier_loss())
+            .await;
         if self.is_rejoining() || self.may_hide_rollback() {
             self.store_restore(|status, _| (status.rejoined, status.restored_ms) = (true, now_ms))
                 .await;
         }
     }
 
+    /// Returns whether the backup knew of a loss whose steps are still open. No other node may know of it.
+    fn has_unconfirmed_earlier_loss(&self) -> bool {
+        let confirmed_ms = symbolon_state::restores::confirmed_ms(&ViewAdapter::new(&self.store.reader())).ok();
+        self.restore
+            .remains
+            .is_some_and(|remains| remains.is_earlier_unconfirmed && confirmed_ms < remains.earlier_restored_ms)
+    }
+
     /// Returns whether this node has restarted while its log awaits a gap. Nothing anchors that log, so the gap must also
     /// cover a rollback at the restart.
     fn may_hide_rollback(&self) -> bool {
+        let is_roster_change = self.admission_position.is_some();
         self.restore.status().is_some()
+            && !is_roster_change
             && self.is_restore_unrecorded()
             && cosign::compare_anchor(self).is_ok()
             && self.audit_witness.contradiction().is_some()

@@ -110,6 +110,7 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
         if member.serving_state().rejection_code().is_some() {
             continue;
         }
+        adopted_index = snapshot_signatures::store_for_received_snapshot(&member, adopted_index).await;
         let newest = marks.borrow_and_update().clone();
         if let Some(meta) = &newest {
             schedule.record_described(meta.index, Instant::now());

@@ -51,6 +51,23 @@ pub(crate) async fn store_signatures(member: &Member, claim: &Claim) -> Result<(
         .await
 }
 
+/// Stores the signatures of this node's snapshot if it is newer than `stored_index`, as one from another node is. Returns the
+/// index of the snapshot whose signatures are stored now.
+pub(crate) async fn store_for_received_snapshot(member: &Member, stored_index: u64) -> u64 {
+    let index = member.consensus.status().snapshot.filter(|index| *index > stored_index);
+    let Some(claim) = index.and_then(|index| member.snapshots.lock().agreed_claim(index, member.roster.threshold))
+    else {
+        return stored_index;
+    };
+    match store_signatures(member, &claim).await {
+        Ok(()) => claim.index,
+        Err(fault) => {
+            tracing::error!(%fault, "failed to store the signatures of a snapshot");
+            stored_index
+        }
+    }
+}
+
 /// Loads the nodes' signatures on a Raft snapshot from this node's store into `collected`. Signatures that were made
 /// under an earlier roster no longer count, because the nodes have signed again since.
 pub(crate) fn load_signatures(

@@ -159,7 +159,8 @@ impl Heads {
     ///
     /// Nodes do not keep log hashes forever. It is therefore also enough if no node contradicts, and t other nodes
     /// either agree or no longer have the hash. One of those t is honest, so there is no better evidence to wait for.
-    pub fn check_replaceable(&mut self, index: u64) -> bool {
+    /// If this node `is_without_a_node`, it needs one fewer, because the cluster could otherwise never serve again.
+    pub fn check_replaceable(&mut self, index: u64, is_without_a_node: bool) -> bool {
         let pending = self
             .pending_replacement
             .take()
@@ -173,8 +174,9 @@ impl Heads {
             }));
         let agreeing = self.agreed.iter().filter(|(_, upto)| **upto >= index);
         let agreeing: BTreeSet<u16> = agreeing.map(|(node, _)| *node).collect();
-        let nothing_better =
-            self.differing.is_empty() && agreeing.union(&replacement.nodes_without_chain).count() >= self.threshold;
+        let nothing_better = self.differing.is_empty()
+            && agreeing.union(&replacement.nodes_without_chain).count() + usize::from(is_without_a_node)
+                >= self.threshold;
         let agreed = 1 + agreeing.len() >= self.threshold || nothing_better;
         replacement.settled = agreed && self.replaced_heads.contains_key(&index);
         replacement.settled

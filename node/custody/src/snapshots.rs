@@ -166,6 +166,12 @@ impl SnapshotSignatures {
         v1::SnapshotEvidence { signatures }
     }
 
+    /// Returns the description of the snapshot at `index` that t nodes have signed.
+    pub fn agreed_claim(&self, index: u64, threshold: u16) -> Option<Claim> {
+        let mut claims = self.by_node.values().filter_map(|marks| claim_of(marks.get(&index)?));
+        claims.find(|claim| self.evidence(claim).signatures.len() >= usize::from(threshold))
+    }
+
     /// Finds the newest log index at which t other nodes signed one snapshot and `own_node` signed a different one. If
     /// all have the same log, this shows that `own_node` computed a different state from it. Fewer than t nodes prove
     /// nothing, because they may be wrong themselves.

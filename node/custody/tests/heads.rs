@@ -514,21 +514,24 @@ fn each_seeded_bug_is_found_by_its_test_here() {
 #[test]
 fn a_state_is_replaced_once_t_nodes_agree_with_the_log_up_to_its_end() {
     let mut heads = Heads::new(1, 2);
-    assert!(!heads.check_replaceable(7), "nobody was asked yet");
+    assert!(!heads.check_replaceable(7, false), "nobody was asked yet");
     assert_eq!(Vec::from_iter(heads.indices_to_request()), [7]);
     heads.record(head(2, 6, A), on_a);
-    assert!(!heads.check_replaceable(7), "of 7 it says nothing");
+    assert!(!heads.check_replaceable(7, false), "of 7 it says nothing");
     heads.record(head(3, 9, A), |index| (index <= 7).then(|| chain(A, index)));
-    assert!(!heads.check_replaceable(7), "nor can it be told whether 9 follows it");
+    assert!(
+        !heads.check_replaceable(7, false),
+        "nor can it be told whether 9 follows it"
+    );
     heads.record(head(2, 7, A), on_a);
-    assert!(!heads.check_replaceable(7), "nobody was told its own head there");
+    assert!(!heads.check_replaceable(7, false), "nobody was told its own head there");
     assert_eq!(heads.index_to_sign(), Some(7));
     heads.store_replaced_head(head(1, 7, A));
-    assert!(heads.check_replaceable(7));
+    assert!(heads.check_replaceable(7, false));
     assert!(heads.indices_to_request().is_empty());
     // Another snapshot follows directly. It may not replace the state either until this node has announced its head at
     // that index.
-    assert!(!heads.check_replaceable(8), "it has moved");
+    assert!(!heads.check_replaceable(8, false), "it has moved");
     assert_eq!(heads.index_to_sign(), Some(8));
     assert_eq!(
         Vec::from_iter(heads.replaced_heads().cloned()),
@@ -544,11 +547,11 @@ fn a_state_is_replaced_once_t_nodes_agree_with_the_log_up_to_its_end() {
 #[test]
 fn a_state_that_is_contradicted_is_not_replaced() {
     let mut heads = Heads::new(1, 2);
-    assert!(!heads.check_replaceable(7));
+    assert!(!heads.check_replaceable(7, false));
     assert!(matches!(heads.record(head(3, 7, B), on_a), Finding::Freeze { .. }));
     heads.record_missing_chain(2, &[7]);
     heads.record_missing_chain(3, &[7]);
-    assert!(!heads.check_replaceable(7));
+    assert!(!heads.check_replaceable(7, false));
 }
 
 /// The others must learn that a node alone agreed with a replaced history.
@@ -557,8 +560,8 @@ fn heads_at_a_replaced_states_end_are_still_passed_on() {
     let mut heads = Heads::new(1, 2);
     heads.store_replaced_head(head(1, 7, A));
     heads.record(head(2, 7, A), on_a);
-    assert!(heads.check_replaceable(7));
-    assert!(!heads.check_replaceable(8), "another snapshot follows it");
+    assert!(heads.check_replaceable(7, false));
+    assert!(!heads.check_replaceable(8, false), "another snapshot follows it");
     for index in 8..20 {
         heads.record(head(2, index, A), on_a);
     }
@@ -569,15 +572,19 @@ fn heads_at_a_replaced_states_end_are_still_passed_on() {
 fn t_others_must_confirm_that_chain_values_are_gone() {
     let mut heads = Heads::new(1, 2);
     heads.store_replaced_head(head(1, 7, A));
-    assert!(!heads.check_replaceable(7));
+    assert!(!heads.check_replaceable(7, false));
     heads.record_missing_chain(2, &[6, 8]);
     heads.record_missing_chain(3, &[7]);
-    assert!(!heads.check_replaceable(7), "one may lie");
+    assert!(!heads.check_replaceable(7, false), "one may lie");
+    assert!(heads.check_replaceable(7, true), "the other one is lost");
     heads.record_missing_chain(2, &[7, 8]);
-    assert!(heads.check_replaceable(7));
+    assert!(heads.check_replaceable(7, false));
     heads.record(head(2, 5, A), not_applied);
     heads.record(head(2, 5, B), not_applied);
-    assert!(!heads.check_replaceable(7), "what an excluded node says counts no more");
+    assert!(
+        !heads.check_replaceable(7, false),
+        "what an excluded node says counts no more"
+    );
 }
 
 #[test]

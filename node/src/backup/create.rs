@@ -116,10 +116,14 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
 }
 
 /// Returns how many earlier backups to remove so that `shortage` bytes become free. `sizes` is oldest first. The newest
-/// one always stays, and so do all if removing them would not be enough.
+/// one always stays, and so do all if removing them would not even free a tenth of that.
 fn count_to_remove(sizes: &[u64], shortage: u64) -> usize {
-    let frees_enough = |count: &usize| sizes.iter().take(*count).sum::<u64>() >= shortage;
-    (0..sizes.len()).find(frees_enough).unwrap_or(0)
+    let freed = |count: usize| sizes.iter().take(count).sum::<u64>();
+    let most = sizes.len().saturating_sub(1);
+    match freed(most) >= shortage / 10 {
+        true => (0..most).find(|count| freed(*count) >= shortage).unwrap_or(most),
+        false => 0,
+    }
 }
 
 /// Waits until no other backup is being added to `directory`, whose partial file would pass for an interrupted one.
@@ -359,7 +363,7 @@ mod tests {
 
     #[test]
     fn a_crowded_disk_costs_only_the_backups_whose_removal_helps() {
-        let counts = [0, 10, 11, 20, 21].map(|shortage| count_to_remove(&[10, 10, 10], shortage));
+        let counts = [0, 10, 11, 21, 300].map(|shortage| count_to_remove(&[10, 10, 10], shortage));
         assert_eq!(counts, [0, 1, 2, 2, 0]);
     }
 }
