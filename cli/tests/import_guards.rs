@@ -509,3 +509,32 @@ async fn a_version_that_may_not_be_destroyed_is_deleted_after_its_successor_is_w
         "{log}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_new_agent_meets_an_outdated_rule_set() {
+    let (old, new) = old_and_new().await;
+    old.add_patient();
+    old.put("prod/key", b"value");
+    let attach = "symbolon metadata set prod/key data=clinic";
+    old.expect_exit(0, attach);
+    new.expect_exit(0, &format!("{IMPORT}; {IMPORT} prod"));
+    old.add_bots(&["newcomer"]);
+    let expect_held_back = |folder: &str, reason: &str| {
+        new.expect_output(8, &format!("{IMPORT} {folder}"), reason);
+        assert!(!new.ok(&["agent", "list"]).contains("newcomer"), "{reason}");
+    };
+    old.ok(&["data", "erase", "clinic", "77", "--yes"]);
+    expect_held_back("prod", "without a folder");
+
+    for world in [&old, &new] {
+        world.ok(&["metadata", "set", "prod/key", "--remove", "data"]);
+    }
+    old.expect_exit(0, attach);
+    expect_held_back("data", "without a folder");
+    expect_held_back("", "attached its rule set again");
+    new.expect_exit(0, attach);
+
+    old.expect_exit(0, "symbolon data add clinic --replace --rule ward=name --yes");
+    new.expect_exit(0, "symbolon data add clinic --replace --rule ward=keep --yes");
+    expect_held_back("", "a new value in each cluster");
+}

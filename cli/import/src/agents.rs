@@ -80,12 +80,13 @@ pub(super) struct MissingAgents {
 pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents, Error> {
     let (old, new) = (shared.old, shared.new);
     let (originals, agents) = (agents_of(old).await?, agents_of(new).await?);
+    let operators = new.operators().await?;
     let mut comparison = AgentComparison {
         revoked_there: revoked(old, agents.values().flat_map(id_and_key_hashes).collect()).await?,
         revoked_here: revoked(new, originals.values().flat_map(id_and_key_hashes).collect())
             .await?
             .unwrap_or_default(),
-        may_change: new.operators().await?.identity_signatures <= 1,
+        may_change: operators.identity_signatures <= 1,
         policy_files: [old.policies().await?.sources, new.policies().await?.sources].concat(),
         shared,
     };
@@ -118,7 +119,11 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
     }
     for agent in missing {
         shared.last_import.note_missing(&Part::Keys.subject(&agent));
-        let is_namesake = taken_names.contains(&agent.name);
+        let is_namesake = taken_names.contains(&agent.name)
+            || operators
+                .list
+                .iter()
+                .any(|operator| operator.name == agent.name && agent.id != operator.id.bytes()[..]);
         result.namesakes.extend(is_namesake.then(|| agent.clone()));
         let reason = match reason_to_skip(&agent, shared.now_ms) {
             _ if revoked_here.contains(&agent.id) => {
@@ -126,6 +131,13 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
             }
             _ if agent.keys.iter().any(|key| revoked_here.contains(&key_hash(key))) => {
                 Some("has a key that is revoked in this cluster; give it a new one: symbolon agent rekey".to_owned())
+            }
+            _ if operators
+                .list
+                .iter()
+                .any(|operator| agent.id == operator.id.bytes()[..]) =>
+            {
+                Some("is an operator of this cluster".to_owned())
             }
             _ if is_namesake => Some("has the name of another agent of this cluster".to_owned()),
             reason => reason,
@@ -264,9 +276,8 @@ impl AgentComparison<'_, '_> {
             Changed::Unknown if last_import.exists => Changed::Both,
             changed => changed.refined_by(agent.revision, original.revision),
         };
-        // Both clusters may have granted the same, and only the other one has taken it back. Keys and times never return.
-        let may_be_undone = matches!(part, Part::Groups | Part::Description)
-            && last_import.may_have_changed_back(&subject, original.revision);
+        // Both clusters may have granted the same, and only the other one has taken it back. Keys never return.
+        let may_be_undone = part != Part::Keys && last_import.may_have_changed_back(&subject, original.revision);
         if changed == Changed::Here && may_be_undone && self.may_restrict(part, agent, original) {
             return Changed::Both;
         }
@@ -339,7 +350,7 @@ impl AgentComparison<'_, '_> {
                 Changed::Both if part == Part::Expiry => match agent.expires_ms.abs_diff(original.expires_ms) {
                     0..SAME_RENEWAL_MS => self.shared.differences.note(text + " by less than an hour"),
                     _ => self.shared.differences.permission_conflict(
-                        text + ", which both clusters have changed; make it the same in both: symbolon agent change",
+                        text + ", which both clusters may have changed; make it the same in both: symbolon agent change",
                     ),
                 },
                 Changed::There if !self.may_change || self.may_take(part, agent, original) => parts.push(part),

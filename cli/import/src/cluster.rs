@@ -17,7 +17,7 @@ use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use crate::differences::Differences;
 use crate::metadata::{self, renumber_leak_marks};
 use crate::origin::{self};
-use crate::restrictions;
+use crate::restrictions::{self, is_rules};
 use crate::selection::{Candidate, Selection};
 use crate::source_cluster::{Source, SourceSecret};
 use crate::versions::{describe_harm, describe_revival};
@@ -47,8 +47,14 @@ pub(super) async fn compare(
         is_held_back,
         ..Selection::default()
     };
+    let mut paths_with_rules = BTreeSet::new();
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
     for (secret, stored) in secrets.into_iter().zip(stored) {
+        let copy = stored.as_ref().map(Option::as_ref);
+        let lacks_rule_set =
+            !matches!(copy, Ok(None)) && restrictions::lacks_rule_set(&secret.metadata, copy.unwrap_or_default());
+        differences.is_comparing_rules = is_rules(secret.target.as_str()) || lacks_rule_set;
+        paths_with_rules.extend(differences.is_comparing_rules.then(|| secret.target.clone()));
         match stored {
             Ok(stored) => selection.add(&secret, stored, differences),
             Err(error) if error.code == Code::Denied => {
@@ -87,6 +93,7 @@ pub(super) async fn compare(
     let mut renumbered_count = 0;
     // The keys come first among the secrets of a rule set.
     for ((mut item, mut change), candidate) in items.into_iter().zip(changes).zip(candidates) {
+        differences.is_comparing_rules = paths_with_rules.contains(&item.path);
         skipped_rule_sets.extend(report_own_rule_set((&item, &change), &candidate, differences));
         if skipped_rule_sets
             .iter()
@@ -114,6 +121,7 @@ pub(super) async fn compare(
             writes.push((item, change));
         }
     }
+    differences.is_comparing_rules = false;
     if renumbered_count > 0 {
         say(&format!(
             "note: the latest version of {} becomes version 1 here, so change any program that names a version",
@@ -147,6 +155,7 @@ fn report_own_rule_set(
     if !candidate.origin.source_versions.is_empty() || origin::checked_version(stored) >= stored.latest {
         return None;
     }
+    differences.has_outdated_rules = true;
     differences.conflict(format!(
         "the rule set {name} is skipped, because it has other keys in this cluster, so erase people in both clusters. \
          Replacing the keys would change all tokens here, and bring erased people back; if they are only an older copy: \

@@ -18,6 +18,10 @@ pub(super) struct Differences {
     conflicts: Vec<String>,
     /// Whether a conflict may leave somebody a permission that the other cluster has taken away.
     pub(super) has_outdated_permissions: bool,
+    /// Whether a conflict may let an agent see personal data that the other cluster hides.
+    pub(super) has_outdated_rules: bool,
+    /// Whether any conflict of the secret that is being compared is such a one.
+    pub(super) is_comparing_rules: bool,
 }
 
 impl Differences {
@@ -26,6 +30,7 @@ impl Differences {
     }
 
     pub(super) fn conflict(&mut self, text: impl Into<String>) {
+        self.has_outdated_rules |= self.is_comparing_rules;
         self.conflicts.push(text.into());
     }
 

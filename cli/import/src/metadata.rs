@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use symbolon_cli_common::marks::{HOSTS_KEY, LEAKED_BEFORE_KEY, LEAKED_KEY};
+use symbolon_cli_common::marks::{HOSTS_KEY, LEAKED_BEFORE_KEY, LEAKED_KEY, RULE_SET_KEY};
 use symbolon_client::{MetadataChange, v1};
 use symbolon_crypto::enc::sha256;
 use symbolon_recovery::secrets::is_rotation_record;
@@ -10,7 +10,7 @@ use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::origin::{self, Origin};
-use crate::restrictions::has_more_hosts;
+use crate::restrictions::{has_more_hosts, lacks_rule_set};
 
 /// Of the keys that only one cluster has, so many are tried in all combinations to find those of the last import.
 const UNCERTAIN_KEYS_MAX: usize = 8;
@@ -127,6 +127,9 @@ pub(super) fn merge(
             HOSTS_KEY,
             "the other cluster may have added and withdrawn the same host",
         ));
+    }
+    if may_be_undone && lacks_rule_set(source, Some(stored)) {
+        conflicts.push((RULE_SET_KEY, "the other cluster may have attached its rule set again"));
     }
     for key in &suspects {
         differences.conflict(format!(

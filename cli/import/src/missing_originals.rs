@@ -6,12 +6,14 @@ use symbolon_cli_common::bulk_write::fetch_metadata;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, v1};
+use symbolon_data::erase::{is_erased, is_hidden};
 use symbolon_recovery::revocation::describe_versions;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::origin::{self, CHECKED_KEY, ImportedVersion, Origin};
+use crate::restrictions::{is_rules, lacks_rule_set};
 use crate::source_cluster::{Source, short_id};
 use crate::versions::is_displaced;
 
@@ -130,8 +132,45 @@ pub(super) async fn report_outside(
                 "{path} has a value that the other cluster has deleted or destroyed; import its folder too"
             ));
         }
+        if lacks_rule_set(&original, Some(&copy))
+            || is_rules(path) && is_rule_set_outdated((old, client), path, (&original, &copy)).await?
+        {
+            differences.permission_conflict(format!(
+                "the rule set of {path} differs in the other cluster; use --access without a folder"
+            ));
+        }
     }
     Ok(())
+}
+
+/// Returns whether the latest rules at `path`, or an erasure in their rule set, have not been imported.
+async fn is_rule_set_outdated(
+    (old, client): (&Client, &Client),
+    path: &str,
+    (original, copy): (&v1::MetadataReply, &v1::MetadataReply),
+) -> Result<bool, Error> {
+    if Origin::of(Some(copy), original)
+        .source_versions
+        .values()
+        .all(|version| *version != original.latest)
+    {
+        return Ok(true);
+    }
+    let people = old
+        .secrets_below(&format!("{}people", path.trim_end_matches("rules")))
+        .await?;
+    let people: Vec<&str> = people.iter().map(Path::as_str).collect();
+    let is_left_out = |key: &v1::MetadataReply| is_erased(key) || is_hidden(key);
+    for (person, original) in people.iter().zip(fetch_metadata(old, &people).await) {
+        if is_left_out(&original?) {
+            match client.metadata(person).await {
+                Ok(copy) if is_left_out(&copy) => {}
+                Err(error) if error.code != Code::NotFound => return Err(error),
+                _ => return Ok(true),
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Returns whether a version of `stored` was imported from one of `originals` that is now deleted or destroyed, unlike it.

@@ -166,15 +166,16 @@ async fn execute(mut plan: Plan, client: &Client) -> Result<(), Error> {
     };
     let revocation_result = first_error(revocation_result, revocation::apply_all(client, &after_writes).await);
     if let Some(access) = access {
-        let may_lack_rule_set =
-            plan.lacks_rule_set || write_result.is_err() && items.iter().any(|item| item.rule_set().is_some());
+        let may_lack_rule_set = plan.lacks_rule_set
+            || plan.secret_differences.has_outdated_rules && access.count() > 0
+            || write_result.is_err() && items.iter().any(|item| item.rule_set().is_some());
         write_result = first_error(
             write_result,
             finish_access(client, access, may_lack_rule_set, &revocation_result).await,
         );
     }
     let revocation_result = revocation_result.map_err(|error| match write_result.is_ok() {
-        true => error.because("everything else was imported"),
+        true => error.because("the other secrets were imported"),
         false => error,
     });
     first_error(write_result, revocation_result).or_else(|error| first_error(Err(error), denial()))?;
@@ -204,7 +205,7 @@ async fn finish_access(
     revocation_result: &Result<(), Error>,
 ) -> Result<(), Error> {
     if may_lack_rule_set {
-        say("warning: new agents and issuers wait until every key has its rule set");
+        say("warning: new agents and issuers wait until every key has its rule set, with the current rules");
         return Ok(());
     }
     match revocation_result {

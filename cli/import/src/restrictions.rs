@@ -129,3 +129,14 @@ pub(super) fn has_more_hosts(ours: &Entries<'_>, theirs: &Entries<'_>) -> bool {
     let [ours, theirs] = [ours, theirs].map(|entries| hosts_in(entries.get(HOSTS_KEY).unwrap_or(&"")));
     !ours.is_subset(&theirs)
 }
+
+/// Returns whether the secret at `path` holds the rules of a rule set.
+pub(super) fn is_rules(path: &str) -> bool {
+    matches!(path.split('/').collect::<Vec<_>>()[..], ["data", _, "rules"])
+}
+
+/// Returns whether `source` names a rule set that `stored` is not known to have.
+pub(super) fn lacks_rule_set(source: &v1::MetadataReply, stored: Option<&v1::MetadataReply>) -> bool {
+    let entry = source.custom.iter().find(|entry| entry.key == RULE_SET_KEY);
+    entry.is_some_and(|entry| stored.is_none_or(|stored| !stored.custom.contains(entry)))
+}
