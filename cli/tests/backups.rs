@@ -180,10 +180,12 @@ async fn wrong_destinations_and_damaged_backups_are_rejected() {
     world.expect_output(1, &world.node_line(1, "backup --to x.tar.gz"), "gzip");
     assert!(!world.path("x.tar.gz").exists());
     world.expect_exit(1, &world.node_line(1, &format!("backup --to {data:?}/x.tar")));
+    world.expect_exit(1, &world.node_line(1, &format!("backup --to - >{data:?}/y.tar")));
     for destination in [
         "--to - >/dev/full",
         "--to s3://bucket/node",
         "--into host:backups",
+        "--to host:2027.tar",
         "--into -",
     ] {
         world.expect_exit(1, &world.node_line(1, &format!("backup {destination}")));

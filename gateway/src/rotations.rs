@@ -104,6 +104,13 @@ async fn read_record(
 ) -> Result<Option<(u64, Rotation)>, Error> {
     let cluster = ClusterRecords::new(client.clone());
     match find(&cluster, &rotation_path(path.as_str())).await.map_err(failed) {
+        Err(error) if error.are_fragments_lost() => {
+            let record = rotation_path(path.as_str());
+            on_progress(Err(error.next(format!(
+                "symbolon delete {record} --all, and then symbolon rotation add {path} again"
+            ))));
+            Ok(None)
+        }
         // A record that is damaged, or that a newer build has written, does not block the others.
         Err(error)
             if matches!(error.code, Code::Local | Code::NoValidFragment)

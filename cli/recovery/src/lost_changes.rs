@@ -148,12 +148,28 @@ async fn read_logs(
     let (mut tally, mut gaps) = (Tally::default(), BTreeMap::new());
     let archives = Archives::default();
     for node in client.roster().indices() {
+        // The time from which the readable entries are consecutive.
+        let (mut complete_from_ms, mut next_index) = (u64::MAX, None);
         let scanning = scan(client, node, from_time(since_ms), &archives, |entry| {
+            if next_index.replace(entry.index + 1) != Some(entry.index) {
+                complete_from_ms = entry.leaf.log_time_ms.max(entry.leaf.local_time_ms);
+            }
             tally.add(&entry, &is_wanted);
             Ok(())
         });
         match while_waiting("reading the audit logs", scanning).await {
-            Ok(counts) => drop(gaps.insert(node, counts.gaps)),
+            Ok(mut counts) => {
+                if counts.unavailable > 0 {
+                    say(&format!(
+                        "warning: node {node} lacks archived entries; put its archive files back, and run this again"
+                    ));
+                    counts.gaps.push(AuditGap {
+                        until_ms: complete_from_ms,
+                        ..AuditGap::default()
+                    });
+                }
+                gaps.insert(node, counts.gaps);
+            }
             Err(error) if matches!(error.code, Code::Denied | Code::UnknownKey) => return Err(error),
             Err(error) => say(&format!(
                 "warning: cannot read the log of node {node}: {}",

@@ -4,6 +4,7 @@ use symbolon_devcluster::Spec;
 use symbolon_devcluster::limits::READY_TIMEOUT;
 
 use super::NODES;
+use crate::live::eventually;
 use crate::on_a_cluster::World;
 
 async fn restore_all(world: &mut World) {
@@ -126,4 +127,37 @@ async fn a_node_that_is_restored_again_remembers_a_loss_until_it_is_confirmed() 
         assert_eq!(status.restore.unwrap().with_cluster, is_open);
         world.expect_exit(0, "symbolon recover --done");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_replay_the_log_open_the_fragments_of_expired_sealing_sessions() {
+    let mut world = World::with_a_bot().await;
+    world.cluster.stop_all().await.unwrap();
+    let clock = symbolon_fault_injection::ClockShim::new(&world.path("clock"));
+    clock.set_offset_ms(0).unwrap();
+    for node in NODES {
+        world.back_up(node);
+        world.cluster.start_with(node, clock.variables()).unwrap();
+    }
+    world.wait_until_serving(&NODES).await;
+    world.expect_exit(
+        0,
+        "for n in $(seq 20); do printf value | symbolon put late/key$n - --wait full; done",
+    );
+    let operator = world.cluster.operator().await.unwrap();
+    let log_time_ms = async || operator.node_status(3).await.unwrap().log_time_ms;
+    let written_ms = log_time_ms().await;
+    clock.set_offset_ms(3 * 3_600_000).unwrap();
+    eventually("the sessions have expired", async || {
+        log_time_ms().await > written_ms + 2 * 3_600_000
+    })
+    .await;
+    [1, 2].into_iter().for_each(|node| world.restore(node));
+    for node in [1, 2] {
+        world.cluster.start_with(node, clock.variables()).unwrap();
+    }
+    eventually("all values are readable", async || {
+        world.run(&["get", "late/", "--format", "env"]).status.success()
+    })
+    .await;
 }

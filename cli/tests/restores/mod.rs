@@ -112,11 +112,6 @@ impl World {
 
     /// Exports the audit logs once all of them have the only change with this action.
     async fn export_after(&self, action: &str, directory: &str) {
-        self.wait_until_logged(action).await;
-        self.ok(&["audit", "export", "--to", directory]);
-    }
-
-    async fn wait_until_logged(&self, action: &str) {
         eventually("all nodes have logged the change", async || {
             let changes = self.records(&["audit", "search", "--action", action]);
             changes
@@ -124,6 +119,20 @@ impl World {
                 .is_some_and(|change| change["entries"].as_array().unwrap().len() == 3)
         })
         .await;
+        self.ok(&["audit", "export", "--to", directory]);
+    }
+
+    /// Waits until a change with this action is among the last entries of every log.
+    async fn wait_until_logged(&self, action: &str) {
+        // The entry of a request has a source, and that of an applied change has none.
+        let fields = format!(r#""source":"","action":"{action}""#);
+        for node in NODES.map(|node| node.to_string()) {
+            eventually("the node has logged the change", async || {
+                self.ok(&["audit", "tail", "--node", &node, "-o", "jsonl"])
+                    .contains(&fields)
+            })
+            .await;
+        }
     }
 
     /// Exports one node's audit log to a directory of its number, once it has an entry with this action.

@@ -359,3 +359,34 @@ async fn the_only_other_node_passes_on_a_snapshot_that_it_has_received_itself() 
     world.continue_without(3, &[1, 2]).await;
     world.put("prod/key", b"value");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_of_a_boot_that_reuses_a_counter_do_not_count_as_surviving() {
+    let mut world = World::with_a_bot().await;
+    world.copy_disk(2).await;
+    let operator = world.cluster.operator().await.unwrap();
+    let size = operator.node_status(2).await.unwrap().audit_size;
+    (0..10).for_each(|_| world.put("prod/key", b"value"));
+    world.cluster.stop(2).await.unwrap();
+    world.cluster.start(2).unwrap();
+    world.wait_until_serving(&[2]).await;
+    (0..5).for_each(|_| drop(world.ok(&["audit", "tail", "--node", "2"])));
+    eventually("the second boot is anchored", async || {
+        world.metric(2, "symbolon_audit_anchored").await > Some(size as f64 + 12.0)
+    })
+    .await;
+    world.put_old_disk_back(2);
+    world.cluster.start(2).unwrap();
+    // The random keys of the two boots decide which of these happens.
+    eventually("the boot is rejected", async || {
+        !world.cluster.is_running(2).unwrap() || world.status().contains("superseded")
+    })
+    .await;
+    if world.cluster.is_running(2).unwrap() {
+        world.cluster.stop(2).await.unwrap();
+    }
+    world.cluster.start(2).unwrap();
+    world.wait_for_warning("the audit log of node 2 does not verify").await;
+    let gaps = world.records(&["audit", "gap", "list"]);
+    assert!(gaps[0]["surviving"].as_u64().unwrap() <= size, "{gaps:?}");
+}

@@ -5,11 +5,31 @@ use crate::cosign::{self, RoundError};
 use crate::machine::ViewAdapter;
 use crate::member::{Member, ServingState};
 use bytes::Bytes;
+use symbolon_consensus::{Durability, StoreFault};
 use symbolon_crypto::Hash;
 use symbolon_crypto::witness::TreeHead;
 use symbolon_state::{Fault, query, restores};
-use symbolon_store::AuditFault;
+use symbolon_store::{AuditFault, LocalOp};
 use symbolon_wire::{audit, v1};
+
+/// The key of the local record with the last boot counter that this node has used a second time.
+const REUSED_BOOT_KEY: &[u8] = &[0x0f, 3];
+
+/// Notes that another boot had the counter of this one, so that the entries of this one have followed a rollback.
+pub(crate) async fn note_reused_boot(member: &Member) -> Result<(), StoreFault> {
+    let counter = Bytes::copy_from_slice(&member.boot.signer.boot_counter.to_be_bytes());
+    let record = LocalOp::Put(REUSED_BOOT_KEY.to_vec(), counter);
+    member.local.write_from_reserve(vec![record], Durability::Synced).await
+}
+
+/// Returns the boot of [`note_reused_boot`], unless one of the `recorded` gaps has followed it.
+fn reused_boot(member: &Member, recorded: &[v1::AuditGap]) -> Result<Option<u64>, AuditFault> {
+    let counter = member
+        .local
+        .get(REUSED_BOOT_KEY)?
+        .and_then(|bytes| Some(u64::from_be_bytes(*bytes.first_chunk()?)));
+    Ok(counter.filter(|counter| recorded.iter().all(|gap| gap.boot_counter <= *counter)))
+}
 
 /// Returns the recorded gaps of this node's audit log, oldest first.
 pub(crate) fn recorded(member: &Member) -> Result<Vec<v1::AuditGap>, Fault> {
@@ -43,10 +63,12 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
     let size = member.audit.durable_size();
     let surviving_entries = restored_ms.and(member.restore.surviving_entries(&recorded));
     let estimate_from_ms = restored_ms.filter(|_| surviving_entries.is_none());
+    let reused_boot = reused_boot(member, &recorded)?;
     // An earlier loss that was never recorded belongs to this gap too.
     let mut surviving_size = first_index_where(member, surviving_entries.unwrap_or(size), |leaf| {
         estimate_from_ms.is_some_and(|restored_ms| leaf.local_time_ms >= restored_ms)
             || rolled_back_boot.is_some_and(|boot_counter| leaf.boot_counter > boot_counter)
+            || reused_boot.is_some_and(|boot_counter| leaf.boot_counter >= boot_counter)
     })?;
     // A backup from before an earlier restore lacks the history that has continued after that gap.
     for gap in recorded.iter().rev() {

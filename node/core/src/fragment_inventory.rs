@@ -284,7 +284,12 @@ async fn count_fragments(
             if can_decrypt && session_of(member, &record)?.is_some() {
                 let index = record.log_index;
                 // The receiver is gone only while the node stops.
-                let _ = events.send(FragmentEvent::Dealt(AppliedDealing { index, secret, version }));
+                let _ = events.send(FragmentEvent::Dealt(AppliedDealing {
+                    session: None,
+                    index,
+                    secret,
+                    version,
+                }));
                 continue;
             }
             let is_unproven = !member

@@ -58,6 +58,8 @@ pub(crate) struct AppliedDealing {
     pub(crate) secret: SecretId,
     /// The version of the secret that the dealing belongs to.
     pub(crate) version: u64,
+    /// The id and record of its sealing session, in case the state no longer has it.
+    pub(crate) session: Option<(Hash, Bytes)>,
 }
 
 /// Returns the prefix of the storage keys under which this node keeps its fragments of one secret version.
@@ -105,7 +107,7 @@ pub(crate) fn own_fragment(
         return Ok(Some(at_rest));
     }
     // Only the background task stores fragments: a read that races with a destruction must not bring the fragment back.
-    match check(member, holder, record)? {
+    match check(member, holder, record, None)? {
         Some(FragmentCheck::Good { at_rest }) => Ok(Some(Bytes::copy_from_slice(&at_rest))),
         Some(FragmentCheck::Complaint { .. }) | None => Ok(None),
     }
@@ -126,11 +128,23 @@ pub(crate) enum CheckFault {
     State(#[from] symbolon_state::Fault),
 }
 
-fn check(member: &Member, holder: &Holder, record: &VersionRecord) -> Result<Option<FragmentCheck>, CheckFault> {
+fn check(
+    member: &Member,
+    holder: &Holder,
+    record: &VersionRecord,
+    applied_session: Option<(Hash, Bytes)>,
+) -> Result<Option<FragmentCheck>, CheckFault> {
     if let Some(checked) = holder.check(record, None)? {
         return Ok(Some(checked));
     }
-    Ok(holder.check(record, session_of(member, record)?.as_ref())?)
+    #[cfg(feature = "sabotage")]
+    let applied_session = applied_session.filter(|_| !symbolon_sabotage::Bug::SessionsUnseen.on());
+    // A snapshot may have put another dealing at the same index.
+    let session = session_of(member, record)?.or_else(|| {
+        let (_, encoded) = applied_session.filter(|(id, _)| record.session == id[..])?;
+        SessionRecord::decode(encoded).ok()
+    });
+    Ok(holder.check(record, session.as_ref())?)
 }
 
 /// Returns the sealing session of the secret version in `record`, if it still exists. A sealing session is the writer's
@@ -174,7 +188,7 @@ pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceive
             },
             _ = sweep.tick() => work.sweep(&member).await,
             received = events.recv() => match received {
-                Some(FragmentEvent::Dealt(dealing)) => work.check_dealing(&member, dealing.index, dealing.secret, dealing.version),
+                Some(FragmentEvent::Dealt(dealing)) => work.check_dealing(&member, dealing),
                 Some(FragmentEvent::RepairedFragment(missing, repaired)) => work.queue_repaired(&member, &missing, repaired),
                 Some(FragmentEvent::Destroyed { secret, version }) => work.erase(&member, secret, version),
                 None => return,
@@ -219,7 +233,13 @@ struct StatementProgress {
 impl PendingWork {
     /// Checks this node's fragment of a dealing. A valid fragment is queued to be stored and confirmed in the log. For
     /// an invalid one, a complaint is queued.
-    fn check_dealing(&mut self, member: &Member, index: u64, secret: SecretId, version: u64) {
+    fn check_dealing(&mut self, member: &Member, dealing: AppliedDealing) {
+        let AppliedDealing {
+            index,
+            secret,
+            version,
+            session,
+        } = dealing;
         let Some(holder) = member.holder.load_full() else {
             return;
         };
@@ -239,7 +259,7 @@ impl PendingWork {
         if chain.is_some_and(|chain| self.complained.contains(&(index, chain))) {
             return;
         }
-        match check(member, &holder, &record) {
+        match check(member, &holder, &record, session) {
             Ok(Some(FragmentCheck::Good { at_rest })) => {
                 // Stored even if no confirmation is due: a restored node finds dealings that it confirmed before it was
                 // restored.
@@ -398,7 +418,15 @@ impl PendingWork {
             };
             for dealing in unconfirmed {
                 if !self.to_confirm.contains_key(&dealing.index) {
-                    self.check_dealing(member, dealing.index, dealing.secret, dealing.version);
+                    self.check_dealing(
+                        member,
+                        AppliedDealing {
+                            index: dealing.index,
+                            secret: dealing.secret,
+                            version: dealing.version,
+                            session: None,
+                        },
+                    );
                 }
             }
             if next.is_none() {

@@ -27,6 +27,9 @@ pub(crate) async fn watch(
 ) -> Result<(), StartError> {
     let mut serving_state = member.serving_state.subscribe();
     loop {
+        if member.serving_state() == ServingState::Superseded(member.boot.signer.boot_counter) {
+            crate::audit_gap::note_reused_boot(member).await?;
+        }
         if let (ServingState::Superseded(counter), true) = (member.serving_state(), member.is_rejoining()) {
             return Err(StartError::Superseded { counter });
         }

@@ -534,9 +534,19 @@ async fn handle_effects(
         };
         let Some(effect) = effect else { return };
         match effect {
-            Effect::Dealt { index, secret, version } => {
+            Effect::Dealt {
+                index,
+                secret,
+                version,
+                session,
+            } => {
                 // The receiver lives as long as the node.
-                let _ = fragment_events.send(FragmentEvent::Dealt(AppliedDealing { index, secret, version }));
+                let _ = fragment_events.send(FragmentEvent::Dealt(AppliedDealing {
+                    index,
+                    secret,
+                    version,
+                    session,
+                }));
             }
             Effect::Operators => tracing::info!("the set of operators has changed"),
             Effect::Confirmed => member.confirmed.notify_waiters(),

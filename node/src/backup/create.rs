@@ -45,9 +45,9 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<String, BackupCommand
     write_backup(config, &destination, to, || Ok(()))
 }
 
-/// Adds a backup to `directory`. Its name has the node, the start of the genesis hash and the time. Only if that succeeds,
+/// Adds a backup to `directory`. Its name has the node, the start of the genesis hash and the time. Afterwards
 /// it removes this node's oldest backups there, so that `keep` remain, or fewer if they crowd the node's own disk. Returns
-/// a summary for the user.
+/// a summary for the user. If that disk has no room for the backup, old ones go first.
 pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize) -> Result<String, BackupCommandError> {
     if is_stream(directory) {
         return Err(BackupCommandError::BadDestination {
@@ -81,10 +81,21 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
         std::fs::remove_file(&interrupted).map_err(file_error(&interrupted))?;
     }
     let partial = path.with_extension(PARTIAL_EXTENSION);
-    let mut summary = write_backup(config, &Destination::TarFile(&partial), &path, || {
-        std::fs::rename(&partial, &path).map_err(file_error(&path))?;
-        sync(directory)
-    })?;
+    let write = || {
+        write_backup(config, &Destination::TarFile(&partial), &path, || {
+            std::fs::rename(&partial, &path).map_err(file_error(&path))?;
+            sync(directory)
+        })
+    };
+    let mut summary = match write() {
+        Err(BackupCommandError::NoRoom {
+            free_mib,
+            needed_mib,
+            includes_reserve: true,
+            ..
+        }) if make_room(directory, (&prefix, &path), (needed_mib - free_mib) << 20)? => write(),
+        result => result,
+    }?;
 
     // Nothing shows whether the clock is wrong now or was then, so backups with later names are neither counted nor removed.
     let mut earlier = dated_files(directory, &prefix, "tar")?;
@@ -106,13 +117,34 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
     if shortage > 0 {
         eprintln!("warning: less than a quarter of the node's disk is free; keep the backups on another disk");
     }
-    let size = |path: &PathBuf| path.metadata().map_or(0, |file| file.len());
-    let sizes: Vec<u64> = retained.iter().map(size).collect();
     retained
         .iter()
-        .take(count_to_remove(&sizes, shortage))
+        .take(count_to_remove(&sizes_of(retained), shortage))
         .try_for_each(|old| remove(old))?;
     Ok(summary)
+}
+
+fn sizes_of(files: &[PathBuf]) -> Vec<u64> {
+    files
+        .iter()
+        .map(|path| path.metadata().map_or(0, |file| file.len()))
+        .collect()
+}
+
+/// Removes the oldest backups before `next` if that frees `shortage` bytes and leaves two. Returns whether it has.
+fn make_room(directory: &Path, (prefix, next): (&str, &Path), shortage: u64) -> Result<bool, BackupCommandError> {
+    let mut earlier = dated_files(directory, prefix, "tar")?;
+    earlier.retain(|path| path.as_path() < next);
+    let sizes = sizes_of(&earlier);
+    let count = (1..sizes.len().saturating_sub(1)).find(|count| sizes.iter().take(*count).sum::<u64>() >= shortage);
+    for path in earlier.iter().take(count.unwrap_or(0)) {
+        std::fs::remove_file(path).map_err(file_error(path))?;
+        eprintln!(
+            "warning: removed {}, because the node's disk is almost full",
+            path.display()
+        );
+    }
+    Ok(count.is_some())
 }
 
 /// Returns how many earlier backups to remove so that `shortage` bytes become free. `sizes` is oldest first. The newest
@@ -177,11 +209,12 @@ fn write_backup(
         None => config.data.join(STORE_DIR),
     };
     let mut contents = Contents::list(&config.data, &store)?;
-    room.as_ref().map_or(Ok(()), |room| room.require(contents.bytes()))?;
 
     let mut copy = || {
         let checked = symbolon_store::backup::check(&store)?;
         super::require_epoch_key(&config.data, &store)?;
+        // Only an intact store may make the caller remove old backups.
+        room.as_ref().map_or(Ok(()), |room| room.require(contents.bytes()))?;
         contents.add_manifest(config.node, taken_ms)?;
         destination.write(&contents, config)?;
         Ok(checked)
@@ -244,7 +277,9 @@ fn require_local(path: &Path) -> Result<(), BackupCommandError> {
     let text = path.to_string_lossy();
     let is_remote = text.split_once(':').is_some_and(|(host, rest)| {
         // A name may contain a time of day.
-        !host.contains('/') && !rest.starts_with(|character: char| character.is_ascii_digit())
+        let is_digit = |character: char| character.is_ascii_digit();
+        let is_time = host.ends_with(is_digit) && rest.starts_with(is_digit);
+        !host.contains('/') && !is_time
     });
     match is_remote {
         true => Err(BackupCommandError::RemoteDestination { path: path.to_owned() }),
@@ -277,6 +312,7 @@ impl Destination<'_> {
                     .canonicalize()
                     .ok()
                     .filter(|path| path.is_file());
+                file.iter().try_for_each(|file| require_outside_data(config, file))?;
                 return file.map(|file| Room::at(&file, config)).transpose();
             }
             Self::TarFile(path) => (path, vec![path.to_owned()]),
@@ -360,6 +396,16 @@ fn write_directory(contents: &Contents, path: &Path, room: &Room) -> Result<(), 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn old_backups_make_room_only_if_that_is_enough_and_two_remain() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |day| directory.path().join(format!("node-2027010{day}T000000Z.tar"));
+        (1..=4).for_each(|day| std::fs::write(path(day), [0; 10]).unwrap());
+        let results = [21, 20].map(|shortage| make_room(directory.path(), ("node-", &path(5)), shortage).unwrap());
+        assert_eq!(results, [false, true]);
+        assert_eq!(dated_files(directory.path(), "node-", "tar").unwrap(), [3, 4].map(path));
+    }
 
     #[test]
     fn a_crowded_disk_costs_only_the_backups_whose_removal_helps() {

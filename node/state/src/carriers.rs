@@ -49,6 +49,7 @@ pub(crate) fn create(
     };
     secrets::store_version(records, position, id, &record, 0);
     Ok(Effect::Dealt {
+        session: crate::sealing_sessions::encoded_session(records, put)?,
         index: position.index,
         secret: id,
         version: VERSION,

@@ -56,6 +56,8 @@ pub enum Effect {
     /// A secret version was written. This node must decrypt and verify its own fragment, and then confirm that it is
     /// valid.
     Dealt {
+        /// The id and record of the sealing session, which a replay of the log may drop before the fragment is opened.
+        session: Option<(Hash, Bytes)>,
         /// The log index of the write.
         index: u64,
         /// The secret that was written.

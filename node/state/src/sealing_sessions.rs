@@ -106,6 +106,17 @@ pub(crate) fn use_session(
     Ok(())
 }
 
+/// Returns the id and record of the sealing session that `put` uses.
+pub(crate) fn encoded_session(
+    records: &(impl Records + ?Sized),
+    put: &v1::PutSecret,
+) -> Result<Option<(Hash, Bytes)>, Fault> {
+    let Ok(id) = Hash::try_from(put.session.as_ref()) else {
+        return Ok(None);
+    };
+    Ok(records.get(&keys::session(&id))?.map(|record| (id, record)))
+}
+
 /// Records that one dealing of the sealing session `id` no longer waits for nodes to confirm their fragments. A sealing
 /// session is a writer's reusable key exchange. A session that has expired or is used up is dropped when its last
 /// dealing stops waiting.

@@ -9,7 +9,7 @@ use crate::metadata;
 use crate::names;
 use crate::query;
 use crate::records::{PendingDealing, SecretRecord, VersionRecord, VersionState};
-use crate::sealing_sessions::{epoch_changed, open_session, use_session};
+use crate::sealing_sessions::{encoded_session, epoch_changed, open_session, use_session};
 use crate::versions_kept::{destroy_excess, drop_oldest, newest_excess_version};
 use crate::view::{Fault, Records, store};
 use bytes::Bytes;
@@ -65,6 +65,7 @@ pub(crate) fn put(
     secret.latest = put.version;
     secret.visible += 1;
     let mut effects = vec![Effect::Dealt {
+        session: encoded_session(records, put)?,
         index: position.index,
         secret: id,
         version: put.version,
