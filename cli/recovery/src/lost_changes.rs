@@ -111,6 +111,10 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
             (false, false) => changes.unconfirmed.push(change),
         }
     }
+    if let (Loss::Restore { time_ms, .. }, false) = (loss, shared.is_empty()) {
+        let recent = applied_since(client, time_ms).await?;
+        shared.retain(|change| !recent.contains(change));
+    }
     // What both have before the first lost change has survived. What they have after it is from a newer export.
     // A restored cluster reuses indices, and its log time lags at first, so a survivor must be earlier in both.
     let is_survivor = |change: &&Change| {
@@ -122,6 +126,14 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
     }
     changes.later = live.into_iter().collect();
     Ok(changes)
+}
+
+/// Returns the changes that t nodes have applied since `time_ms` by their own clocks, which a restore does not set back.
+async fn applied_since(client: &Client, time_ms: u64) -> Result<BTreeSet<Change>, Error> {
+    let (tally, _) = read_logs(client, time_ms.saturating_add(CLOCK_SKEW_MAX_MS), |_| true).await?;
+    let threshold = usize::from(client.roster().threshold);
+    let agreed = tally.into_changes().filter(|(_, nodes)| nodes.len() >= threshold);
+    Ok(agreed.map(|(change, _)| change).collect())
 }
 
 /// Removes the changes that an earlier restore has lost, whose steps were confirmed. They have later indices than the

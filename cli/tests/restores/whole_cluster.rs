@@ -147,6 +147,10 @@ async fn recover_spares_what_was_done_since_the_restore_and_no_receipt_blames_a_
     world.cluster.stop_all().await.unwrap();
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
     world.ok(&["get", "prod/corrected", "--reveal", "--receipt", "receipt"]);
+    // The first changes after the restore then have lower indices and log times than the lost ones.
+    let applied = async || world.metric(1, "symbolon_applied_index").await.unwrap();
+    let start = applied().await;
+    eventually("the log has advanced", async || applied().await > start + 15.0).await;
     world.put("prod/limited", b"third");
     world.put("prod/corrected", b"wrong");
     world.expect_exit(
