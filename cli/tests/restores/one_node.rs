@@ -370,9 +370,10 @@ async fn entries_of_a_boot_that_reuses_a_counter_do_not_count_as_surviving() {
     world.cluster.stop(2).await.unwrap();
     world.cluster.start(2).unwrap();
     world.wait_until_serving(&[2]).await;
-    (0..5).for_each(|_| drop(world.ok(&["audit", "tail", "--node", "2"])));
+    let first_boot_size = world.records(&["status"])[1]["audit_size"].as_f64().unwrap();
+    world.put("prod/key", b"value");
     eventually("the second boot is anchored", async || {
-        world.metric(2, "symbolon_audit_anchored").await > Some(size as f64 + 12.0)
+        world.metric(2, "symbolon_audit_anchored").await > Some(first_boot_size)
     })
     .await;
     world.put_old_disk_back(2);
