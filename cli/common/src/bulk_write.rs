@@ -238,7 +238,8 @@ async fn write_values<'a>(client: &Client, batch: &[(&'a ImportItem, &Change)], 
     failures
 }
 
-/// Writes an API key so that no agent finds it without its rule set, even if the import is interrupted.
+/// Writes an API key so that no agent finds it without its rule set, even if the import is interrupted. Below feature
+/// level 17, that is impossible for a new secret, so this warns instead.
 async fn write_with_rule_set(
     client: &Client,
     item: &ImportItem,

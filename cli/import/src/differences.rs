@@ -20,7 +20,8 @@ pub(super) struct Differences {
     pub(super) has_outdated_permissions: bool,
     /// Whether a conflict may let an agent see personal data that the other cluster hides.
     pub(super) has_outdated_rules: bool,
-    /// Whether any conflict of the secret that is being compared is such a one.
+    /// Whether the secret that is being compared holds rules or lacks its rule set, so that a conflict sets
+    /// `has_outdated_rules`.
     pub(super) is_comparing_rules: bool,
 }
 

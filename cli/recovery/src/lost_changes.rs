@@ -130,6 +130,7 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
 
 /// Returns the changes that t nodes have applied since `time_ms` by their own clocks, which a restore does not set back.
 async fn applied_since(client: &Client, time_ms: u64) -> Result<BTreeSet<Change>, Error> {
+    // `read_logs` starts earlier by this margin, which would include surviving changes.
     let (tally, _) = read_logs(client, time_ms.saturating_add(CLOCK_SKEW_MAX_MS), |_| true).await?;
     let threshold = usize::from(client.roster().threshold);
     let agreed = tally.into_changes().filter(|(_, nodes)| nodes.len() >= threshold);

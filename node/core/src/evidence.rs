@@ -179,7 +179,7 @@ pub struct Guard {
     /// Whether another node needs a snapshot, but too few nodes have signed the available one. The leader then proposes
     /// a new snapshot.
     pub snapshot_wanted: Arc<AtomicBool>,
-    /// Whether this node has joined consensus without a node that is lost, or that was outvoted at its restore.
+    /// Whether another node cannot vouch for snapshots, because it is lost, skipped by operators, or outvoted.
     pub is_without_a_node: Arc<AtomicBool>,
 }
 

@@ -215,7 +215,8 @@ pub struct Member {
     pub(crate) unseal: Arc<dyn UnsealKeys>,
     /// What this node has found out about that restore.
     pub(crate) restore: RestoreState,
-    /// Whether this boot has joined consensus without a node that is lost, or that was outvoted at its restore.
+    /// Whether another node cannot vouch for snapshots. A lost one never can; a skipped or outvoted one is excused only
+    /// until this boot serves.
     pub(crate) is_without_a_node: Arc<AtomicBool>,
     /// The nodes that may have another history. No Raft frame is exchanged with them until a comparison shows otherwise.
     pub(crate) unmatched_nodes: Arc<Mutex<BTreeSet<u16>>>,

@@ -55,8 +55,8 @@ pub(crate) async fn watch(
     }
 }
 
-/// Returns whether t − 1 other nodes still accept this boot. A newer one cannot have been admitted since this one then, so
-/// it is from before a restore, and only a returning node remembers it.
+/// Returns whether t − 1 other nodes still accept this boot. Unless operators have overridden one of them, or one lies, no
+/// newer boot was admitted since this one, so the newer boot is from a history that a restore has lost.
 async fn is_still_accepted(member: &Member) -> bool {
     let mut accepting = BTreeSet::from([member.node]);
     for _ in 0..PROBE_ATTEMPTS {

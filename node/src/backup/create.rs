@@ -45,9 +45,9 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<String, BackupCommand
     write_backup(config, &destination, to, || Ok(()))
 }
 
-/// Adds a backup to `directory`. Its name has the node, the start of the genesis hash and the time. Afterwards
-/// it removes this node's oldest backups there, so that `keep` remain, or fewer if they crowd the node's own disk. Returns
-/// a summary for the user. If that disk has no room for the backup, old ones go first.
+/// Adds a backup to `directory`, and returns a summary for the user. Its name has the node, the start of the genesis hash
+/// and the time. This node's oldest backups there are then removed, so that `keep` remain, or fewer if they crowd the
+/// node's own disk. If that disk has no room for the new backup, some are removed first.
 pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize) -> Result<String, BackupCommandError> {
     if is_stream(directory) {
         return Err(BackupCommandError::BadDestination {

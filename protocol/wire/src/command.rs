@@ -87,8 +87,8 @@ pub struct ParsedCommand {
     pub cluster: ClusterId,
     /// The principal that issues the command.
     pub principal: PrincipalId,
-    /// The command's nonce, which is random or a [`dated_nonce`]. If the command writes a secret version, this also serves as the nonce of
-    /// that write.
+    /// The command's nonce, which is random or a [`dated_nonce`]. If the command writes a secret version, this also
+    /// serves as the nonce of that write.
     pub nonce: [u8; 32],
     /// The log time in ms after which the command is invalid.
     pub expires_ms: u64,
