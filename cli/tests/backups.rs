@@ -386,3 +386,19 @@ async fn a_drill_does_not_empty_a_token_on_a_full_disk() {
     crate::leases::write_script(&world.path("full-disk"), &script);
     world.expect_exit(0, "unshare -rm ./full-disk");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backups_of_a_stopped_node_displace_only_each_other() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(2);
+    let first = world.expect_exit(0, "ls backups");
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    world.cluster.stop(2).await.unwrap();
+    for _ in 0..3 {
+        world.expect_exit(0, &world.node_line(2, "backup --into backups --keep 2"));
+    }
+    let kept = world.expect_exit(0, "ls backups");
+    assert!(kept.starts_with(&first) && kept.lines().count() == 2, "{kept}");
+    world.expect_exit(0, &format!("! {}", world.node_line(2, "backup --to nas1:2027.tar")));
+}

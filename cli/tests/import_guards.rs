@@ -538,3 +538,16 @@ async fn no_new_agent_meets_an_outdated_rule_set() {
     new.expect_exit(0, "symbolon data add clinic --replace --rule ward=keep --yes");
     expect_held_back("", "a new value in each cluster");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_destruction_reaches_the_same_value_that_was_stored_again_but_no_other() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"leaked");
+    new.expect_exit(0, IMPORT);
+    new.put("prod/key", b"own");
+    new.put("prod/key", b"leaked");
+    old.ok(&["destroy", "prod/key", "--all", "--yes"]);
+    new.expect_output(0, IMPORT, "so it is revoked too");
+    new.expect_exit(7, "symbolon get prod/key --reveal");
+    assert_eq!(new.ok(&["get", "prod/key", "--version", "2"]), "own");
+}

@@ -9,6 +9,9 @@ use symbolon_wire::{Code, v1};
 use crate::client::Client;
 use crate::error::Error;
 
+/// The number of folders that are listed at a time.
+const CONCURRENT_FOLDERS: usize = 16;
+
 impl Client {
     /// Returns all secrets and folders that are directly in `folder`, which is empty for the root.
     ///
@@ -44,8 +47,11 @@ impl Client {
     pub async fn secrets_below(&self, folder: &str) -> Result<Vec<Path>, Error> {
         let mut paths = Vec::new();
         let mut folders = vec![folder.to_owned()];
-        while let Some(folder) = folders.pop() {
-            for entry in self.list_all(&folder).await? {
+        while !folders.is_empty() {
+            let batch = folders.split_off(folders.len().saturating_sub(CONCURRENT_FOLDERS));
+            let listings = futures::future::try_join_all(batch.iter().map(|folder| self.list_all(folder))).await?;
+            let listings = batch.iter().zip(listings);
+            for (folder, entry) in listings.flat_map(|(folder, entries)| std::iter::repeat(folder).zip(entries)) {
                 let path = match folder.as_str() {
                     "" => entry.name,
                     folder => format!("{folder}/{}", entry.name),

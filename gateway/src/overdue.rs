@@ -67,8 +67,11 @@ pub struct OverdueReport {
 pub fn restored_ms(replies: &[(u16, Result<StatusReply, Error>)]) -> u64 {
     let statuses = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
     // A node that was restored while the others ran has lost nothing of the cluster's. Earlier builds cannot tell.
-    let statuses = statuses.filter(|status| status.restore.is_none_or(|restore| restore.with_cluster));
-    let mut restore_times: Vec<u64> = statuses.map(|status| status.restored_ms).collect();
+    let loss_ms = |status: &StatusReply| match status.restore {
+        Some(restore) => restore.cluster_loss().map(|loss| loss.time_ms),
+        None => Some(status.restored_ms),
+    };
+    let mut restore_times: Vec<u64> = statuses.filter_map(loss_ms).collect();
     restore_times.sort_unstable_by_key(|at_ms| std::cmp::Reverse(*at_ms));
     restore_times.get(replies.len() / 2).copied().unwrap_or_default()
 }

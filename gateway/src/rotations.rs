@@ -9,6 +9,7 @@ use symbolon_accounts::rotation::{Outcome, RotationRequest, run};
 use symbolon_client::{Client, Code, Error};
 use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;
+use symbolon_wire::v1::StatusReply;
 
 use crate::overdue::{self, RotationScope, restored_ms};
 use crate::records::{ClusterRecords, failed};
@@ -33,7 +34,11 @@ pub struct ClusterTimes {
 impl ClusterTimes {
     /// Fetches the cluster's current time and the time of its last restore from the nodes.
     pub async fn fetch(client: &Client) -> Self {
-        let restored_ms = restored_ms(&client.status().await);
+        Self::of(client, &client.status().await)
+    }
+
+    fn of(client: &Client, replies: &[(u16, Result<StatusReply, Error>)]) -> Self {
+        let restored_ms = restored_ms(replies);
         // Log time may lag for a minute after a restore, but a rotation that happens now must count as later than the
         // restore.
         Self {
@@ -182,7 +187,9 @@ pub async fn run_due(
     scope: RotationScope,
     on_progress: ProgressFn<'_>,
 ) -> Result<Vec<(Path, Rotation)>, Error> {
-    let times = ClusterTimes::fetch(client).await;
+    let replies = client.status().await;
+    let times = ClusterTimes::of(client, &replies);
+    require_finished_restore(client, &replies, times.restored_ms).await?;
     let mut groups = BTreeMap::<String, Vec<_>>::new();
     for (path, rotation_record) in list_rotations(client, on_progress).await? {
         groups
@@ -198,6 +205,38 @@ pub async fn run_due(
         })
         .await;
     publish_overdue(client, scope, on_progress).await
+}
+
+/// Fails for anybody but an operator until the steps after a restore are confirmed. A rotation may have been paused or
+/// removed since the backups.
+async fn require_finished_restore(
+    client: &Client,
+    replies: &[(u16, Result<StatusReply, Error>)],
+    restored_ms: u64,
+) -> Result<(), Error> {
+    let awaits_confirmation = |status: &&StatusReply| {
+        let can_confirm = status.restore.is_some() && status.feature_level >= symbolon_wire::AUDIT_GAPS_LEVEL;
+        can_confirm && status.restore_confirmed_ms < restored_ms
+    };
+    let statuses = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
+    if statuses.filter(awaits_confirmation).count() <= replies.len() / 2 {
+        return Ok(());
+    }
+    match client.operators().await {
+        Ok(operators)
+            if operators
+                .list
+                .iter()
+                .any(|operator| operator.id == client.identity().principal()) =>
+        {
+            Ok(())
+        }
+        Err(error) if error.code != Code::Denied => Err(error),
+        _ => Err(
+            Error::new(Code::Conflict, "the cluster was restored, so scheduled rotations wait")
+                .next("an operator must do the steps that symbolon status lists"),
+        ),
+    }
 }
 
 /// Runs, one after the other, the password rotations that use the same database or the same rotation program.

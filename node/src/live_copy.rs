@@ -16,7 +16,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use symbolon_consensus::{Storage, WriteKind};
 use symbolon_crypto::enc::sha256;
-use symbolon_node_core::{Member, ServingState};
+use symbolon_node_core::Member;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
@@ -146,7 +146,7 @@ async fn serve_copy(
             "its file `keys` has changed since it started; copy that file back from a backup, before any restart";
         return stream.write_all(reply.as_bytes()).await;
     }
-    if matches!(member.serving_state(), ServingState::Frozen(_)) {
+    if member.serving_state().is_contradicted() {
         let reply = "it is frozen, and new backups would displace those from which it must be restored";
         return stream.write_all(reply.as_bytes()).await;
     }

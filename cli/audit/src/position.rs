@@ -183,7 +183,12 @@ impl Reader<'_> {
 
     /// Reads onwards in a log that has `size` entries. `restored_ms` is the time of a restore that is not yet reported.
     async fn advance(&mut self, size: u64, restored_ms: Option<u64>) -> Result<(), Error> {
-        let Position { next, last_hash, .. } = self.page.position.clone();
+        let Position {
+            next,
+            last_hash,
+            restored_ms: reported_ms,
+            ..
+        } = self.page.position.clone();
         let is_shorter = size < next && self.length().await? < next;
         // Fetch the last entry again, to see that it is still the same.
         let mut fetched = match is_shorter {
@@ -207,7 +212,7 @@ impl Reader<'_> {
             if restored_ms.is_none() {
                 self.page.gaps.push(Gap::new(self.node, next, GapCause::Rewritten));
             }
-            self.continue_at(self.first_unknown_index().await?).await?;
+            self.continue_at(self.first_unknown_index(reported_ms).await?).await?;
             self.page.has_more = true;
             return Ok(());
         };
@@ -293,13 +298,21 @@ impl Reader<'_> {
         }
     }
 
-    /// Finds where a restored log stops being the one that was read: at the first entry of a later boot.
-    async fn first_unknown_index(&self) -> Result<u64, Error> {
+    /// Finds where a restored log stops being the one that was read: at the first entry of a later boot, or at a gap
+    /// that is newer than `reported_ms`.
+    async fn first_unknown_index(&self, reported_ms: Option<u64>) -> Result<u64, Error> {
         let end = self.length().await?.min(self.page.position.next);
         let Some(known_boot) = self.page.position.boot else {
             return Ok(end.saturating_sub(AUDIT_PAGE_MAX.into()));
         };
-        let (mut low, mut high) = (0, end);
+        // A restored node may use boot counters again.
+        let gaps = self
+            .client
+            .audit_entries(self.node, AuditRange::Tail { limit: 1 })
+            .await?
+            .gaps;
+        let new_gaps = gaps.iter().filter(|gap| Some(gap.until_ms) > reported_ms);
+        let (mut low, mut high) = (0, new_gaps.map(|gap| gap.surviving_size).fold(end, u64::min));
         while low < high {
             let middle = low + (high - low) / 2;
             let leaf = self.fetch(middle, 1).await?.leaves.into_iter().next();

@@ -159,7 +159,11 @@ pub async fn scan(
         next = first_index_since(client, node, end, span.since_ms, archives).await?;
         // If the entry before is archived and not available, earlier entries may belong to the span too.
         if next > 0 && read_page(client, node, next - 1, 1, archives).await?.is_err() {
-            counts.unavailable = next;
+            // An archive that was put back from an older copy lacks entries in the middle.
+            match read_page(client, node, 0, 1, archives).await? {
+                Ok(_) => next = 0,
+                Err(_) => counts.unavailable = next,
+            }
         }
     }
     while next < end {

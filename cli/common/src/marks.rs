@@ -18,3 +18,27 @@ pub const HOSTS_KEY: &str = "hosts";
 
 /// The metadata key with which a secret names the rule set for the personal data that it gives access to.
 pub const RULE_SET_KEY: &str = "data";
+
+/// One imported version, as the entry [`IMPORTED_FROM_KEY`] records it.
+#[derive(Debug)]
+pub struct ImportedVersion {
+    /// Its number in this cluster.
+    pub version: u64,
+    /// The number of its original.
+    pub source_version: u64,
+    /// When its original was created, or 0 if a restore has lost that.
+    pub source_created_ms: u64,
+}
+
+impl ImportedVersion {
+    /// Parses one word of the entry. Returns `None` for the words that name no version.
+    pub fn parse(word: &str) -> Option<Self> {
+        let (source, version) = word.split_once('=')?;
+        let (source_version, time) = source.split_once('.')?;
+        Some(Self {
+            version: version.parse().ok()?,
+            source_version: source_version.parse().ok()?,
+            source_created_ms: u64::from_str_radix(time, 16).ok()?,
+        })
+    }
+}

@@ -14,6 +14,7 @@ use symbolon_crypto::provider::{Aead as _, Nonce, Portable};
 use symbolon_crypto::secret::Secret;
 use symbolon_tokenizer::{Person, PersonToken, StandIn, StandInKind};
 use symbolon_wire::Code;
+use tokio::sync::OnceCell;
 
 use crate::RuleSet;
 use crate::related_ids::Relation;
@@ -49,6 +50,8 @@ pub(crate) struct People {
     purpose: String,
     /// Replacing the cache also discards the decisions that are still on their way.
     cache: Mutex<Arc<Cache>>,
+    /// See [`Self::restore_suffix`].
+    restore_suffix: OnceCell<String>,
 }
 
 impl People {
@@ -58,6 +61,7 @@ impl People {
             rule_set,
             purpose,
             cache: Mutex::default(),
+            restore_suffix: OnceCell::new(),
         }
     }
 
@@ -149,9 +153,10 @@ impl People {
     async fn store_batches(&self, person: Arc<Person>, batches: Vec<Values>, cache: &Cache) -> Result<(), Error> {
         let folder = self.rule_set.values_folder(person.token());
         let existing = self.client.secrets_below(&folder).await?;
+        let suffix = self.restore_suffix.get_or_try_init(|| self.restore_suffix()).await?;
         for values in batches {
             let tokens: Vec<String> = values.keys().cloned().collect();
-            let path = format!("{folder}/{}", person.storage_name(&tokens.join(" ")));
+            let path = format!("{folder}/{}", person.storage_name(&(tokens.join(" ") + suffix)));
             if !existing.iter().any(|existing| existing.as_str() == path) {
                 put_once(&self.client, (&path, 1), &encrypt(&person, &values)?).await?;
             }
@@ -160,6 +165,18 @@ impl People {
             }
         }
         Ok(())
+    }
+
+    /// Returns what gives stored values new paths after each restore of the whole cluster. A restore may have lost their
+    /// fragments, which agents cannot see. One node's answer is enough, because a wrong one only stores values twice.
+    async fn restore_suffix(&self) -> Result<String, Error> {
+        let nodes = self.client.roster().indices().into_iter();
+        let requests = nodes.map(|node| Box::pin(self.client.node_status(node)));
+        let (status, _) = futures::future::select_ok(requests).await?;
+        Ok(match status.restore_confirmed_ms {
+            0 => String::new(),
+            time_ms => format!(" {time_ms}"),
+        })
     }
 
     /// Stores that two people have a relation, unless that is stored already.

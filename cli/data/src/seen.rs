@@ -6,6 +6,7 @@ use std::time::UNIX_EPOCH;
 use clap::Args;
 use symbolon_audit::changes::{Change, Effect};
 use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::marks::IMPORTED_FROM_KEY;
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{format_short_time, now_ms, timestamp_json};
@@ -62,6 +63,11 @@ impl PersonHistory {
             }
             spellings => spellings?,
         };
+        // This note is optional, so the user needs no permission for it.
+        let keys = client.metadata(&rule_set.path("keys")).await;
+        if keys.is_ok_and(|keys| keys.custom.iter().any(|entry| entry.key == IMPORTED_FROM_KEY)) {
+            say("note: this rule set was imported; earlier access is only in the other cluster's audit logs");
+        }
         let active_policies = match client.policies().await {
             Ok(policies) => Some(policies.sources),
             Err(error) if error.code == Code::Denied => None,

@@ -113,7 +113,8 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
         .filter(|agent| agent.kind == PrincipalKind::Gateway as u32)
     {
         shared.differences.note(format!(
-            "{} serves only one cluster, so move it together with the programs that use its leases (docs/operations/move.md)",
+            "{} serves only one cluster, so move it together with the programs that use its leases or \
+             its rotated secrets (docs/operations/move.md)",
             gateway.name
         ));
     }

@@ -81,7 +81,8 @@ async fn ca_warning(old: &Client, new: &Client) -> Result<Option<String>, Error>
     };
     Ok(match ours.signing_key() {
         None => Some(format!(
-            "the CA is not migrated; run symbolon ca setup {domain} --for {lifetime_s}s{chain}"
+            "the CA is not migrated; run symbolon ca setup {domain} --for {lifetime_s}s{chain}. Add each lease role \
+             that trusts it again, with the new ca.crt"
         )),
         Some(_) if ours.trust_domain == *domain && ours.lifetime_s == lifetime_s && !lacks_chain => None,
         Some(_) => Some(format!(

@@ -17,7 +17,7 @@ use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use crate::differences::Differences;
 use crate::metadata::{self, renumber_leak_marks};
 use crate::origin::{self};
-use crate::restrictions::{self, is_rules};
+use crate::restrictions::{self, defines_rule_set};
 use crate::selection::{Candidate, Selection};
 use crate::source_cluster::{Source, SourceSecret};
 use crate::versions::{describe_harm, describe_revival};
@@ -53,10 +53,10 @@ pub(super) async fn compare(
         let copy = stored.as_ref().map(Option::as_ref);
         let lacks_rule_set =
             !matches!(copy, Ok(None)) && restrictions::lacks_rule_set(&secret.metadata, copy.unwrap_or_default());
-        differences.is_comparing_rules = is_rules(secret.target.as_str()) || lacks_rule_set;
+        differences.is_comparing_rules = defines_rule_set(secret.target.as_str()) || lacks_rule_set;
         paths_with_rules.extend(differences.is_comparing_rules.then(|| secret.target.clone()));
         match stored {
-            Ok(stored) => selection.add(&secret, stored, differences),
+            Ok(stored) => selection.add(client, &secret, stored, differences).await,
             Err(error) if error.code == Code::Denied => {
                 selection.skip_rule_set_of(secret.target.as_str());
                 report_hidden(&secret, differences);

@@ -11,6 +11,7 @@ mod cluster_plan;
 mod comparison;
 mod differences;
 mod env_text;
+mod equal_values;
 mod issuers;
 mod json;
 mod last_import;

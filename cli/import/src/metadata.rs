@@ -237,7 +237,7 @@ pub(super) fn renumber_leak_marks(metadata: &mut MetadataChange, origin: &Origin
 }
 
 /// Returns the change that copies the custom metadata and the settings in `metadata` to a new secret.
-fn copy_of(metadata: &v1::MetadataReply) -> MetadataChange {
+pub(super) fn copy_of(metadata: &v1::MetadataReply) -> MetadataChange {
     let settings = metadata.settings.unwrap_or_default();
     let entries = metadata.custom.iter().filter(|entry| !origin::is_local_key(&entry.key));
     MetadataChange {

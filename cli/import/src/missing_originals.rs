@@ -1,9 +1,10 @@
 //! Reports the secrets that only this cluster has, and the imported versions whose originals a restore has lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_cli_common::bulk_write::fetch_metadata;
 use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::marks::ImportedVersion;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, v1};
 use symbolon_data::erase::{is_erased, is_hidden};
@@ -12,8 +13,8 @@ use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
-use crate::origin::{self, CHECKED_KEY, ImportedVersion, Origin};
-use crate::restrictions::{is_rules, lacks_rule_set};
+use crate::origin::{self, CHECKED_KEY, Origin};
+use crate::restrictions::{defines_rule_set, lacks_rule_set};
 use crate::source_cluster::{Source, short_id};
 use crate::versions::is_displaced;
 
@@ -66,6 +67,7 @@ pub(super) async fn report(
     };
     let paths: Vec<&str> = listed.iter().map(Path::as_str).collect();
     let metadata = while_waiting("comparing", fetch_metadata(client, &paths)).await;
+    let mut rule_sets = BTreeSet::new();
     for (path, stored) in listed.iter().zip(metadata) {
         let stored = match stored {
             Err(error) if error.code == Code::Denied && source.targets.contains(path) => continue,
@@ -78,15 +80,31 @@ pub(super) async fn report(
             result => result?,
         };
         let lost = lost_versions(&stored, (&source.cluster, restored_ms), &originals);
-        if let (Some(versions), Some(last)) = (describe_versions(&lost), lost.last()) {
-            let numbers: Vec<String> = lost.iter().map(u64::to_string).collect();
-            differences.conflict(format!(
-                "the other cluster has lost the original of {versions} of {path} in a restore, perhaps after a \
-                 revocation: symbolon destroy {path} --versions {}; or to keep this copy: symbolon metadata set {path} \
-                 {CHECKED_KEY}={last}",
-                numbers.join(",")
-            ));
-        }
+        let (Some(versions), Some(last)) = (describe_versions(&lost), lost.last()) else {
+            continue;
+        };
+        // Destroying a key of a rule set would erase people.
+        let destruction = match path.as_str().split('/').collect::<Vec<_>>()[..] {
+            ["data", rule_set, "people" | "values", ..] => {
+                rule_sets.insert(rule_set);
+                continue;
+            }
+            ["data", _, "keys"] => "check that".to_owned(),
+            _ => {
+                let numbers: Vec<String> = lost.iter().map(u64::to_string).collect();
+                format!("symbolon destroy {path} --versions {}", numbers.join(","))
+            }
+        };
+        differences.conflict(format!(
+            "the other cluster has lost the original of {versions} of {path} in a restore, perhaps after a revocation: \
+             {destruction}; to keep this copy: symbolon metadata set {path} {CHECKED_KEY}={last}"
+        ));
+    }
+    for rule_set in rule_sets {
+        differences.note(format!(
+            "this cluster keeps people of {rule_set} whom the other one has lost in a restore; repeat there any erasure \
+             that followed its last audit export: symbolon data erase {rule_set} ID"
+        ));
     }
     Ok(())
 }
@@ -133,7 +151,7 @@ pub(super) async fn report_outside(
             ));
         }
         if lacks_rule_set(&original, Some(&copy))
-            || is_rules(path) && is_rule_set_outdated((old, client), path, (&original, &copy)).await?
+            || defines_rule_set(path) && is_rule_set_outdated((old, client), path, (&original, &copy)).await?
         {
             differences.permission_conflict(format!(
                 "the rule set of {path} differs in the other cluster; use --access without a folder"
@@ -143,7 +161,7 @@ pub(super) async fn report_outside(
     Ok(())
 }
 
-/// Returns whether the latest rules at `path`, or an erasure in their rule set, have not been imported.
+/// Returns whether the latest rules or keys at `path`, or an erasure in their rule set, have not been imported.
 async fn is_rule_set_outdated(
     (old, client): (&Client, &Client),
     path: &str,
@@ -156,9 +174,10 @@ async fn is_rule_set_outdated(
     {
         return Ok(true);
     }
-    let people = old
-        .secrets_below(&format!("{}people", path.trim_end_matches("rules")))
-        .await?;
+    let Some(folder) = path.strip_suffix("rules") else {
+        return Ok(false);
+    };
+    let people = old.secrets_below(&format!("{folder}people")).await?;
     let people: Vec<&str> = people.iter().map(Path::as_str).collect();
     let is_left_out = |key: &v1::MetadataReply| is_erased(key) || is_hidden(key);
     for (person, original) in people.iter().zip(fetch_metadata(old, &people).await) {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use symbolon_cli_common::marks::IMPORTED_FROM_KEY;
+use symbolon_cli_common::marks::{IMPORTED_FROM_KEY, ImportedVersion};
 use symbolon_client::v1;
 use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
 
@@ -70,25 +70,6 @@ fn restore_time(pairs: &str) -> Option<u64> {
     u64::from_str_radix(field(pairs, "restored")?, 16).ok()
 }
 
-/// One imported version.
-pub(super) struct ImportedVersion {
-    /// Its number in this cluster.
-    pub(super) version: u64,
-    pub(super) source_version: u64,
-    /// When its original was created, or 0 if a restore has lost that.
-    pub(super) source_created_ms: u64,
-}
-
-fn parse_pair(pair: &str) -> Option<ImportedVersion> {
-    let (source, version) = pair.split_once('=')?;
-    let (source_version, time) = source.split_once('.')?;
-    Some(ImportedVersion {
-        version: version.parse().ok()?,
-        source_version: source_version.parse().ok()?,
-        source_created_ms: u64::from_str_radix(time, 16).ok()?,
-    })
-}
-
 /// Returns the id of the secret from which `stored` was imported, and the imported versions. Returns `None` if it was not
 /// imported, or from another cluster than `cluster`.
 pub(super) fn imported_from<'a>(
@@ -98,7 +79,7 @@ pub(super) fn imported_from<'a>(
     let entry = stored.custom.iter().find(|entry| entry.key == METADATA_KEY)?;
     let (secret_id, pairs) = entry.text.split_once(' ')?;
     let is_from_cluster = field(pairs, "cluster").is_none_or(|recorded| recorded == cluster);
-    is_from_cluster.then(|| (secret_id, pairs.split(' ').filter_map(parse_pair).collect()))
+    is_from_cluster.then(|| (secret_id, pairs.split(' ').filter_map(ImportedVersion::parse).collect()))
 }
 
 impl Origin {
@@ -118,7 +99,11 @@ impl Origin {
             (imported.version, if is_same { imported.source_version } else { 0 })
         };
         Self {
-            source_versions: pairs.split(' ').filter_map(parse_pair).map(with_original).collect(),
+            source_versions: pairs
+                .split(' ')
+                .filter_map(ImportedVersion::parse)
+                .map(with_original)
+                .collect(),
             entries_hash: field(pairs, "entries").map(str::to_owned),
             revision: field(pairs, "revision").and_then(|text| text.parse().ok()),
             restored_ms: restore_time(pairs),

@@ -14,6 +14,7 @@ use symbolon_recovery::revocation::{self, Revocation};
 use crate::Import;
 use crate::access::AccessImport;
 use crate::differences::Differences;
+use crate::restrictions::defines_rule_set;
 use crate::rollback::Position;
 
 /// Everything that an import will do.
@@ -168,7 +169,10 @@ async fn execute(mut plan: Plan, client: &Client) -> Result<(), Error> {
     if let Some(access) = access {
         let may_lack_rule_set = plan.lacks_rule_set
             || plan.secret_differences.has_outdated_rules && access.count() > 0
-            || write_result.is_err() && items.iter().any(|item| item.rule_set().is_some());
+            || write_result.is_err()
+                && items
+                    .iter()
+                    .any(|item| item.rule_set().is_some() || defines_rule_set(item.path.as_str()));
         write_result = first_error(
             write_result,
             finish_access(client, access, may_lack_rule_set, &revocation_result).await,

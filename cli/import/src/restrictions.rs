@@ -130,9 +130,9 @@ pub(super) fn has_more_hosts(ours: &Entries<'_>, theirs: &Entries<'_>) -> bool {
     !ours.is_subset(&theirs)
 }
 
-/// Returns whether the secret at `path` holds the rules of a rule set.
-pub(super) fn is_rules(path: &str) -> bool {
-    matches!(path.split('/').collect::<Vec<_>>()[..], ["data", _, "rules"])
+/// Returns whether the secret at `path` holds the rules or the keys of a rule set. Both decide what agents see.
+pub(super) fn defines_rule_set(path: &str) -> bool {
+    matches!(path.split('/').collect::<Vec<_>>()[..], ["data", _, "rules" | "keys"])
 }
 
 /// Returns whether `source` names a rule set that `stored` is not known to have.

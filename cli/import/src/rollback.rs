@@ -72,15 +72,7 @@ impl Position {
         let has_new_restore = record
             .restored_ms
             .map_or(is_unconfirmed, |known_ms| known_ms < restored_ms);
-        // The time of a restore depends on which nodes answer, but is never later than this. One node may date it ahead.
-        let latest_ms = match restore {
-            Some(restore) => restore
-                .last_node_ms
-                .min(cluster_time_ms(client).await?)
-                .max(restored_ms),
-            None => 0,
-        };
-        record.restored_ms = record.restored_ms.max(Some(latest_ms));
+        record.restored_ms = record.restored_ms.max(Some(restored_ms));
         Ok(Self {
             has_new_restore,
             file,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use symbolon_cli_common::bulk_write::ImportItem;
-use symbolon_client::{MetadataChange, Opened, v1};
+use symbolon_client::{Client, MetadataChange, Opened, v1};
 use symbolon_data::erase::{is_erased, is_hidden, values_folder_of_key};
 use symbolon_recovery::revocation::Revocation;
 use symbolon_recovery::secrets::rule_set_of_keys;
@@ -11,7 +11,8 @@ use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
 use crate::differences::Differences;
-use crate::metadata::{self};
+use crate::equal_values;
+use crate::metadata;
 use crate::origin::Origin;
 use crate::restrictions;
 use crate::source_cluster::SourceSecret;
@@ -54,8 +55,9 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub(super) fn add(
+    pub(super) async fn add(
         &mut self,
+        client: Option<&Client>,
         secret: &SourceSecret,
         stored: Option<v1::MetadataReply>,
         differences: &mut Differences,
@@ -71,6 +73,9 @@ impl Selection {
         }
         let mut origin = Origin::of(stored.as_ref(), &secret.metadata);
         origin.cluster = Some(self.cluster.clone());
+        if let Some((client, stored)) = client.zip(stored.as_ref()) {
+            equal_values::add_to_origin(client, (secret, stored), &mut origin, differences).await;
+        }
         let is_latest_revoked = stored
             .as_ref()
             .is_some_and(|stored| carry_revocations(secret, stored, &origin, differences));
@@ -152,13 +157,8 @@ impl Selection {
             // The import fails with this error.
             Some(_) => {}
         }
-        let entries = secret
-            .metadata
-            .custom
-            .iter()
-            .map(|entry| (entry.key.clone(), entry.text.clone()));
         let mut change = MetadataChange {
-            set: entries.collect(),
+            set: metadata::copy_of(&secret.metadata).set,
             ..MetadataChange::default()
         };
         if let Some(stored) = stored.filter(|_| secret.read_error.is_some() && !origin.source_versions.is_empty())

@@ -6,6 +6,7 @@ use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, Code, Opened, v1};
 use symbolon_data::erase::values_folder_of_key;
 use symbolon_recovery::revocation::{Revocation, describe_versions};
+use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use symbolon_wire::path::Path;
 
@@ -26,6 +27,10 @@ pub(super) fn carry_revocations(
     differences: &mut Differences,
 ) -> bool {
     let path = secret.target.as_str();
+    // Nothing can replace these keys, so the copy stays until the other cluster has a readable successor.
+    if rule_set_of_keys(path).is_some() && secret.read_error.is_some() {
+        return false;
+    }
     let source_versions = &secret.metadata.versions;
     let (mut to_destroy, mut to_delete, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
     for version in stored.versions.iter().filter(|version| !version.destroyed) {
@@ -263,7 +268,9 @@ pub(super) fn describe_harm(
     origin: &Origin,
     source_version: u64,
 ) -> Option<String> {
-    if values_folder_of_key(path.as_str()).is_some() {
+    // A copy differs from its original only if a restore has lost its fragments. Version 2 then replaces it.
+    let is_repair = stored.latest == 1 && origin.source_versions.get(&1) == Some(&source_version);
+    if values_folder_of_key(path.as_str()).is_some() && !is_repair {
         return Some(format!(
             "each cluster has created its own key for the person at {path}, so this one cannot reveal that person in the \
              other's copies; tokenize that data again, and then: symbolon metadata set {path} {CHECKED_KEY}=1"

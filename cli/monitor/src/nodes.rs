@@ -83,8 +83,20 @@ pub fn leader(answers: &[Answer]) -> Option<u16> {
 
 /// Returns the nodes that say that they are frozen.
 pub fn frozen_nodes(answers: &[Answer]) -> Vec<u16> {
-    let is_frozen = |(_, answer): &&Answer| answer.as_ref().is_ok_and(|status| status.state == "frozen");
+    let is_frozen = |(_, answer): &&Answer| match answer {
+        Ok(status) => status.state == "frozen",
+        Err(error) => error.code == symbolon_wire::Code::Frozen,
+    };
     answers.iter().filter(is_frozen).map(|(node, _)| *node).collect()
+}
+
+/// Returns a warning for readers of a node's audit log, if other nodes contradict its history.
+pub fn contradicted_log_warning((node, answer): &Answer) -> Option<String> {
+    let is_contradicted = answer
+        .as_ref()
+        .is_ok_and(|status| status.state == "frozen" || status.disputed);
+    is_contradicted
+        .then(|| format!("other nodes contradict node {node}, so a change that only its log has may not be in force"))
 }
 
 /// Returns the nodes that operators declared lost. At least t nodes must report this, because a single node may lie.

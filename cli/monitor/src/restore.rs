@@ -1,55 +1,53 @@
 //! What the nodes report about backups and restores.
 
 use symbolon_cli_common::times::now_ms;
-use symbolon_wire::v1::{RestoreStatus, StatusReply};
+use symbolon_wire::v1::{ClusterLoss, StatusReply};
 
 use crate::nodes::{Answer, median};
 
 /// The last restore of the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterRestore {
-    /// When t nodes, or all that report it, had been restored, in Unix milliseconds.
+    /// When the last of the restored nodes served again, in Unix milliseconds.
     pub time_ms: u64,
-    /// When the last of the nodes was restored, in Unix milliseconds, according to that node alone.
-    pub last_node_ms: u64,
     /// The log index up to which no change was lost. It is the lowest that a node reports, so that a single node cannot
     /// hide a lost change.
     pub surviving_index: u64,
-    /// Whether t nodes report it. Otherwise it may be one node's invention.
+    /// Whether t nodes have seen it themselves. Otherwise it may be one node's invention.
     pub is_agreed: bool,
     /// Whether an operator has confirmed that the steps after this restore are done.
     pub is_confirmed: bool,
 }
 
 impl ClusterRestore {
-    /// Returns the restore of the whole cluster, if a node reports one. Only one node knows of it if the other disks
-    /// were declared lost or have survived.
+    /// Returns the restore of the whole cluster, if a node reports one. Only one node has seen it if the other disks
+    /// were declared lost or have survived. The others then repeat what that node has told them.
     pub fn of(answers: &[Answer]) -> Option<Self> {
-        let restores = statuses(answers).filter_map(|(_, status)| status.restore);
-        let mut restores: Vec<RestoreStatus> = restores.filter(|restore| restore.with_cluster).collect();
-        restores.sort_unstable_by_key(|restore| restore.restored_ms);
-        let is_agreed = restores.len() > answers.len() / 2;
+        let majority = answers.len() / 2 + 1;
+        let is_confirmed = |loss: &ClusterLoss| {
+            let confirming = statuses(answers).filter(|(_, status)| status.restore_confirmed_ms >= loss.time_ms);
+            confirming.count() >= majority.min(statuses(answers).count())
+        };
         // Nobody could confirm a restore that lies in the future. One slow clock must not make it look so.
         let now_ms = median(answers, |status| status.clock_ms).max(now_ms().ok());
-        let now_ms = now_ms.unwrap_or(u64::MAX);
-        restores.retain(|restore| is_agreed || restore.restored_ms <= now_ms);
-        let time_ms = restores.get(answers.len() / 2).or(restores.last())?.restored_ms;
-        let is_confirmed = |time_ms: u64| {
-            let is_confirming = |(_, status): &(u16, &StatusReply)| status.restore_confirmed_ms >= time_ms;
-            statuses(answers).filter(is_confirming).count() > answers.len() / 2
-        };
-        // A node whose disk has survived this restore may still report an earlier one.
-        let is_same_loss = |restore: &&RestoreStatus| is_confirmed(time_ms) || !is_confirmed(restore.restored_ms);
-        let indices = restores
-            .iter()
-            .filter(is_same_loss)
-            .map(|restore| restore.surviving_index);
+        let is_valid =
+            |loss: &ClusterLoss| loss.surviving_index != 0 && now_ms.is_none_or(|now_ms| loss.time_ms <= now_ms);
+        let seen: Vec<_> = statuses(answers)
+            .filter_map(|(_, status)| status.restore?.cluster_loss())
+            .collect();
+        let heard = statuses(answers).filter_map(|(_, status)| status.known_loss);
+        let losses: Vec<_> = seen.iter().copied().chain(heard).filter(is_valid).collect();
+
+        let unconfirmed = losses.iter().copied().filter(|loss| !is_confirmed(loss));
+        let last_ms = losses.iter().map(|loss| loss.time_ms).max()?;
+        let last = losses.iter().copied().filter(|loss| loss.time_ms == last_ms);
+        let loss = unconfirmed.chain(last).reduce(ClusterLoss::union)?;
+        let witnesses = seen.iter().filter(|other| is_confirmed(other) == is_confirmed(&loss));
         Some(Self {
-            time_ms,
-            is_agreed,
-            last_node_ms: restores.last()?.restored_ms,
-            surviving_index: indices.filter(|index| *index != 0).min()?,
-            is_confirmed: is_confirmed(time_ms),
+            time_ms: loss.time_ms,
+            surviving_index: loss.surviving_index,
+            is_agreed: witnesses.count() >= majority,
+            is_confirmed: is_confirmed(&loss),
         })
     }
 }
@@ -84,26 +82,45 @@ pub fn describe_backups(answers: &[Answer]) -> Option<String> {
 mod tests {
     use super::*;
 
+    use symbolon_wire::v1::RestoreStatus;
+
+    /// Takes each node's time of restore and surviving index.
+    fn restore_of(nodes: [(u64, u64); 3], restore_confirmed_ms: u64) -> ClusterRestore {
+        let statuses = nodes.map(|(rejoined_ms, surviving_index)| {
+            let restore = RestoreStatus {
+                // A restart has dated it again.
+                restored_ms: 1_000,
+                rejoined_ms,
+                surviving_index,
+                with_cluster: true,
+                rejoined: true,
+            };
+            Ok(StatusReply {
+                restore: Some(restore),
+                restore_confirmed_ms,
+                ..StatusReply::default()
+            })
+        });
+        ClusterRestore::of(&Vec::from_iter((1..).zip(statuses))).unwrap()
+    }
+
     #[test]
     fn a_surviving_node_s_earlier_restore_counts_only_while_it_is_unconfirmed() {
-        for (restore_confirmed_ms, expected) in [(0, 5), (100, 900)] {
-            let answers = [(1, 200, 900), (2, 201, 900), (3, 100, 5)].map(|(node, restored_ms, surviving_index)| {
-                let restore = RestoreStatus {
-                    restored_ms,
-                    surviving_index,
-                    with_cluster: true,
-                    rejoined: true,
-                };
-                (
-                    node,
-                    Ok(StatusReply {
-                        restore: Some(restore),
-                        restore_confirmed_ms,
-                        ..StatusReply::default()
-                    }),
-                )
-            });
-            assert_eq!(ClusterRestore::of(&answers).unwrap().surviving_index, expected);
+        for (confirmed_ms, expected) in [(0, 5), (100, 900), (201, 900)] {
+            let restore = restore_of([(200, 900), (201, 900), (100, 5)], confirmed_ms);
+            assert_eq!(
+                (restore.surviving_index, restore.is_confirmed),
+                (expected, confirmed_ms == 201)
+            );
         }
+    }
+
+    #[test]
+    fn an_earlier_restore_of_all_nodes_does_not_hide_a_loss_that_one_has_seen() {
+        let restore = restore_of([(100, 5), (100, 5), (200, 900)], 100);
+        assert_eq!(
+            (restore.time_ms, restore.is_confirmed, restore.is_agreed),
+            (200, false, false)
+        );
     }
 }

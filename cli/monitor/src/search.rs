@@ -4,13 +4,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use symbolon_audit::gap::describe_loss;
 use symbolon_audit::scan::CLOCK_SKEW_MAX_MS;
-use symbolon_client::Error;
+use symbolon_client::{AuditRange, Error};
 
 pub use symbolon_audit::filter::{Filter, action_names};
 
 pub use crate::log_scan::Gap;
 use crate::log_scan::{Backlog, LogCursor, LogScan};
+use crate::nodes::contradicted_log_warning;
 use crate::read_only::ReadOnly;
 use crate::recent_logs::log_sizes;
 use crate::request::LoggedRequest;
@@ -66,6 +68,9 @@ pub struct Results {
     pub entries_read: u64,
     /// The logs that were not searched completely, by node.
     pub gaps: Vec<(u16, Gap)>,
+    /// Describes the entries of the time range that nodes have lost, and the logs that may have changes which the cluster
+    /// has lost.
+    pub losses: Vec<String>,
     /// The nodes that were replaced, and whose logs are therefore no longer in the cluster.
     pub replaced_nodes: Vec<u16>,
     /// The reason why no log could be searched.
@@ -102,6 +107,12 @@ impl Search {
             cursors.push(LogCursor::failed(node, error));
         }
         let mut results = Results::default();
+        for cursor in cursors.iter_mut().filter(|cursor| cursor.gap.is_none()) {
+            match describe_losses(&cluster, &snapshot, cursor.node, &query).await {
+                Ok(losses) => results.losses.extend(losses),
+                Err(error) => cursor.gap = Some(Gap::Failed(error)),
+            }
+        }
         match cluster.replaced_nodes() {
             Ok(nodes) => results.replaced_nodes = nodes.into_iter().filter(|node| is_selected(*node)).collect(),
             Err(error) => results.error = Some(error),
@@ -205,6 +216,25 @@ impl Search {
             results.error = Some(error.clone());
         }
     }
+}
+
+/// Returns the [`Results::losses`] of one node's log.
+async fn describe_losses(
+    cluster: &ReadOnly,
+    snapshot: &Snapshot,
+    node: u16,
+    query: &Query,
+) -> Result<Vec<String>, Error> {
+    let answer = snapshot.answers().iter().find(|(other, _)| *other == node);
+    let mut losses = Vec::from_iter(answer.and_then(contradicted_log_warning));
+    // Each read by an auditor adds an entry, so this asks only a node that has a gap.
+    let status = answer.and_then(|(_, status)| status.as_ref().ok());
+    if status.is_some_and(|status| status.audit_gaps > 0 || status.unrecorded_gap.is_some()) {
+        let mut gaps = cluster.audit(node, AuditRange::Tail { limit: 1 }).await?.gaps;
+        gaps.retain(|gap| gap.overlaps(query.since_ms.unwrap_or(0), query.until_ms.unwrap_or(u64::MAX)));
+        losses.extend(gaps.iter().map(describe_loss));
+    }
+    Ok(losses)
 }
 
 /// Returns a cursor for the entries of a log that were written up to `until_ms`.

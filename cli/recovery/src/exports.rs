@@ -23,10 +23,14 @@ pub(crate) const WHOLE_LOG: ScanRange = ScanRange {
 /// What some exported logs contain.
 pub(crate) struct Exports {
     pub(crate) changes: Tally,
+    /// The same changes, for each exported log.
+    pub(crate) changes_by_log: Vec<BTreeSet<Change>>,
     /// The recorded gaps of each log, with its directory.
     gaps: Vec<(PathBuf, Vec<AuditGap>)>,
     /// The log time up to which t of the logs reach.
     end_ms: u64,
+    /// When the log that ends first got its last entry, by its node's clock.
+    pub(crate) earliest_end_ms: u64,
     /// The newest generation of unseal keys that a log names, or 0.
     pub(crate) unseal_generation: u64,
 }
@@ -59,13 +63,15 @@ impl Exports {
         // A gap that was never recorded also covers the earlier restores, whose losses are settled.
         let confirmed_ms = median(&client.status().await, |status| status.restore_confirmed_ms);
         let backup_ms = backup_ms.map(|time_ms| time_ms.max(confirmed_ms.unwrap_or_default()));
-        for (directory, gaps) in &self.gaps {
+        for ((directory, gaps), changes) in self.gaps.iter().zip(&mut self.changes_by_log) {
             let first_index = gaps.iter().filter(is_forgotten).map(|gap| gap.surviving_size).min();
             scan_export(directory, client.endpoint().genesis(), WHOLE_LOG, |entry| {
-                self.changes.add(&entry, |change| {
+                let is_wanted = |change: &Change| {
                     first_index.is_some_and(|index| entry.index >= index)
                         || backup_ms.is_some_and(|time_ms| change.log_time_ms >= time_ms)
-                });
+                };
+                self.changes.add(&entry, is_wanted);
+                changes.extend(Change::of(&entry.leaf).filter(is_wanted));
                 Ok(())
             })?;
         }
@@ -80,11 +86,11 @@ pub(crate) fn read(
     is_wanted: impl Fn(&Change) -> bool,
 ) -> Result<Exports, Error> {
     let threshold = usize::from(client.roster().threshold);
-    let (mut tally, mut gaps) = (Tally::default(), Vec::new());
+    let (mut tally, mut gaps, mut changes_by_log) = (Tally::default(), Vec::new(), Vec::new());
     let mut ends: Vec<(u64, u16)> = Vec::new();
     let mut first_damage: Option<Error> = None;
     let mut has_secret_change = false;
-    let mut unseal_generation = 0;
+    let (mut unseal_generation, mut earliest_end_ms) = (0, u64::MAX);
     for directory in directories {
         let exports = if directory.is_file() {
             Vec::new()
@@ -97,12 +103,14 @@ pub(crate) fn read(
                 .next("pass a directory that symbolon audit export --to DIRECTORY has written"));
         }
         for export in exports {
-            let mut end_ms = 0;
+            let (mut end_ms, mut local_end_ms, mut changes) = (0, 0, BTreeSet::new());
             let scanned = scan_export(&export, client.endpoint().genesis(), WHOLE_LOG, |entry| {
                 end_ms = end_ms.max(entry.leaf.log_time_ms);
+                local_end_ms = entry.leaf.local_time_ms;
                 has_secret_change = has_secret_change || Change::of(&entry.leaf).as_ref().is_some_and(is_about_secret);
                 unseal_generation = unseal_generation.max(unseal_generation_in(&entry.leaf).unwrap_or_default());
                 tally.add(&entry, &is_wanted);
+                changes.extend(Change::of(&entry.leaf).filter(&is_wanted));
                 Ok(())
             });
             let (node, counts) = match scanned.map_err(|error| error.because(format!("in {}", export.display()))) {
@@ -116,7 +124,9 @@ pub(crate) fn read(
             };
             warn_of_missing_entries(&export.display().to_string(), &counts);
             ends.push((end_ms, node));
+            earliest_end_ms = earliest_end_ms.min(local_end_ms);
             gaps.push((export, counts.gaps));
+            changes_by_log.push(changes);
         }
     }
 
@@ -149,8 +159,10 @@ pub(crate) fn read(
     ));
     Ok(Exports {
         changes: tally,
+        changes_by_log,
         gaps,
         end_ms: *end_ms,
+        earliest_end_ms,
         unseal_generation,
     })
 }

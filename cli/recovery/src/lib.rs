@@ -117,7 +117,9 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
         .all(Vec::is_empty)
         && recover.frozen.is_none()
     {
-        say("warning: these logs have no change that the cluster lacks; check that this is the last export");
+        say(
+            "warning: these logs have no change that the cluster lacks; check that this is the last export from before the loss",
+        );
     }
     if !plan.revocations.is_empty() && !recover.dry_run {
         let revocations = format_count(plan.revocations.len(), "revocation", "revocations");
@@ -199,11 +201,10 @@ fn print_plan(plan: &Plan, settings: &Settings) -> Result<(), Error> {
 async fn confirm_restore(client: &Client, restore: Option<ClusterRestore>) -> Result<(), Error> {
     let restore = restore.ok_or_else(|| no_restore_error().next("symbolon status"))?;
     if !restore.is_confirmed {
-        // This also tells the client when commands expire, because log time lags after an outage.
-        let now_ms = revocation::cluster_time_ms(client).await?;
+        // This tells the client when commands expire, because log time lags after an outage.
+        revocation::cluster_time_ms(client).await?;
         let payload = Payload::ConfirmRestore(v1::ConfirmRestore {
-            // One node must not silence the reminder for later restores.
-            restored_ms: restore.last_node_ms.min(now_ms).max(restore.time_ms),
+            restored_ms: restore.time_ms,
         });
         while_waiting("submitting", revocation::sign_and_submit(client, payload)).await?;
     }

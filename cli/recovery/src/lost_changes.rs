@@ -111,30 +111,27 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
             (false, false) => changes.unconfirmed.push(change),
         }
     }
-    if let (Loss::Restore { time_ms, .. }, false) = (loss, shared.is_empty()) {
-        let recent = applied_since(client, time_ms).await?;
-        shared.retain(|change| !recent.contains(change));
+    if let Loss::Restore { time_ms, .. } = loss
+        && changes.lost.is_empty()
+        && exports.earliest_end_ms > time_ms
+    {
+        return Err(usage("these logs were exported after the restore, so they cannot show what it has lost").next(
+            "pass the last export from before the loss; if there is none, repeat the revocations from your own records",
+        ));
     }
-    // What both have before the first lost change has survived. What they have after it is from a newer export.
-    // A restored cluster reuses indices, and its log time lags at first, so a survivor must be earlier in both.
+    // A change that both have has survived, or is from a newer export. A restored cluster reuses indices, and its log time
+    // lags at first, so a survivor must come before the first lost change within one log.
     let is_survivor = |change: &&Change| {
-        let first_lost = changes.lost.first();
-        first_lost.is_none_or(|first| change.log_index < first.log_index && change.log_time_ms <= first.log_time_ms)
+        changes.lost.first().is_none_or(|first| {
+            let has_both = |log: &BTreeSet<Change>| log.contains(first) && log.contains(*change);
+            *change < first && exports.changes_by_log.iter().any(has_both)
+        })
     };
     for survivor in shared.iter().filter(is_survivor) {
         live.remove(survivor);
     }
     changes.later = live.into_iter().collect();
     Ok(changes)
-}
-
-/// Returns the changes that t nodes have applied since `time_ms` by their own clocks, which a restore does not set back.
-async fn applied_since(client: &Client, time_ms: u64) -> Result<BTreeSet<Change>, Error> {
-    // `read_logs` starts earlier by this margin, which would include surviving changes.
-    let (tally, _) = read_logs(client, time_ms.saturating_add(CLOCK_SKEW_MAX_MS), |_| true).await?;
-    let threshold = usize::from(client.roster().threshold);
-    let agreed = tally.into_changes().filter(|(_, nodes)| nodes.len() >= threshold);
-    Ok(agreed.map(|(change, _)| change).collect())
 }
 
 /// Removes the changes that an earlier restore has lost, whose steps were confirmed. They have later indices than the

@@ -45,6 +45,11 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
     let reconfigured: BTreeSet<&str> = metadata_changes.map(|change| change.subject.as_str()).collect();
     let mut new_people = 0;
     let mut erased_folders = BTreeSet::new();
+    let rotated_paths = changes
+        .lost
+        .iter()
+        .filter_map(|change| change.subject.strip_prefix(ROTATION_RECORDS));
+    let rotated_paths: BTreeSet<&str> = rotated_paths.collect();
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
     for (path, lost) in by_path(&changes.lost) {
         let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
@@ -88,6 +93,16 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 authors.into_iter().collect::<Vec<_>>().join(" and ")
             );
             plan.advise(path, advice);
+        } else if path.starts_with(ROTATION_RECORDS) && later.iter().any(is_write) {
+            plan.advise(
+                path,
+                "this rotation may have been removed, but has run since: symbolon rotation remove PATH",
+            );
+        } else if rule_set_of_keys(path).is_some() && has_lost_fragments(client, path).await {
+            let advice =
+                "its latest version has lost its fragments; put its last readable version, and then run this again";
+            plan.advise(path, advice);
+            continue;
         } else if is_value_lost {
             if values_folder.is_some() {
                 new_people += 1;
@@ -148,6 +163,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 let certainty = Certainty {
                     of_changes: changes.is_certain,
                     of_limit: !reconfigured.contains(path),
+                    is_rotated: is_value_lost && rotated_paths.contains(path),
                 };
                 plan_versions(path, (&lost, later), stored, certainty, plan);
             }
@@ -170,6 +186,11 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         plan.advise("data", advice);
     }
     Ok(())
+}
+
+async fn has_lost_fragments(client: &Client, path: &str) -> bool {
+    let result = client.get(path, None, "check before a destruction").await;
+    result.is_err_and(|error| error.are_fragments_lost())
 }
 
 fn written_versions(changes: &[&Change]) -> Vec<u64> {
@@ -325,6 +346,8 @@ struct Certainty {
     of_changes: bool,
     /// Whether the number of versions that the secret keeps has stayed the same.
     of_limit: bool,
+    /// Whether a rotation has written the lost value. The next one needs the latest version.
+    is_rotated: bool,
 }
 
 fn plan_versions(
@@ -355,6 +378,13 @@ fn plan_versions(
             Fate::Displaced if !certainty.of_limit && !is_replaced_by_revoked => {
                 to_check.push(number);
                 continue;
+            }
+            Fate::Destroyed if certainty.is_rotated && number == stored.latest => {
+                let advice = format!(
+                    "version {number} had been destroyed, but its rotation needs it once more: symbolon undelete {path} \
+                     --versions {number}; symbolon rotation run {path} --leaked; and then run this again"
+                );
+                plan.advise(path, advice);
             }
             Fate::Destroyed if certainty.of_changes => {
                 to_destroy.push(number);

@@ -9,6 +9,7 @@ use symbolon_audit::labels::parse_permit;
 use symbolon_baseline::limits::DAY_MS;
 use symbolon_cert::CaSettings;
 use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::marks::{IMPORTED_FROM_KEY, ImportedVersion};
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Client, Code};
 use symbolon_gateway::rotations::ClusterTimes;
@@ -34,6 +35,8 @@ pub(crate) const READERS_MAX: usize = 100;
 pub(crate) struct Secret {
     version: u64,
     pub(crate) written_ms: u64,
+    /// When its value was first stored, which is earlier if it was imported from another cluster.
+    pub(crate) created_ms: u64,
     author: String,
     pub(crate) has_leaked: bool,
     /// The state of its rotation, if it is rotated.
@@ -109,7 +112,13 @@ impl Inventory {
             .last()
             .filter(|latest| !latest.deleted && !latest.destroyed)
         {
+            let records = metadata.custom.iter().filter(|entry| entry.key == IMPORTED_FROM_KEY);
+            let mut copies = records
+                .flat_map(|entry| entry.text.split(' '))
+                .filter_map(ImportedVersion::parse);
+            let copy = copies.find(|copy| copy.version == latest.version && copy.source_created_ms != 0);
             let secret = Secret {
+                created_ms: copy.map_or(latest.created_ms, |copy| copy.source_created_ms.min(latest.created_ms)),
                 version: latest.version,
                 written_ms: latest.created_ms,
                 author: latest.author_name.clone(),
@@ -164,7 +173,7 @@ impl Inventory {
                 path.clone(),
                 secret.version.to_string(),
                 format_day(secret.written_ms),
-                (now_ms.saturating_sub(secret.written_ms) / DAY_MS).to_string(),
+                (now_ms.saturating_sub(secret.created_ms) / DAY_MS).to_string(),
                 secret.author.clone(),
                 secret.rotation.unwrap_or("by hand").to_owned(),
                 if secret.has_leaked { "yes" } else { "no" }.to_owned(),

@@ -59,7 +59,7 @@ impl Metrics {
         let count = |is_counted: &dyn Fn(&Secret) -> bool| secrets.clone().filter(|secret| is_counted(secret)).count();
         let mut ages: Vec<u64> = secrets
             .clone()
-            .map(|secret| now_ms.saturating_sub(secret.written_ms) / DAY_MS)
+            .map(|secret| now_ms.saturating_sub(secret.created_ms) / DAY_MS)
             .collect();
         ages.sort_unstable();
         Self {

@@ -270,7 +270,7 @@ async fn export_frozen_log(
     settings: &Settings,
 ) -> Result<u8, Error> {
     let status = while_waiting("querying the node", client.node_status(node)).await;
-    if !status.is_ok_and(|status| status.state == "frozen") {
+    if !status.is_ok_and(|status| status.state == "frozen" || status.disputed) {
         return Err(error);
     }
     std::fs::remove_dir_all(to).map_err(|error| file(to, &error))?;
@@ -472,7 +472,14 @@ pub(super) async fn selected_nodes(client: &Client, node: Option<u16>) -> Result
     let mut nodes = client.roster().indices();
     match node {
         None => {
-            let lost_nodes = lost_nodes(&while_waiting("querying all nodes", client.status()).await);
+            let answers = while_waiting("querying all nodes", client.status()).await;
+            for warning in answers
+                .iter()
+                .filter_map(symbolon_monitor::nodes::contradicted_log_warning)
+            {
+                say(&format!("warning: {warning}"));
+            }
+            let lost_nodes = lost_nodes(&answers);
             nodes.retain(|node| !lost_nodes.contains(node));
             Ok(nodes)
         }

@@ -263,7 +263,7 @@ pub(super) fn note_missing_entries(node: u16, scanned: &ScanCounts) {
             "entries",
         );
         say(&format!(
-            "note: node {node} has archived its first {entries} elsewhere; --archive FOLDER reads them"
+            "note: node {node} has archived {entries} elsewhere; --archive FOLDER reads them"
         ));
     }
 }

@@ -217,6 +217,9 @@ pub(super) fn check_unreachable(nodes: &[u16], answers: &[Answer]) -> Result<(),
             Err(error) if error.code == Code::Sealed => {
                 return Err(usage(format!("node {node} is sealed, not lost")).next("symbolon ceremony unseal"));
             }
+            Err(error) if error.code == Code::Frozen => {
+                return Err(usage(format!("node {node} is frozen, not lost")).next("symbolon status"));
+            }
             Err(_) => {}
         }
     }

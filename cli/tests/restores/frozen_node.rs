@@ -206,3 +206,27 @@ async fn keeping_the_longer_history_loses_no_revocation_of_the_shorter_one() {
     world.expect_exit(0, "symbolon recover --from 2 --from 3 --yes");
     assert!(!world.can_read(&world.path("thief"), "prod/lost"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_the_restored_node_the_loss_is_remembered_and_the_lost_history_can_be_saved() {
+    let mut world = with_lost_history().await;
+    world.cluster.kill(1).unwrap();
+    let operator = world.cluster.operator().await.unwrap();
+    eventually("node 2 knows of the loss", async || {
+        operator
+            .node_status(2)
+            .await
+            .is_ok_and(|status| status.known_loss.is_some())
+    })
+    .await;
+    world.cluster.stop(3).await.unwrap();
+    world.cluster.start(1).unwrap();
+    let export = "symbolon audit export --node 1 --to frozen-1";
+    world.wait_for_warning(export).await;
+    assert!(world.status().contains("symbolon recover --from"));
+    world.expect_exit(
+        0,
+        &format!("{export} || test $? = 9; grep -q prod/lost frozen-1/leaves"),
+    );
+    world.expect_output(1, &world.node_line(1, "backup --into backups --keep 1"), "is frozen");
+}

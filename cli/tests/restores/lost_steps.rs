@@ -94,8 +94,22 @@ async fn the_password_of_a_rotation_that_a_backup_has_interrupted_does_not_stay(
     world.wait_for_replication();
     NODES.into_iter().for_each(|node| world.back_up(node));
     world.expect_exit(0, "rm down; symbolon rotation run prod/door; mv door leaked");
+    world.expect_exit(
+        0,
+        "symbolon destroy prod/door --versions 1 --yes; symbolon agent suspend bot",
+    );
+    world.export_after("suspendAgent", "export").await;
     restore_all(&mut world).await;
-    world.expect_exit(0, "symbolon rotation run; test -s door; ! cmp -s door leaked");
+    world.add_bots(&["timer"]);
+    world.expect_output(8, "symbolon --identity timer rotation run", "scheduled rotations wait");
+    let recover = "symbolon recover --from export --yes";
+    world.expect_output(0, recover, "its rotation needs it once more");
+    let undelete = "symbolon undelete prod/door --versions 1";
+    world.expect_exit(
+        0,
+        &format!("{undelete}; symbolon rotation run prod/door; test -s door; ! cmp -s door leaked"),
+    );
+    world.expect_output(0, recover, "destroy version 1");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -116,17 +130,29 @@ async fn a_saved_command_does_not_work_again_after_a_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_restored_again_remembers_a_loss_until_it_is_confirmed() {
+async fn an_export_from_after_the_restore_is_not_enough_and_costs_no_new_agent() {
     let mut world = World::with_a_bot().await;
+    world.add_bots(&["reused"]);
+    world.wait_for_replication();
     NODES.into_iter().for_each(|node| world.back_up(node));
+    // The restored nodes will use these boot counters again.
+    world.cluster.stop_all().await.unwrap();
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    (0..20).for_each(|_| world.put("prod/key", b"value"));
+    world.expect_exit(0, "symbolon agent remove reused; rm reused reused.pub");
+    world.export_after("removeAgent", "before").await;
+    let siem = "symbolon audit export --format ocsf --cursor cursor --every-entry";
+    world.expect_exit(0, siem);
     restore_all(&mut world).await;
-    world.back_up(3);
-    for is_open in [true, false] {
-        world.restore_and_start(3).await;
-        let status = world.cluster.operator().await.unwrap().node_status(3).await.unwrap();
-        assert_eq!(status.restore.unwrap().with_cluster, is_open);
-        world.expect_exit(0, "symbolon recover --done");
-    }
+
+    world.expect_exit(0, "symbolon audit gap record 1 2 3; symbolon agent remove reused");
+    world.add_bots(&["reused"]);
+    world.put("prod/key", b"value");
+    world.export_after("removeAgent", "after").await;
+    world.expect_output(2, "symbolon recover --from after", "exported after the restore");
+    world.expect_exit(0, "symbolon recover --from before --from after --since 1h --yes");
+    assert!(world.can_read(&world.path("reused"), "prod/key"));
+    world.expect_output(0, siem, "registerAgent");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -430,8 +430,12 @@ async fn rotate_database<R: Records>(
             true => Vec::new(),
             false => managed.sessions(&idle_account).await?,
         };
-        if !is_forced {
-            sessions = recent_sessions(&mut managed, &idle_account, (sessions, &rotation), request.now_ms).await?;
+        // After a restore, the account that seems idle may be the one that programs use.
+        if !is_forced || !request.leaked && rotation.since_ms < request.restored_ms {
+            sessions = poll_sessions(&mut managed, &idle_account, sessions).await?;
+        }
+        if !is_forced && sessions.is_empty() && rotation.was_used_since(request.now_ms.saturating_sub(RECENT_USE_MS)) {
+            sessions.extend(rotation.seen.iter().map(|(_, program)| program.clone()));
         }
         let is_unused = sessions.is_empty();
         if !is_unused && rejection.is_none() {
@@ -502,14 +506,11 @@ async fn rotate_database<R: Records>(
     Ok(Outcome::Rotated(pending.account.clone()))
 }
 
-/// Returns the recent database sessions of an account before a scheduled rotation changes its password. It polls for a
-/// while, and includes sessions that earlier rotation attempts saw. This catches programs that keep their credentials
-/// from startup, but connect only briefly for each request.
-async fn recent_sessions(
+/// Returns `sessions`, or if there are none, looks for a while for the short sessions of `account`.
+async fn poll_sessions(
     managed: &mut ManagedServers,
     account: &str,
-    (mut sessions, rotation): (Vec<String>, &Rotation),
-    now_ms: u64,
+    mut sessions: Vec<String>,
 ) -> Result<Vec<String>, AccountError> {
     for _ in 0..SESSION_CHECKS {
         if !sessions.is_empty() {
@@ -518,11 +519,6 @@ async fn recent_sessions(
         sleep(POLL_INTERVAL).await;
         sessions = managed.sessions(account).await?;
     }
-    let earlier = rotation
-        .seen
-        .iter()
-        .filter(|_| rotation.was_used_since(now_ms.saturating_sub(RECENT_USE_MS)));
-    sessions.extend(earlier.map(|(_, program)| program.clone()));
     Ok(sessions)
 }
 

@@ -16,13 +16,16 @@ impl RequestContext<'_> {
     pub(crate) async fn audit(&self, request: v1::AuditRequest) -> Answer {
         // A frozen node cannot decide by policy, but operators need its log to see what the other nodes lack.
         let state = self.member.serving_state();
-        if state.stopped_code() == Some(Code::Frozen) {
+        if state.is_contradicted() {
             if !self.is_operator() {
                 let message = format!("node {}: {}", self.member.node, state.reason());
                 return Err(error(Code::Frozen, message, "see: symbolon status"));
             }
             return Ok(response::Result::Audit(match request.entries_only {
-                true => self.audit_entries(&request)?,
+                true => v1::AuditReply {
+                    gaps: audit_gap::recorded(self.member).map_err(unreadable_state_error)?,
+                    ..self.audit_entries(&request)?
+                },
                 // It cannot record a gap either, and it offers this checkpoint to no other node.
                 false if self.has_only_a_gap() => self.entries_with_checkpoint(&request).await?,
                 false => self.signed_audit_entries(&request).await?,

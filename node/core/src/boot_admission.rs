@@ -65,7 +65,10 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
             Some(refusal) => refusal,
             None => waiting_for(&admission),
         };
-        member.set_serving_state(ServingState::Booting(wait_reason));
+        member.set_serving_state(match admission.is_disputed() || was_outvoted {
+            true => ServingState::Disputed(wait_reason),
+            false => ServingState::Booting(wait_reason),
+        });
         // The channel never closes: this function holds a sender.
         let report = tokio::select! {
             biased;
@@ -204,7 +207,7 @@ pub(crate) async fn continue_without_nodes(
         Payload::LoseNode(lose) => (true, std::slice::from_ref(&lose.node)),
         _ => return Err(malformed("the command is not an override".to_owned())),
     };
-    if !names_this_boot || !matches!(member.serving_state(), ServingState::Booting(_)) {
+    if !names_this_boot || member.serving_state().rejection_code() != Some(Code::Booting) {
         let message = format!("node {} is not waiting, or has restarted since", member.node);
         return Err(error(
             Code::Conflict,

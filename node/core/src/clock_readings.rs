@@ -2,6 +2,7 @@
 
 use crate::feature_level;
 use crate::gossip::broadcast;
+use crate::known_loss;
 use crate::member::Member;
 use crate::submit;
 use bytes::Bytes;
@@ -40,6 +41,7 @@ pub(crate) async fn work(member: Arc<Member>) {
         }
         if !was_skewed && member.is_log_advancing() {
             member.correct_restore_time().await;
+            known_loss::exchange(&member).await;
         }
         let sequence = member.reading_sequence.fetch_add(1, Ordering::Relaxed) + 1;
         let Ok(signature) = member.boot.signing.sign(&signer.tick(sequence, time_ms)) else {

@@ -87,7 +87,9 @@ fn sign_head_before_snapshot(member: &Member) -> bool {
 fn reports_heads(member: &Member) -> bool {
     match member.serving_state() {
         ServingState::Serving => true,
-        ServingState::Booting(_) | ServingState::Frozen(_) => member.consensus.is_admitted(),
+        ServingState::Booting(_) | ServingState::Disputed(_) | ServingState::Frozen(_) => {
+            member.consensus.is_admitted()
+        }
         ServingState::Sealed(_) | ServingState::Diverged(_) | ServingState::Failed(_) | ServingState::Superseded(_) => {
             false
         }
@@ -276,6 +278,10 @@ pub(crate) fn handle_message(member: &Arc<Member>, from: u16, gossip: v1::Gossip
                 .lock()
                 .record(signature, &member.roster, &key, member.provider.as_ref());
         }
+    }
+
+    if let Some(loss) = gossip.loss {
+        member.restore.reported_losses.lock().insert(from, loss);
     }
 
     if let Some(tick) = gossip.tick.filter(|tick| is_signed_by_sender(member, from, tick)) {

@@ -30,6 +30,7 @@ mod gossip;
 mod histories;
 mod host;
 mod issuer_keys;
+mod known_loss;
 mod logins;
 pub mod machine;
 mod member;

@@ -58,6 +58,8 @@ pub enum ServingState {
     /// The node has booted and is waiting: first for the other nodes to report their log positions, then for its own
     /// boot keys to appear in the log.
     Booting(String),
+    /// The node is booting, and has found that another node's log differs. No majority has decided between them yet.
+    Disputed(String),
     /// The node serves requests.
     Serving,
     /// The node's HSM token is unavailable. The node has dropped its keys, releases nothing and has left consensus.
@@ -77,7 +79,7 @@ impl ServingState {
     /// Returns the state as one word, for status displays.
     pub fn as_str(&self) -> &'static str {
         match self {
-            Self::Booting(_) => "booting",
+            Self::Booting(_) | Self::Disputed(_) => "booting",
             Self::Serving => "serving",
             Self::Sealed(_) => "sealed",
             Self::Frozen(_) | Self::Diverged(_) => "frozen",
@@ -90,7 +92,9 @@ impl ServingState {
     pub fn reason(&self) -> String {
         match self {
             Self::Serving => String::new(),
-            Self::Booting(reason) | Self::Sealed(reason) | Self::Failed(reason) => reason.clone(),
+            Self::Booting(reason) | Self::Disputed(reason) | Self::Sealed(reason) | Self::Failed(reason) => {
+                reason.clone()
+            }
             Self::Frozen(index) => format!("contradicted by other nodes at log index {index}"),
             Self::Superseded(counter) => {
                 format!(
@@ -105,10 +109,16 @@ impl ServingState {
         }
     }
 
+    /// Returns whether the node may have a history that the cluster has lost. Operators then need its audit log, and its
+    /// data is not fit for a backup.
+    pub fn is_contradicted(&self) -> bool {
+        matches!(self, Self::Disputed(_) | Self::Frozen(_) | Self::Diverged(_))
+    }
+
     /// Returns the error code for requests that depend on the log, or `None` if the node serves them.
     pub fn rejection_code(&self) -> Option<Code> {
         match self {
-            Self::Booting(_) => Some(Code::Booting),
+            Self::Booting(_) | Self::Disputed(_) => Some(Code::Booting),
             other => other.stopped_code(),
         }
     }
@@ -117,7 +127,7 @@ impl ServingState {
     /// `None`. A node stops either permanently, or for as long as other nodes contradict its log.
     pub fn stopped_code(&self) -> Option<Code> {
         match self {
-            Self::Serving | Self::Booting(_) => None,
+            Self::Serving | Self::Booting(_) | Self::Disputed(_) => None,
             Self::Sealed(_) => Some(Code::Sealed),
             Self::Frozen(_) | Self::Diverged(_) => Some(Code::Frozen),
             Self::Failed(_) => Some(Code::DiskFull),
@@ -338,10 +348,13 @@ impl Member {
                 ServingState::Frozen(_) => {
                     matches!(
                         state,
-                        ServingState::Serving | ServingState::Booting(_) | ServingState::Frozen(_)
+                        ServingState::Serving
+                            | ServingState::Booting(_)
+                            | ServingState::Disputed(_)
+                            | ServingState::Frozen(_)
                     )
                 }
-                ServingState::Serving | ServingState::Booting(_) => false,
+                ServingState::Serving | ServingState::Booting(_) | ServingState::Disputed(_) => false,
             };
             if is_final || *current == state {
                 return false;

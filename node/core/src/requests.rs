@@ -192,7 +192,7 @@ async fn dispatch(context: &RequestContext<'_>, kind: request::Kind) -> Result<r
     let state = member.serving_state();
     let is_answered_anyway = match &kind {
         request::Kind::Status(_) => true,
-        request::Kind::Audit(_) => state.stopped_code() == Some(Code::Frozen),
+        request::Kind::Audit(_) => state.is_contradicted(),
         _ => false,
     };
     if let (Some(code), false) = (state.stopped_code(), is_answered_anyway) {

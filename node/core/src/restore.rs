@@ -3,10 +3,10 @@
 
 use crate::machine::ViewAdapter;
 use crate::member::Member;
-use crate::{audit_gap, cosign};
+use crate::{audit_gap, cosign, known_loss};
 use parking_lot::Mutex;
 use prost::Message;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_custody::gate::describe_clock_skew;
 use symbolon_store::{LocalOp, LocalRecords, Store};
@@ -31,9 +31,6 @@ struct Remains {
     earlier_restored_ms: Option<u64>,
     #[prost(uint64, tag = "4")]
     earlier_audit_size: u64,
-    /// Whether that was a restore of the whole cluster, whose steps operators had not confirmed.
-    #[prost(bool, tag = "5")]
-    is_earlier_unconfirmed: bool,
 }
 
 impl Remains {
@@ -47,12 +44,16 @@ impl Remains {
     }
 }
 
+fn stored_status(store: &Store) -> Result<Option<v1::RestoreStatus>, StoreFault> {
+    Ok(store
+        .local()
+        .get(RESTORE_KEY)?
+        .and_then(|bytes| v1::RestoreStatus::decode(bytes).ok()))
+}
+
 /// Returns the time of the last restore that the store knows, and the number of audit entries that have survived it.
 fn earlier_restore(store: &Store, node: u16) -> Result<Option<(u64, u64)>, StoreFault> {
-    let local = store.local();
-    let status = local
-        .get(RESTORE_KEY)?
-        .and_then(|bytes| v1::RestoreStatus::decode(bytes).ok());
+    let (local, status) = (store.local(), stored_status(store)?);
     let remains = local.get(REMAINS_KEY)?.and_then(|bytes| Remains::decode(bytes).ok());
     // If the gaps are unreadable, the earlier size is the safe choice.
     let gaps = symbolon_state::restores::gaps(&ViewAdapter::new(&store.reader()), node).unwrap_or_default();
@@ -62,18 +63,6 @@ fn earlier_restore(store: &Store, node: u16) -> Result<Option<(u64, u64)>, Store
         .map(|(status, remains)| (status.restored_ms, remains.surviving_entries(&recorded))))
 }
 
-/// Returns where the loss of an earlier restore of the whole cluster begins, if the backup was taken before operators had
-/// confirmed its steps. The revocations that it has lost may then still be missing.
-fn unconfirmed_surviving_index(store: &Store) -> Result<Option<u64>, StoreFault> {
-    let status = store
-        .local()
-        .get(RESTORE_KEY)?
-        .and_then(|bytes| v1::RestoreStatus::decode(bytes).ok());
-    let confirmed_ms = symbolon_state::restores::confirmed_ms(&ViewAdapter::new(&store.reader())).unwrap_or_default();
-    let unconfirmed = status.filter(|status| status.with_cluster && confirmed_ms < status.restored_ms);
-    Ok(unconfirmed.map(|status| status.surviving_index))
-}
-
 /// Records that the store of `node` was restored from a backup at `restored_ms`, with an audit log of `audit_size`
 /// entries. Call this when it is first opened afterwards.
 ///
@@ -81,10 +70,11 @@ fn unconfirmed_surviving_index(store: &Store) -> Result<Option<u64>, StoreFault>
 /// [`StoreFault`].
 pub async fn record_restore(store: &Store, node: u16, restored_ms: u64, audit_size: u64) -> Result<(), StoreFault> {
     let (earlier_restored_ms, earlier_audit_size) = earlier_restore(store, node)?.unzip();
-    let unconfirmed_index = unconfirmed_surviving_index(store)?;
+    // The backup may be from just after another restore, whose record is about to be replaced.
+    let earlier_loss = stored_status(store)?.and_then(v1::RestoreStatus::cluster_loss);
+    known_loss::add(store, Vec::from_iter(earlier_loss), restored_ms).await?;
     let status = v1::RestoreStatus {
         restored_ms,
-        surviving_index: unconfirmed_index.unwrap_or_default(),
         ..v1::RestoreStatus::default()
     };
     let remains = Remains {
@@ -92,7 +82,6 @@ pub async fn record_restore(store: &Store, node: u16, restored_ms: u64, audit_si
         audit_size,
         earlier_restored_ms,
         earlier_audit_size: earlier_audit_size.unwrap_or_default(),
-        is_earlier_unconfirmed: unconfirmed_index.is_some(),
     };
     let records = vec![
         LocalOp::Put(RESTORE_KEY.to_vec(), status.encode_to_vec().into()),
@@ -116,6 +105,8 @@ pub(crate) struct RestoreState {
     pub(crate) started_ms: u64,
     /// The other nodes that were rejoining at the same time. It is locked during updates, to keep them in order.
     rejoining_peers: tokio::sync::Mutex<BTreeSet<u16>>,
+    /// What each other node has reported since [`known_loss::exchange`] last ran.
+    pub(crate) reported_losses: Mutex<BTreeMap<u16, v1::ClusterLoss>>,
 }
 
 impl RestoreState {
@@ -139,6 +130,7 @@ impl RestoreState {
             remains,
             started_ms,
             rejoining_peers: tokio::sync::Mutex::default(),
+            reported_losses: Mutex::default(),
         })
     }
 
@@ -149,6 +141,11 @@ impl RestoreState {
 
     pub(crate) fn status(&self) -> Option<v1::RestoreStatus> {
         *self.status.lock()
+    }
+
+    /// Returns the loss that this node has seen itself, if it was last restored with its cluster.
+    pub(crate) fn cluster_loss(&self) -> Option<v1::ClusterLoss> {
+        self.status()?.cluster_loss()
     }
 
     /// Returns the time of the last restore in Unix milliseconds, or 0 if there was none.
@@ -192,20 +189,15 @@ impl Member {
     /// a date that is too early would hide a part of the gap.
     pub(crate) async fn note_rejoined(&self) {
         let now_ms = self.host.wall_ms().max(self.published.load().clocks_ms);
-        self.update_restore(|status, _| status.with_cluster |= self.has_unconfirmed_earlier_loss())
-            .await;
         if self.is_rejoining() || self.may_hide_rollback() {
-            self.store_restore(|status, _| (status.rejoined, status.restored_ms) = (true, now_ms))
-                .await;
+            self.store_restore(|status, _| {
+                if !status.rejoined {
+                    (status.rejoined, status.rejoined_ms) = (true, now_ms);
+                }
+                status.restored_ms = now_ms;
+            })
+            .await;
         }
-    }
-
-    /// Returns whether the backup knew of a loss whose steps are still open. No other node may know of it.
-    fn has_unconfirmed_earlier_loss(&self) -> bool {
-        let confirmed_ms = symbolon_state::restores::confirmed_ms(&ViewAdapter::new(&self.store.reader())).ok();
-        self.restore
-            .remains
-            .is_some_and(|remains| remains.is_earlier_unconfirmed && confirmed_ms < remains.earlier_restored_ms)
     }
 
     /// Returns whether this node has restarted while its log awaits a gap. Nothing anchors that log, so the gap must also
@@ -229,9 +221,16 @@ impl Member {
     pub(crate) async fn correct_restore_time(&self) {
         let restored_ms = self.restore.time_ms();
         let now_ms = self.host.wall_ms().max(self.published.load().clocks_ms);
-        let is_in_future = restored_ms > now_ms && describe_clock_skew(restored_ms, now_ms).is_some();
-        if is_in_future && self.is_restore_unrecorded() {
+        let is_in_future = |time_ms| time_ms > now_ms && describe_clock_skew(time_ms, now_ms).is_some();
+        if is_in_future(restored_ms) && self.is_restore_unrecorded() {
             self.store_restore(|status, _| status.restored_ms = now_ms).await;
+        }
+        if self
+            .restore
+            .status()
+            .is_some_and(|status| is_in_future(status.rejoined_ms))
+        {
+            self.store_restore(|status, _| status.rejoined_ms = now_ms).await;
         }
     }
 

@@ -90,6 +90,9 @@ pub fn status(member: &Member) -> v1::StatusReply {
         backed_up_ms: member.backed_up_ms.load(Ordering::Relaxed),
         restore: member.restore.status(),
         restore_confirmed_ms: restores::confirmed_ms(&ViewAdapter::new(&member.store.reader())).unwrap_or_default(),
+        // The task that maintains this record logs a fault.
+        known_loss: crate::known_loss::load(&member.store).ok().flatten(),
+        disputed: matches!(node_state, ServingState::Disputed(_)),
         unrecorded_gap,
         audit_gaps: audit_gap::recorded(member).map_or(0, |gaps| gaps.len() as u64),
         address: member.address.clone(),

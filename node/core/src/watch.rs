@@ -241,9 +241,8 @@ impl RequestContext<'_> {
                 }
             }
             if self.member.published.load().decision_revision == evaluation.sensitive {
-                let restore = self.member.restore.status().filter(|restore| restore.with_cluster);
                 return Ok(response::Result::Watch(v1::WatchReply {
-                    restored_ms: restore.map_or(0, |restore| restore.restored_ms),
+                    restored_ms: self.member.restore.cluster_loss().map_or(0, |loss| loss.time_ms),
                     ..evaluation.watch_result?
                 }));
             }

@@ -146,6 +146,11 @@ impl Admission {
         self.differing.keys().copied().collect()
     }
 
+    /// Returns whether a node that is not outvoted has another log.
+    pub fn is_disputed(&self) -> bool {
+        self.differing.values().any(Option::is_some)
+    }
+
     /// Returns an index at which t nodes contradict this node's log, if they do. If it `was_outvoted` before this boot, one is
     /// enough, because the others may have been restored to a time before the difference.
     pub fn contradicted_index(&self, was_outvoted: bool) -> Option<u64> {

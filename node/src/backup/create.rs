@@ -106,6 +106,15 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
         );
     }
     earlier.retain(|other| *other < path);
+    // A node that is down for a week may need a backup from before it stopped, so its copies replace each other.
+    let is_stopped = !live_copy::is_running(config).map_err(file_error(&config.data))?;
+    if is_stopped
+        && earlier
+            .last()
+            .is_some_and(|newest| is_unchanged_since(&config.data, newest))
+    {
+        earlier.rotate_right(1);
+    }
     let (expired, retained) = earlier.split_at(earlier.len().saturating_sub(keep.get() - 1));
     let mut remove = |old: &Path| {
         summary += &format!("removed {}\n", old.display());
@@ -122,6 +131,13 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
         .take(count_to_remove(&sizes_of(retained), shortage))
         .try_for_each(|old| remove(old))?;
     Ok(summary)
+}
+
+/// Returns whether the store in `data` is known to be older than the file `backup`.
+fn is_unchanged_since(data: &Path, backup: &Path) -> bool {
+    let modified = symbolon_store::backup::last_modified(&data.join(STORE_DIR));
+    let taken = backup.metadata().and_then(|file| file.modified());
+    matches!((modified, taken), (Ok(modified), Ok(taken)) if modified < taken)
 }
 
 fn sizes_of(files: &[PathBuf]) -> Vec<u64> {
@@ -277,8 +293,9 @@ fn require_local(path: &Path) -> Result<(), BackupCommandError> {
     let text = path.to_string_lossy();
     let is_remote = text.split_once(':').is_some_and(|(host, rest)| {
         // A name may contain a time of day.
-        let is_digit = |character: char| character.is_ascii_digit();
-        let is_time = host.ends_with(is_digit) && rest.starts_with(is_digit);
+        let has_two_digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count() == 2;
+        let hour = host.bytes().rev().take_while(u8::is_ascii_digit);
+        let is_time = hour.count() >= 2 && has_two_digits(rest);
         !host.contains('/') && !is_time
     });
     match is_remote {

@@ -38,12 +38,12 @@ impl Mark {
     }
 }
 
-/// Sets a mark whenever the node freezes, and removes all marks whenever it serves.
+/// Sets a mark whenever other nodes contradict this one, and removes all marks whenever it serves.
 pub(crate) async fn maintain(mut states: watch::Receiver<ServingState>, data: PathBuf) {
     loop {
         let state = states.borrow_and_update().clone();
         let result = match state {
-            ServingState::Frozen(_) | ServingState::Diverged(_) => Mark::Frozen.set(&data),
+            _ if state.is_contradicted() => Mark::Frozen.set(&data),
             ServingState::Serving => Mark::Frozen.remove(&data).and(Mark::Restored.remove(&data)),
             _ => Ok(()),
         };

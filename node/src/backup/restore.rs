@@ -72,12 +72,7 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: OldData<'_>) ->
     let mut fragment_count = None;
     let use_old_data = |backup: &Path| {
         if let Some(directory) = old_data.directory {
-            fragment_count = Some(copy_fragments(directory, backup).map_err(|error| {
-                let message = format!(
-                    "{error}; --fragments-from must name an old data directory that the node's user owns (chown -R)"
-                );
-                file_error(directory)(io::Error::other(message))
-            })?);
+            fragment_count = Some(copy_old_disk_fragments(directory, backup)?);
         }
         if old_data.may_replace {
             *fragment_count.get_or_insert(0) += copy_replaced_fragments(data, backup)?;
@@ -117,6 +112,29 @@ pub(crate) fn replaced_data(data: &Path) -> impl Iterator<Item = PathBuf> {
     replaced.map(|entry| entry.path())
 }
 
+/// Adds the fragments in `directory` to an unpacked backup, as far as they are readable.
+fn copy_old_disk_fragments(directory: &Path, backup: &Path) -> Result<u64, BackupCommandError> {
+    require_same_node(directory, backup).map_err(|error| {
+        let message = format!(
+            "{error}; --fragments-from must name an old data directory that the node's user owns (chown -R). If that is \
+             too damaged, leave the option out"
+        );
+        file_error(directory)(io::Error::other(message))
+    })?;
+    copy_fragments(directory, backup).or_else(|error| tolerate_damage(&error, directory, backup).map(|()| 0))
+}
+
+/// Warns of damage in the old data in `directory`. That is the usual reason for a restore, and the other nodes can repair
+/// what is missing.
+fn tolerate_damage(error: &BackupCommandError, directory: &Path, backup: &Path) -> Result<(), BackupCommandError> {
+    backup::check(&backup.join(STORE_DIR))?;
+    eprintln!(
+        "warning: not all fragments in {} can be kept: {error}",
+        directory.display()
+    );
+    Ok(())
+}
+
 /// Adds the fragments in `data` to an unpacked backup, and those that earlier restores, which may have been interrupted,
 /// have moved aside. Returns how many the backup lacked.
 fn copy_replaced_fragments(data: &Path, backup: &Path) -> Result<u64, BackupCommandError> {
@@ -125,14 +143,7 @@ fn copy_replaced_fragments(data: &Path, backup: &Path) -> Result<u64, BackupComm
         match copy_fragments(&directory, backup) {
             Ok(added) => count += added,
             Err(BackupCommandError::Store(BackupError::NoStore { .. })) => {}
-            // Damage is the usual reason for a restore, and the other nodes can repair what is missing.
-            Err(error) => {
-                backup::check(&backup.join(STORE_DIR))?;
-                eprintln!(
-                    "warning: not all fragments in {} can be kept: {error}",
-                    directory.display()
-                );
-            }
+            Err(error) => tolerate_damage(&error, &directory, backup)?,
         }
     }
     Ok(count)
@@ -169,13 +180,18 @@ pub(crate) fn restore_data(config: &Config, source: Source, room: &Room) -> Resu
 /// Adds the fragments in an old data directory to an unpacked backup. Returns how many the backup lacked.
 fn copy_fragments(old_data: &Path, backup: &Path) -> Result<u64, BackupCommandError> {
     let (old_store, store) = (old_data.join(STORE_DIR), backup.join(STORE_DIR));
-    // Each node's wrapped epoch keys differ, and another node's records could never be decrypted.
-    if wrapped_epoch_key(&old_store)? != wrapped_epoch_key(&store)? {
-        return Err(BackupCommandError::OtherData {
-            data: old_data.to_owned(),
-        });
-    }
+    require_same_node(old_data, backup)?;
     Ok(backup::copy_local_records(&old_store, &store, &[OWN_RECORD_KIND])?)
+}
+
+/// Fails for another node's data, whose records could never be decrypted. Each node's wrapped epoch keys differ.
+fn require_same_node(old_data: &Path, backup: &Path) -> Result<(), BackupCommandError> {
+    match wrapped_epoch_key(&old_data.join(STORE_DIR))? == wrapped_epoch_key(&backup.join(STORE_DIR))? {
+        true => Ok(()),
+        false => Err(BackupCommandError::OtherData {
+            data: old_data.to_owned(),
+        }),
+    }
 }
 
 /// Does what [`restore_data`] does, and calls `complete` on the verified backup before it becomes the node's data.

@@ -118,6 +118,17 @@ pub fn store_version(store: &Path) -> Result<Vec<u8>, BackupError> {
     manifest_name(&store.join(DATABASE_DIRECTORY))
 }
 
+/// Returns when the store in the directory `store` was last written.
+///
+/// # Errors
+/// Fails if its files cannot be listed.
+pub fn last_modified(store: &Path) -> std::io::Result<std::time::SystemTime> {
+    let mut files = store.join(DATABASE_DIRECTORY).read_dir()?;
+    files.try_fold(std::time::UNIX_EPOCH, |last, file| {
+        Ok(last.max(file?.metadata()?.modified()?))
+    })
+}
+
 /// Returns whether another process has the store in the directory `store` open for writing.
 ///
 /// # Errors

@@ -23,6 +23,7 @@ pub mod operators;
 pub mod path;
 pub mod peer_secrets;
 pub mod reply;
+mod restores;
 pub mod rights;
 pub mod roster;
 pub mod rosters;

@@ -35,7 +35,7 @@ messages! {
     ResolveRequest ResolveReply StatusRequest StatusReply NodeAddress ClockReading PlatformFault UnsealStatus UnsealHolder AuditRequest AuditReply
     AnchorRequest AnchorReply ProofRequest ProofReply WatchRequest WatchReply Change
     PoliciesRequest PoliciesReply PrincipalsRequest PrincipalsReply Principal LoginRequest LoginReply IssuersRequest IssuersReply Issuer HeadReport Reported
-    AuditLeaf AuditGap RecordAuditGaps RecordedAuditGap ConfirmRestore RestoreStatus RevokedRequest RevokedReply BlockIds
+    AuditLeaf AuditGap RecordAuditGaps RecordedAuditGap ConfirmRestore RestoreStatus ClusterLoss RevokedRequest RevokedReply BlockIds
     DealSigningKey ThresholdKey SetSigningKeys Audience SetAudience Authority AuthorityKey Audiences StoredAudience
     AuthoritiesRequest AuthoritiesReply IssueRequest IssueReply UnsignedToken
     RootCertificate DealCaKey SetCaKeys CaChain CertificateProposal Certify RevokeCertificate CertificateRecord CaRequest CaReply

@@ -222,6 +222,7 @@ pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     };
     let gossip = v1::PeerRequest {
         kind: Some(v1::peer_request::Kind::Gossip(v1::Gossip {
+            loss: None,
             heads: (1..=3).map(head).collect(),
             snapshots: (1..=3).map(snapshot_signature).collect(),
             tick: Some(tick),

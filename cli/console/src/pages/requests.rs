@@ -140,5 +140,6 @@ pub(super) fn gaps(results: &Results) -> Vec<Markup> {
             code { "symbolon audit search" } " includes the copy that was saved, if this machine has it."
         }
     });
-    incomplete.chain(replaced).collect()
+    let losses = results.losses.iter().map(|loss| html! { "Note: " (loss) "." });
+    incomplete.chain(losses).chain(replaced).collect()
 }

@@ -98,7 +98,7 @@ fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
     let backup = match crate::restore::ClusterRestore::of(answers) {
         None => "any backup".to_owned(),
         Some(restore) => format!(
-            "a backup from after {}, or one that ends by log entry {}",
+            "a backup that was taken while it served after {}, or one that ends by log entry {}",
             symbolon_cli_common::times::format_timestamp(restore.time_ms),
             restore.surviving_index
         ),
@@ -112,6 +112,10 @@ fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
             (Code::Sealed, Some(cause)) if cause.starts_with(NO_ROOM) => {
                 format!("node {node} is sealed and cannot start: {cause}; unseal it once it has disk space")
             }
+            (Code::Frozen, _) => format!(
+                "node {node} is frozen, and answers only the operators that it knew when it froze. Do not restart it; \
+                 one of them must follow docs/operations/frozen-node.md"
+            ),
             (Code::Sealed, _) => format!("node {node} is sealed and waits for operators: symbolon ceremony unseal"),
             (Code::UnknownKey, _) => {
                 format!(
@@ -139,6 +143,12 @@ fn not_serving_warnings(answers: &[Answer], statuses: &[NodeStatus<'_>]) -> Vec<
                 "node {node} is frozen: {}\n  if this lasts, the others may lack a revocation that it has applied. Do not \
                  restart it; save its log, and follow docs/operations/frozen-node.md: symbolon audit export --node {node} \
                  --to frozen-{node}",
+                status.reason
+            )),
+            _ if status.disputed => warnings.push(format!(
+                "node {node} is booting: {}\n  another node has a different history, so start any missing node. If this \
+                 lasts, save its log, and follow docs/operations/frozen-node.md: symbolon audit export --node {node} --to \
+                 frozen-{node}",
                 status.reason
             )),
             state => {

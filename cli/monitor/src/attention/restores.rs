@@ -56,8 +56,8 @@ fn remaining_steps(restore: ClusterRestore) -> String {
         "the cluster was restored at {}, and has lost the changes that no remaining disk or backup had. \
          Removed agents and operators, and erased people, \
          may be back. Keep clients away until these steps are done:\n  \
-         1. repeat the lost revocations and erasures: symbolon recover --from LAST-AUDIT-EXPORT\n  \
-         2. if it rotates passwords: symbolon rotation run{paths}\n  \
+         1. repeat the lost revocations and erasures: symbolon recover --from LAST-EXPORT-BEFORE-THE-LOSS\n  \
+         2. if it rotates passwords, as an operator: symbolon rotation run{paths}\n  \
          3. if it issues JWTs or certificates: symbolon token rekey --leaked, and symbolon ca rekey --leaked\n  \
          4. restart the programs that kept running\n  \
          5. confirm: symbolon recover --done",
@@ -117,6 +117,7 @@ mod tests {
             restore: Some(RestoreStatus {
                 restored_ms: 5,
                 rejoined: true,
+                rejoined_ms: 5,
                 with_cluster,
                 surviving_index: 9,
             }),

@@ -188,6 +188,7 @@ impl Tools<'_> {
         let unread = results.gaps.iter().map(|(node, _)| node).chain(&results.replaced_nodes);
         let mut notes: Vec<String> = unread
             .map(|node| format!("The log of node {node} was not searched completely."))
+            .chain(results.losses.iter().cloned())
             .collect();
         let mut requests = &results.requests[..];
         let mut next_cursor = None;
