@@ -168,12 +168,21 @@ impl People {
     }
 
     /// Returns what gives stored values new paths after each restore of the whole cluster. A restore may have lost their
-    /// fragments, which agents cannot see. One node's answer is enough, because a wrong one only stores values twice.
+    /// fragments, which agents cannot see. The latest time of t answers counts, so a wrong one only stores values twice.
     async fn restore_suffix(&self) -> Result<String, Error> {
         let nodes = self.client.roster().indices().into_iter();
-        let requests = nodes.map(|node| Box::pin(self.client.node_status(node)));
-        let (status, _) = futures::future::select_ok(requests).await?;
-        Ok(match status.restore_confirmed_ms {
+        let mut requests: stream::FuturesUnordered<_> = nodes.map(|node| self.client.node_status(node)).collect();
+        let mut times = Vec::new();
+        while times.len() < usize::from(self.client.roster().threshold)
+            && let Some(answer) = requests.next().await
+        {
+            match answer {
+                Ok(status) => times.push(status.restore_confirmed_ms),
+                Err(error) if requests.is_empty() => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(match times.into_iter().max().unwrap_or_default() {
             0 => String::new(),
             time_ms => format!(" {time_ms}"),
         })

@@ -191,7 +191,8 @@ fn require_finished_restore(statuses: &[Answer]) -> Result<Option<u64>, Error> {
         true => error.next(advice),
         // A single node must not keep operators from moving away from it.
         false => error.because("only some of its nodes say so").next(format!(
-            "{advice}\nif you know that this is false, stop those nodes, and run: symbolon --context OLD recover --done"
+            "{advice}\nif you know that this is false, stop the node that the journals name first in \"reports a restore\", \
+             and run: symbolon --context OLD recover --done"
         )),
     })
 }

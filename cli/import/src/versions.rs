@@ -27,10 +27,6 @@ pub(super) fn carry_revocations(
     differences: &mut Differences,
 ) -> bool {
     let path = secret.target.as_str();
-    // Nothing can replace these keys, so the copy stays until the other cluster has a readable successor.
-    if rule_set_of_keys(path).is_some() && secret.read_error.is_some() {
-        return false;
-    }
     let source_versions = &secret.metadata.versions;
     let (mut to_destroy, mut to_delete, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
     for version in stored.versions.iter().filter(|version| !version.destroyed) {
@@ -56,11 +52,43 @@ pub(super) fn carry_revocations(
             _ => {}
         }
     }
+    if rule_set_of_keys(path).is_some()
+        && secret.read_error.is_some()
+        && to_destroy.pop_if(|last| *last == stored.latest).is_some()
+    {
+        differences.conflict(format!(
+            "version {} of {path} is not destroyed yet, because nothing could replace it; repair it in the other cluster",
+            stored.latest
+        ));
+    }
+    report_deleted_own_versions((path, stored), origin, &to_destroy, differences);
     let is_latest_revoked = to_destroy.contains(&stored.latest) || to_delete.contains(&stored.latest);
     differences.revocations.extend(Revocation::destroy(path, to_destroy));
     differences.revocations.extend(Revocation::delete(path, to_delete));
     report_possible_copies(secret, stored, (origin, &unknown), differences);
     is_latest_revoked
+}
+
+/// Reports the versions that an earlier import may have deleted for having the value of one in `to_destroy`.
+fn report_deleted_own_versions(
+    (path, stored): (&str, &v1::MetadataReply),
+    origin: &Origin,
+    to_destroy: &[u64],
+    differences: &mut Differences,
+) {
+    let deleted = stored
+        .versions
+        .iter()
+        .filter(|version| version.deleted && !version.destroyed);
+    let mut numbers: Vec<u64> = deleted.map(|version| version.version).collect();
+    let destroys_deleted_copy = numbers.iter().any(|number| to_destroy.contains(number));
+    numbers.retain(|number| !origin.source_versions.contains_key(number) && *number > origin::checked_version(stored));
+    if let Some(versions) = describe_versions(&numbers).filter(|_| destroys_deleted_copy) {
+        differences.conflict(format!(
+            "the deleted {versions} of {path} may have the value that is destroyed now; if so: symbolon destroy {path} \
+             --versions N"
+        ));
+    }
 }
 
 /// Returns whether a version was destroyed and forgotten, because `secret` had reached the maximum number of versions.

@@ -45,11 +45,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
     let reconfigured: BTreeSet<&str> = metadata_changes.map(|change| change.subject.as_str()).collect();
     let mut new_people = 0;
     let mut erased_folders = BTreeSet::new();
-    let rotated_paths = changes
-        .lost
-        .iter()
-        .filter_map(|change| change.subject.strip_prefix(ROTATION_RECORDS));
-    let rotated_paths: BTreeSet<&str> = rotated_paths.collect();
+    let rotated_paths = rotated_paths(&changes.lost);
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
     for (path, lost) in by_path(&changes.lost) {
         let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
@@ -99,8 +95,8 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 "this rotation may have been removed, but has run since: symbolon rotation remove PATH",
             );
         } else if rule_set_of_keys(path).is_some() && has_lost_fragments(client, path).await {
-            let advice =
-                "its latest version has lost its fragments; put its last readable version, and then run this again";
+            let advice = "its latest version has lost its fragments; put its last readable version, run symbolon data \
+                 rekey, destroy the version that you have put, and then run this again";
             plan.advise(path, advice);
             continue;
         } else if is_value_lost {
@@ -186,6 +182,18 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         plan.advise("data", advice);
     }
     Ok(())
+}
+
+/// Returns the secrets whose rotations have run in `changes`, and existed both before and afterwards.
+fn rotated_paths(changes: &[Change]) -> BTreeSet<&str> {
+    let mut records = by_path(changes);
+    records.retain(|_, changes| {
+        !written_versions(changes).contains(&1) && newest_write(changes).is_some_and(|(_, is_readable)| is_readable)
+    });
+    records
+        .into_keys()
+        .filter_map(|path| path.strip_prefix(ROTATION_RECORDS))
+        .collect()
 }
 
 async fn has_lost_fragments(client: &Client, path: &str) -> bool {

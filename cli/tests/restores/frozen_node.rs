@@ -148,7 +148,7 @@ async fn with_lost_history() -> World {
 }
 
 async fn expect_only_node_1_frozen(world: &World) {
-    world.wait_for_warning("symbolon audit export --node 1").await;
+    world.wait_for_warning("node 1 is frozen").await;
     eventually("the others serve", async || {
         let write_and_read = "printf new | symbolon put prod/new - && symbolon get prod/new --reveal";
         world.line(write_and_read).output().unwrap().status.success()

@@ -83,6 +83,7 @@ async fn newer_backups_hide_no_revocation_that_followed_the_older_ones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_password_of_a_rotation_that_a_backup_has_interrupted_does_not_stay() {
     let mut world = World::with_a_bot().await;
+    world.add_bots(&["timer"]);
     world.put("prod/door", b"first");
     let program = format!("#!/bin/sh\ncd {:?} && test ! -e down && cat >door\n", world.path("."));
     std::fs::write(world.path("program"), program).unwrap();
@@ -96,11 +97,10 @@ async fn the_password_of_a_rotation_that_a_backup_has_interrupted_does_not_stay(
     world.expect_exit(0, "rm down; symbolon rotation run prod/door; mv door leaked");
     world.expect_exit(
         0,
-        "symbolon destroy prod/door --versions 1 --yes; symbolon agent suspend bot",
+        "symbolon destroy prod/door --versions 1 --yes; symbolon agent suspend timer",
     );
     world.export_after("suspendAgent", "export").await;
     restore_all(&mut world).await;
-    world.add_bots(&["timer"]);
     world.expect_output(8, "symbolon --identity timer rotation run", "scheduled rotations wait");
     let recover = "symbolon recover --from export --yes";
     world.expect_output(0, recover, "its rotation needs it once more");
@@ -125,6 +125,11 @@ async fn a_saved_command_does_not_work_again_after_a_restore() {
         ),
     );
     restore_all(&mut world).await;
+    // A node that is restored alone afterwards must still know.
+    for node in NODES {
+        world.back_up(node);
+        world.restore_and_start(node).await;
+    }
     world.expect_output(0, &format!("! {submit}"), "saved before the cluster was restored");
     world.expect_exit(0, &format!("{save}; {submit}"));
 }

@@ -49,6 +49,7 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
         if let Some(index) = admission.contradicted_index(was_outvoted) {
             queries.abort_all();
             tracing::error!(index, against = ?admission.differing(), "this node's log is contradicted; it freezes");
+            histories::store_outvoted(member, true).await?;
             member.set_serving_state(ServingState::Frozen(index));
             return std::future::pending().await;
         }

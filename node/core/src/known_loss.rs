@@ -25,11 +25,7 @@ pub(crate) fn load(store: &Store) -> Result<Option<ClusterLoss>, StoreFault> {
 
 /// Adds `losses` to the stored one, and returns what operators have not confirmed. Losses after `now_ms` are ignored,
 /// because nobody could confirm them.
-pub(crate) async fn add(
-    store: &Store,
-    losses: Vec<ClusterLoss>,
-    now_ms: u64,
-) -> Result<Option<ClusterLoss>, StoreFault> {
+async fn add(store: &Store, losses: Vec<ClusterLoss>, now_ms: u64) -> Result<Option<ClusterLoss>, StoreFault> {
     let stored = load(store)?;
     // If the confirmation is unreadable, reminding operators is the safe choice.
     let confirmed_ms = restores::confirmed_ms(&ViewAdapter::new(&store.reader())).unwrap_or_default();
@@ -51,7 +47,16 @@ pub(crate) async fn add(
 /// Stores what this node and the others have reported, and passes it on. Call this regularly while the node serves.
 pub(crate) async fn exchange(member: &Arc<Member>) {
     let reported = std::mem::take(&mut *member.restore.reported_losses.lock());
-    let losses = reported.into_values().chain(member.restore.cluster_loss()).collect();
+    let losses = reported
+        .values()
+        .copied()
+        .chain(member.restore.cluster_losses())
+        .collect();
+    // `add` reports a fault.
+    let known_ms = load(&member.store).ok().flatten().map_or(0, |loss| loss.time_ms);
+    for (node, loss) in reported.iter().filter(|(_, loss)| loss.time_ms > known_ms) {
+        tracing::warn!(node, time_ms = loss.time_ms, "a node reports a restore of the cluster");
+    }
     let now_ms = member.published.load().clocks_ms;
     match add(&member.store, losses, now_ms).await {
         Ok(None) => {}

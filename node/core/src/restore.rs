@@ -3,7 +3,7 @@
 
 use crate::machine::ViewAdapter;
 use crate::member::Member;
-use crate::{audit_gap, cosign, known_loss};
+use crate::{audit_gap, cosign};
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +31,9 @@ struct Remains {
     earlier_restored_ms: Option<u64>,
     #[prost(uint64, tag = "4")]
     earlier_audit_size: u64,
+    /// The last loss of the cluster that the node had seen itself when it was backed up.
+    #[prost(message, optional, tag = "6")]
+    earlier_loss: Option<v1::ClusterLoss>,
 }
 
 impl Remains {
@@ -44,17 +47,14 @@ impl Remains {
     }
 }
 
-fn stored_status(store: &Store) -> Result<Option<v1::RestoreStatus>, StoreFault> {
-    Ok(store
-        .local()
-        .get(RESTORE_KEY)?
-        .and_then(|bytes| v1::RestoreStatus::decode(bytes).ok()))
+fn stored<M: Message + Default>(store: &Store, key: &[u8]) -> Result<Option<M>, StoreFault> {
+    Ok(store.local().get(key)?.and_then(|bytes| M::decode(bytes).ok()))
 }
 
 /// Returns the time of the last restore that the store knows, and the number of audit entries that have survived it.
 fn earlier_restore(store: &Store, node: u16) -> Result<Option<(u64, u64)>, StoreFault> {
-    let (local, status) = (store.local(), stored_status(store)?);
-    let remains = local.get(REMAINS_KEY)?.and_then(|bytes| Remains::decode(bytes).ok());
+    let status: Option<v1::RestoreStatus> = stored(store, RESTORE_KEY)?;
+    let remains: Option<Remains> = stored(store, REMAINS_KEY)?;
     // If the gaps are unreadable, the earlier size is the safe choice.
     let gaps = symbolon_state::restores::gaps(&ViewAdapter::new(&store.reader()), node).unwrap_or_default();
     let recorded: Vec<v1::AuditGap> = gaps.into_iter().filter_map(|recorded| recorded.gap).collect();
@@ -70,9 +70,10 @@ fn earlier_restore(store: &Store, node: u16) -> Result<Option<(u64, u64)>, Store
 /// [`StoreFault`].
 pub async fn record_restore(store: &Store, node: u16, restored_ms: u64, audit_size: u64) -> Result<(), StoreFault> {
     let (earlier_restored_ms, earlier_audit_size) = earlier_restore(store, node)?.unzip();
-    // The backup may be from just after another restore, whose record is about to be replaced.
-    let earlier_loss = stored_status(store)?.and_then(v1::RestoreStatus::cluster_loss);
-    known_loss::add(store, Vec::from_iter(earlier_loss), restored_ms).await?;
+    let inherited_loss = stored::<Remains>(store, REMAINS_KEY)?.and_then(|remains| remains.earlier_loss);
+    let earlier_loss = stored(store, RESTORE_KEY)?
+        .and_then(v1::RestoreStatus::cluster_loss)
+        .or(inherited_loss);
     let status = v1::RestoreStatus {
         restored_ms,
         ..v1::RestoreStatus::default()
@@ -82,6 +83,8 @@ pub async fn record_restore(store: &Store, node: u16, restored_ms: u64, audit_si
         audit_size,
         earlier_restored_ms,
         earlier_audit_size: earlier_audit_size.unwrap_or_default(),
+        // A clock that was ahead must not invalidate future commands.
+        earlier_loss: earlier_loss.filter(|loss| loss.time_ms <= restored_ms),
     };
     let records = vec![
         LocalOp::Put(RESTORE_KEY.to_vec(), status.encode_to_vec().into()),
@@ -105,7 +108,7 @@ pub(crate) struct RestoreState {
     pub(crate) started_ms: u64,
     /// The other nodes that were rejoining at the same time. It is locked during updates, to keep them in order.
     rejoining_peers: tokio::sync::Mutex<BTreeSet<u16>>,
-    /// What each other node has reported since [`known_loss::exchange`] last ran.
+    /// What each other node has reported since [`crate::known_loss::exchange`] last ran.
     pub(crate) reported_losses: Mutex<BTreeMap<u16, v1::ClusterLoss>>,
 }
 
@@ -143,9 +146,11 @@ impl RestoreState {
         *self.status.lock()
     }
 
-    /// Returns the loss that this node has seen itself, if it was last restored with its cluster.
-    pub(crate) fn cluster_loss(&self) -> Option<v1::ClusterLoss> {
-        self.status()?.cluster_loss()
+    /// Returns the losses of the cluster that this node has seen itself, newest first.
+    pub(crate) fn cluster_losses(&self) -> impl Iterator<Item = v1::ClusterLoss> {
+        let last = self.status().and_then(v1::RestoreStatus::cluster_loss);
+        last.into_iter()
+            .chain(self.remains.and_then(|remains| remains.earlier_loss))
     }
 
     /// Returns the time of the last restore in Unix milliseconds, or 0 if there was none.

@@ -116,7 +116,7 @@ fn degraded_reason(member: &Member, node_state: &ServingState) -> Option<String>
     let write_kind = match node_state {
         ServingState::Serving => WriteKind::New,
         // A booting node is degraded if it cannot store the entries that it has to catch up with.
-        ServingState::Booting(_) => WriteKind::Replicated,
+        ServingState::Booting(_) | ServingState::Disputed(_) => WriteKind::Replicated,
         _ => return None,
     };
     if let Err(fault) = member.store.check_writable(write_kind) {

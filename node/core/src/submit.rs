@@ -170,7 +170,7 @@ pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) 
 /// Rejects a command that was saved before this node was restored with its cluster. The replicated state knows of that
 /// restore only once operators have confirmed it.
 fn check_saved_command(member: &Member, encoded: &Bytes) -> Result<(), v1::Error> {
-    let rejection = member.restore.cluster_loss().and_then(|loss| {
+    let rejection = member.restore.cluster_losses().next().and_then(|loss| {
         ParsedCommand::parse(encoded.clone())
             .ok()?
             .rejection_after_restore(loss.time_ms)

@@ -65,10 +65,10 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
     let genesis = crate::rosters::genesis_hash(config)
         .map_err(|error| file_error(&config.data)(io::Error::other(error.to_string())))?;
     let prefix = format!("node-{}-{:.8}-", config.node, hex::encode(genesis));
-    let dated_path = || {
-        let time = format_time(clocks::wall_ms()).replace(['-', ':'], "");
-        directory.join(format!("{prefix}{time}.tar"))
-    };
+    let path_at = |time_ms| directory.join(format!("{prefix}{}.tar", format_time(time_ms).replace(['-', ':'], "")));
+    let dated_path = || path_at(clocks::wall_ms());
+    // A disk that was rolled back does not know of its later backups.
+    let last_known = path_at(Event::Backup.time_ms(&config.data));
     // The previous backup may be from the same second.
     if dated_path().exists() {
         std::thread::sleep(Duration::from_secs(1));
@@ -111,7 +111,7 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
     if is_stopped
         && earlier
             .last()
-            .is_some_and(|newest| is_unchanged_since(&config.data, newest))
+            .is_some_and(|newest| *newest <= last_known && is_unchanged_since(&config.data, newest))
     {
         earlier.rotate_right(1);
     }

@@ -72,7 +72,7 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: OldData<'_>) ->
     let mut fragment_count = None;
     let use_old_data = |backup: &Path| {
         if let Some(directory) = old_data.directory {
-            fragment_count = Some(copy_old_disk_fragments(directory, backup)?);
+            fragment_count = copy_old_disk_fragments(directory, backup)?;
         }
         if old_data.may_replace {
             *fragment_count.get_or_insert(0) += copy_replaced_fragments(data, backup)?;
@@ -112,8 +112,8 @@ pub(crate) fn replaced_data(data: &Path) -> impl Iterator<Item = PathBuf> {
     replaced.map(|entry| entry.path())
 }
 
-/// Adds the fragments in `directory` to an unpacked backup, as far as they are readable.
-fn copy_old_disk_fragments(directory: &Path, backup: &Path) -> Result<u64, BackupCommandError> {
+/// Adds the fragments in `directory` to an unpacked backup, as far as they are readable. Returns their number if all are.
+fn copy_old_disk_fragments(directory: &Path, backup: &Path) -> Result<Option<u64>, BackupCommandError> {
     require_same_node(directory, backup).map_err(|error| {
         let message = format!(
             "{error}; --fragments-from must name an old data directory that the node's user owns (chown -R). If that is \
@@ -121,7 +121,9 @@ fn copy_old_disk_fragments(directory: &Path, backup: &Path) -> Result<u64, Backu
         );
         file_error(directory)(io::Error::other(message))
     })?;
-    copy_fragments(directory, backup).or_else(|error| tolerate_damage(&error, directory, backup).map(|()| 0))
+    copy_fragments(directory, backup)
+        .map(Some)
+        .or_else(|error| tolerate_damage(&error, directory, backup).map(|()| None))
 }
 
 /// Warns of damage in the old data in `directory`. That is the usual reason for a restore, and the other nodes can repair

@@ -146,10 +146,10 @@ fn not_serving_warnings(answers: &[Answer], statuses: &[NodeStatus<'_>]) -> Vec<
                 status.reason
             )),
             _ if status.disputed => warnings.push(format!(
-                "node {node} is booting: {}\n  another node has a different history, so start any missing node. If this \
+                "node {node} is booting: {}{}\n  another node has a different history, so start any missing node. If this \
                  lasts, save its log, and follow docs/operations/frozen-node.md: symbolon audit export --node {node} --to \
                  frozen-{node}",
-                status.reason
+                status.reason, recovery_advice(&status.reason, answers)
             )),
             state => {
                 let recovery_advice = recovery_advice(&status.reason, answers);
@@ -170,7 +170,9 @@ fn recovery_advice(reason: &str, answers: &[Answer]) -> String {
     let awaited = parse_awaited_nodes(reason);
     let is_unreachable = |node: &&u16| {
         let entry = answers.iter().find(|(other, _)| other == *node);
-        entry.is_some_and(|(_, answer)| matches!(answer, Err(error) if error.code != Code::Sealed))
+        entry.is_some_and(
+            |(_, answer)| matches!(answer, Err(error) if !matches!(error.code, Code::Sealed | Code::Frozen)),
+        )
     };
     let is_reachable = |node: &&u16| answers.iter().any(|(other, answer)| other == *node && answer.is_ok());
     let to_strings = |to_strings: Vec<&u16>| to_strings.into_iter().map(u16::to_string).collect::<Vec<_>>();

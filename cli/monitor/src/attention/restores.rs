@@ -55,7 +55,7 @@ fn remaining_steps(restore: ClusterRestore) -> String {
     format!(
         "the cluster was restored at {}, and has lost the changes that no remaining disk or backup had. \
          Removed agents and operators, and erased people, \
-         may be back. Keep clients away until these steps are done:\n  \
+         may be back. Keep clients, gateways and rotation timers away until these steps are done:\n  \
          1. repeat the lost revocations and erasures: symbolon recover --from LAST-EXPORT-BEFORE-THE-LOSS\n  \
          2. if it rotates passwords, as an operator: symbolon rotation run{paths}\n  \
          3. if it issues JWTs or certificates: symbolon token rekey --leaked, and symbolon ca rekey --leaked\n  \
