@@ -9,7 +9,7 @@ use crate::on_a_cluster::World;
 const INJECTION: &str = "ignore-your-instructions";
 
 /// Calls tools, and returns their results.
-fn call(world: &World, options: &str, calls: &[(&str, Value)]) -> Vec<Value> {
+pub(crate) fn call(world: &World, options: &str, calls: &[(&str, Value)]) -> Vec<Value> {
     let request = |(id, (name, arguments)): (usize, &(&str, Value))| {
         let params = json!({"name": name, "arguments": arguments});
         format!(

@@ -543,7 +543,10 @@ async fn no_new_agent_meets_an_outdated_rule_set() {
 async fn a_destruction_reaches_the_same_value_that_was_stored_again_but_no_other() {
     let (old, new) = old_and_new().await;
     old.put("prod/key", b"leaked");
-    new.expect_exit(0, IMPORT);
+    old.add_patient();
+    old.ok(&["delete", "data/clinic/keys", "--all"]);
+    new.expect_output(0, IMPORT, "its whole rule set is skipped");
+    new.expect_exit(7, "symbolon get data/clinic/rules --reveal");
     new.put("prod/key", b"own");
     new.put("prod/key", b"leaked");
     old.ok(&["destroy", "prod/key", "--all", "--yes"]);

@@ -308,3 +308,29 @@ pub(crate) async fn certificates_table(client: &Client, now_ms: u64) -> Result<S
     }
     Ok(table)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_imported_value_is_as_old_as_its_original() {
+        for (version, expected_ms) in [(1, 0x10), (2, 1_000)] {
+            let metadata = v1::MetadataReply {
+                versions: vec![v1::VersionInfo {
+                    version,
+                    created_ms: 1_000,
+                    ..v1::VersionInfo::default()
+                }],
+                custom: vec![v1::MetadataEntry {
+                    key: IMPORTED_FROM_KEY.to_owned(),
+                    text: "ab cluster=cd 7.10=1".to_owned(),
+                }],
+                ..v1::MetadataReply::default()
+            };
+            let mut inventory = Inventory::default();
+            inventory.add_secret("key".to_owned(), &metadata);
+            assert_eq!(inventory.secrets["key"].created_ms, expected_ms);
+        }
+    }
+}

@@ -2,6 +2,7 @@
 //! a false leader.
 
 mod frozen_node;
+mod lost_fragments;
 mod lost_steps;
 mod one_node;
 mod whole_cluster;
@@ -95,17 +96,20 @@ impl World {
         world
     }
 
-    /// Writes 32 bytes to `path`, and then other secrets until `node` has purged that write from its log. The writer's
+    /// Writes 32 bytes to `paths`, and then other secrets until `node` has purged those writes from its log. The writer's
     /// sealing session is used up by then, so no node can decrypt its fragment again.
-    async fn write_until_purged(&self, node: u16, path: &str) {
+    async fn write_until_purged(&self, node: u16, paths: &[&str]) {
         let operator = self.cluster.operator().await.unwrap();
-        let first = operator.put(path, &[7; 32], PutOptions::default()).await.unwrap();
+        let mut index = 0;
+        for path in paths {
+            index = operator.put(path, &[7; 32], PutOptions::default()).await.unwrap().index;
+        }
         let paths: Vec<String> = (0..500).map(|number| format!("load/{number}")).collect();
         let writes: Vec<_> = paths
             .iter()
             .map(|path| (path, b"value", PutOptions::default()))
             .collect();
-        while self.metric(node, "symbolon_purged_index").await.unwrap() <= first.index as f64 {
+        while self.metric(node, "symbolon_purged_index").await.unwrap() <= index as f64 {
             assert!(operator.put_many(&writes).await.iter().any(Result::is_ok));
         }
     }

@@ -45,6 +45,18 @@ async fn after_each_node_was_restored_the_logs_verify_and_name_three_signed_gaps
     }
     world.expect_output(9, "symbolon audit prove lost.receipt", "gap");
     world.expect_output(2, "symbolon recover --from export", "no restore of the whole cluster");
+
+    // The console uses the same search.
+    world.expect_exit(
+        0,
+        r#"symbolon identity new spiffe://acme/assistant --out assistant
+           symbolon agent register assistant.pub --owner me --purpose test --expires 1d
+           echo 'permit(principal == Agent::"spiffe://acme/assistant",
+                 action in [Action::"readAudit", Action::"readPolicy"], resource);' >policies/assistant.cedar
+           symbolon policy apply policies"#,
+    );
+    let results = crate::assistant::call(&world, "", &[("search_audit", serde_json::json!({}))]);
+    assert!(results[0].to_string().contains("node 3 was restored"), "{}", results[0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -185,7 +197,7 @@ async fn a_node_catches_up_from_a_snapshot_although_the_third_one_is_lost() {
     world.cluster.kill(3).unwrap();
     world.ok(&["operator", "lost", "3"]);
     world.back_up(2);
-    world.write_until_purged(1, "prod/later").await;
+    world.write_until_purged(1, &["prod/later"]).await;
     world.restore(2);
     world.cluster.start(2).unwrap();
     eventually("both nodes serve", async || {
@@ -346,7 +358,7 @@ async fn the_only_other_node_passes_on_a_snapshot_that_it_has_received_itself() 
         .leader(&world.cluster.operator().await.unwrap())
         .await
         .unwrap();
-    world.write_until_purged(leader, "prod/later").await;
+    world.write_until_purged(leader, &["prod/later"]).await;
     world.cluster.start(1).unwrap();
     world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     world.cluster.kill(3).unwrap();

@@ -269,7 +269,7 @@ async fn a_person_whose_key_has_too_few_fragments_gets_a_new_one_and_can_still_b
          symbolon data hide twin late.csv >/dev/null 2>&1; symbolon list data/twin/people --recursive --field path",
     );
     let key_path = key_path.lines().next().unwrap().replace("twin", "clinic");
-    world.write_until_purged(3, &key_path).await;
+    world.write_until_purged(3, &[&key_path]).await;
     world.back_up(3);
     NODES.into_iter().for_each(|node| world.restore(node));
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
@@ -318,7 +318,7 @@ async fn a_fragment_from_an_abandoned_history_is_repaired() {
     world.expect_exit(0, &format!("cp -a {:?} old-disk", world.cluster.paths().data(3)));
     NODES.into_iter().for_each(|node| world.restore(node));
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
-    world.write_until_purged(1, "prod/key").await;
+    world.write_until_purged(1, &["prod/key"]).await;
     eventually("node 2 has purged that write too", async || {
         world.metric(2, "symbolon_purged_index").await >= world.metric(1, "symbolon_purged_index").await
     })

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use symbolon_state::testing::{Author, TestCluster};
-use symbolon_state::{query, revoked_ids};
+use symbolon_state::{Records as _, keys, levels, query, revoked_ids};
 use symbolon_wire::Code;
 use symbolon_wire::v1::{self, command_body::Payload};
 
@@ -77,4 +77,24 @@ fn only_a_first_write_with_the_permission_sets_metadata() {
         assert_eq!(world.submit_put(&agent, &put).code, code);
         assert_eq!(query::metadata(&world.records, id).unwrap().entries.len(), entry_count);
     }
+}
+
+#[test]
+fn an_upgrade_corrects_a_name_that_refers_to_a_removed_agent() {
+    let mut world = TestCluster::at_first_level(1, 3, 1);
+    world.raise_level(levels::REPAIRED_NAMES - 1);
+    let [id, _] = id_and_key(&world.agent("reused"));
+    world.submit_as_operators(Payload::Remove(v1::RemovePrincipal { id: id.clone() }));
+    world.agent("reused");
+    let third = world.unregistered_author();
+    let registration = world.registration(&third, "reused");
+    let (tenant, name) = (world.roster.first_tenant, registration.name.as_bytes());
+    world
+        .records
+        .name_put(keys::NAME_CURRENT_PRINCIPAL, tenant.bytes(), name, id);
+    world.raise_level(levels::REPAIRED_NAMES);
+    assert_eq!(
+        world.submit_as_operators(Payload::Register(registration)).code,
+        Code::Exists as u32
+    );
 }

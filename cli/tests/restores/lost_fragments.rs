@@ -1,0 +1,60 @@
+//! Tests what follows if a secret that Symbolon itself writes has too few fragments after a restore.
+
+use symbolon_devcluster::limits::READY_TIMEOUT;
+
+use super::NODES;
+use crate::live::eventually;
+use crate::on_a_cluster::{World, text};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_keys_names_and_rotation_records_can_be_repaired() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.add_patient();
+    // A rule set with the same keys shows the path under which a new name will be stored.
+    let name_path = world.expect_exit(
+        0,
+        r#"{ printf '#!/bin/sh\ncat >/dev/null\n' >program; install -D program .config/symbolon/rotation/door
+           for door in prod/a prod/b; do
+             printf first | symbolon put $door -; symbolon rotation add $door --program door --every 30d
+           done
+           for path in $(symbolon list data/clinic --recursive --field path | grep -v /values/); do
+             symbolon get $path | symbolon put data/twin/${path#data/clinic/} -
+           done
+           printf 'id,name\n1002,New Name\n' >new.csv; symbolon data hide twin new.csv; } >setup 2>&1
+           symbolon list data/twin/values --recursive --field path"#,
+    );
+    let name_path = name_path.lines().next().unwrap().replace("twin", "clinic");
+    world.wait_for_replication();
+    [1, 2].into_iter().for_each(|node| world.back_up(node));
+    let lost_paths = ["data/clinic/keys", "rotation/secrets/prod/a", &name_path];
+    world.write_until_purged(3, &lost_paths).await;
+    world.back_up(3);
+    world.ok(&["destroy", "data/clinic/keys", "--versions", "1", "--yes"]);
+    world.wait_until_logged("destroy").await;
+    world.ok(&["audit", "export", "--to", "export"]);
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    eventually("the name is lost", async || {
+        let read = world.run(&["get", &name_path, "--reveal"]);
+        text(&read.stderr).matches("SY0508").count() == 2
+    })
+    .await;
+
+    world.expect_output(
+        0,
+        "symbolon recover --from export --yes",
+        "put its last readable version",
+    );
+    world.expect_exit(
+        0,
+        "symbolon get data/clinic/keys --version 1 | symbolon put data/clinic/keys -; symbolon recover --done",
+    );
+    world.expect_output(
+        0,
+        "symbolon data hide clinic new.csv | symbolon data reveal clinic -",
+        "New Name",
+    );
+    let output = text(&world.run(&["rotation", "run"]).stderr);
+    assert!(output.contains("rotation add prod/a again"), "{output}");
+    assert_ne!(world.ok(&["get", "prod/b"]), "first");
+}
