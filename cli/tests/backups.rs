@@ -401,4 +401,14 @@ async fn the_backups_of_a_stopped_node_displace_only_each_other() {
     let kept = world.expect_exit(0, "ls backups");
     assert!(kept.starts_with(&first) && kept.lines().count() == 2, "{kept}");
     world.expect_exit(0, &format!("! {}", world.node_line(2, "backup --to nas1:2027.tar")));
+
+    world.expect_exit(
+        0,
+        "mkdir mixed; for backup in $(ls -r backups/*); do tar -xf $backup -C mixed; done",
+    );
+    world.expect_output(
+        0,
+        &world.node_line(2, "drill --from mixed"),
+        "is not part of this backup",
+    );
 }

@@ -130,8 +130,12 @@ async fn what_a_restored_cluster_has_forgotten_is_a_conflict() {
     }
     assert!(!new.can_read(&old.path("forgotten"), "prod/key"));
     new.expect_exit(0, "symbolon agent remove forgotten");
+    let check = "symbolon metadata set prod/stored-again import-checked=1";
+    new.expect_output(8, IMPORT, check);
+    new.expect_exit(0, &format!("{check} --remove imported-from"));
     new.expect_exit(0, IMPORT);
     new.expect_exit(7, "symbolon get prod/rolled-back --reveal");
+    assert_eq!(new.ok(&["get", "prod/stored-again"]), "replacement");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -553,4 +557,26 @@ async fn a_destruction_reaches_the_same_value_that_was_stored_again_but_no_other
     new.expect_output(0, IMPORT, "so it is revoked too");
     new.expect_exit(7, "symbolon get prod/key --reveal");
     assert_eq!(new.ok(&["get", "prod/key", "--version", "2"]), "own");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_conflict_names_the_suspensions_that_resuming_would_lift() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["limited"]);
+    old.put("prod/key", b"leaked");
+    new.expect_exit(0, IMPORT);
+    old.expect_exit(
+        0,
+        "symbolon destroy prod/key --all --yes; symbolon agent change limited --leave bots",
+    );
+    new.expect_output(
+        0,
+        "symbolon import --from old --access --dry-run",
+        "apply before these revocations",
+    );
+    new.expect_exit(
+        0,
+        "symbolon agent suspend limited prod/payroll; symbolon agent change limited --join own",
+    );
+    new.expect_output(8, IMPORT, "suspend from prod/payroll");
 }

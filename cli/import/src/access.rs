@@ -69,6 +69,13 @@ impl AccessImport {
         self.agents.len() + self.issuers.len() + usize::from(self.policies.is_some())
     }
 
+    /// Returns whether [`Self::write`] may give an existing agent or job more access.
+    pub(super) fn may_widen(&self, differences: &Differences) -> bool {
+        self.policies.as_ref().is_some_and(|policies| policies.previous != 0)
+            || self.issuers.iter().any(|issuer| issuer.previous != 0)
+            || !differences.suspensions_after_failure.is_empty()
+    }
+
     pub(super) fn records(&self) -> Vec<Record> {
         let policies = self.policies.as_ref().map(|policies| {
             let files = format_count(policies.sources.len(), "file", "files");

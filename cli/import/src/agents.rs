@@ -409,21 +409,26 @@ impl AgentComparison<'_, '_> {
         let (name, theirs) = (&agent.name, active_suspensions(original));
         // Resuming an agent lifts all of its suspensions, including those that the other cluster still has.
         let advice = format!("symbolon agent resume {name}, and then import again");
+        let mut own = active_suspensions(agent);
+        own.retain(|own| theirs.iter().all(|suspension| !suspension.includes(own)));
+        let own: Vec<String> = own.iter().map(describe_suspension).collect();
         if needs_full_suspension {
             self.suspend(agent, &v1::Suspension::default());
-            if !original.suspended {
-                self.shared.differences.note(format!(
-                    "{name} is suspended here, because it has expired or a change that may restrict it cannot be applied; \
-                     once that is resolved: {advice}"
-                ));
-            }
-            return;
+        } else {
+            theirs.iter().for_each(|suspension| self.suspend(agent, suspension));
         }
-        theirs.iter().for_each(|suspension| self.suspend(agent, suspension));
-        let is_own = |own: &v1::Suspension| theirs.iter().all(|suspension| !suspension.includes(own));
-        if active_suspensions(agent).iter().any(is_own) {
-            let text = format!("{name} has a suspension only in this cluster, and keeps it; to lift it: {advice}");
-            self.shared.differences.note(text);
+        if needs_full_suspension && !original.suspended && !agent.suspended {
+            self.shared.differences.note(format!(
+                "{name} is suspended here, because it has expired or a change that may restrict it cannot be applied; \
+                 once that is resolved: {advice}"
+            ));
+        }
+        if !own.is_empty() {
+            self.shared.differences.note(format!(
+                "{name} has a suspension only in this cluster, and keeps it ({}). Resuming the agent lifts all of them, so \
+                 afterwards repeat each that an operator has made, and import again",
+                own.join(", ")
+            ));
         }
     }
 

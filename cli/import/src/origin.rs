@@ -49,6 +49,12 @@ pub(super) fn checked_version(stored: &v1::MetadataReply) -> u64 {
     entry.and_then(|entry| entry.text.parse().ok()).unwrap_or_default()
 }
 
+/// Returns whether `stored` was imported from another secret than `source`.
+pub(super) fn has_other_origin(stored: &v1::MetadataReply, source: &v1::MetadataReply) -> bool {
+    let has_record = stored.custom.iter().any(|entry| entry.key == METADATA_KEY);
+    has_record && recorded_pairs(stored, &hex::encode(&source.secret)).is_none()
+}
+
 /// Returns whether a metadata entry is about imports into its own cluster, so that it is never copied.
 pub(super) fn is_local_key(key: &str) -> bool {
     [METADATA_KEY, CHECKED_KEY].contains(&key)

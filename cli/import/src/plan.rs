@@ -48,6 +48,19 @@ impl Plan {
         ]
     }
 
+    /// Returns whether an agent that is already here may get access to a revoked value, or with outdated rules.
+    fn may_grant_too_early(&self) -> bool {
+        let mut writes = self.items.iter().zip(&self.changes);
+        let restricts_data = !self.secret_differences.revocations.is_empty()
+            || self.secret_differences.has_outdated_rules
+            || writes.any(|(item, change)| change.writes_value() && defines_rule_set(item.path.as_str()));
+        restricts_data
+            && self
+                .access
+                .as_ref()
+                .is_some_and(|access| access.may_widen(&self.access_differences))
+    }
+
     fn show(&self, settings: &Settings) -> Result<(), Error> {
         let differences = [&self.access_differences, &self.secret_differences];
         let mut tables = vec![
@@ -75,6 +88,12 @@ impl Plan {
 /// Shows the plan, and carries it out unless this is a dry run. Returns the exit code.
 pub(super) async fn run(mut plan: Plan, client: &Client, import: &Import, settings: &Settings) -> Result<u8, Error> {
     plan.show(settings)?;
+    if plan.may_grant_too_early() {
+        say(
+            "warning: changed policies, groups and issuers apply before these revocations and rules, and even if those \
+             fail; suspend here any imported agent that gains access, until an import has succeeded",
+        );
+    }
     if import.dry_run {
         say("nothing was changed, because of --dry-run");
         if plan.access_differences.has_conflicts() || plan.secret_differences.has_conflicts() {

@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 use crate::differences::Differences;
 use crate::equal_values;
 use crate::metadata;
-use crate::origin::Origin;
+use crate::origin::{CHECKED_KEY, METADATA_KEY, Origin, checked_version, has_other_origin};
 use crate::restrictions;
 use crate::source_cluster::SourceSecret;
 use crate::versions::{carry_revocations, is_copy_of, is_superseded};
@@ -85,6 +85,14 @@ impl Selection {
         let is_own_copy = |stored| is_copy_of(stored, (&secret.metadata, latest.version), path, differences);
         if stored.as_ref().is_some_and(is_own_copy) || self.erased_folders.contains(secret.target.split().0) {
             return;
+        }
+        // The keys of rule sets and people have their own checks.
+        let is_key = rule_set_of_keys(path).is_some() || values_folder_of_key(path).is_some();
+        if let Some(stored) = stored
+            .as_ref()
+            .filter(|stored| !is_key && has_other_origin(stored, &secret.metadata))
+        {
+            return report_other_origin(path, stored, differences);
         }
         if self.is_held_back && is_latest_revoked {
             differences.note(format!(
@@ -216,6 +224,22 @@ impl Selection {
             (true, true) => {}
         }
         true
+    }
+}
+
+/// Handles a secret that was imported from another one than that which the other cluster has at its path now.
+fn report_other_origin(path: &str, stored: &v1::MetadataReply, differences: &mut Differences) {
+    let text = format!(
+        "{path} is skipped, because it was imported from another secret, which a restore may have lost; to replace its \
+         value and metadata: symbolon metadata set {path} --remove {METADATA_KEY}"
+    );
+    match checked_version(stored) >= stored.latest && !differences.is_comparing_rules {
+        true => differences.note(text),
+        false if differences.is_comparing_rules => differences.conflict(text),
+        false => differences.conflict(format!(
+            "{text}; to keep them: symbolon metadata set {path} {CHECKED_KEY}={}",
+            stored.latest
+        )),
     }
 }
 

@@ -311,7 +311,10 @@ pub(super) fn describe_harm(
     }
     // The record of an earlier import may have been removed, and builds before it have written none.
     let may_be_revoked_copy = |version: &&v1::VersionInfo| {
+        let is_original_gone = origin.source_versions.get(&version.version) == Some(&0);
         let may_have_same_value = match origin.source_versions.keys().next_back() {
+            // A restore has replaced the original, so neither value is left to compare.
+            _ if is_original_gone && version.version == stored.latest => version.deleted,
             None => version.deleted && version.created_ms + CLOCK_TOLERANCE_MS >= origin.created_ms(source_version),
             // A value may have been stored in both clusters.
             Some(last_import) => version.deleted && version.version > *last_import,

@@ -403,3 +403,17 @@ async fn entries_of_a_boot_that_reuses_a_counter_do_not_count_as_surviving() {
     let gaps = world.records(&["audit", "gap", "list"]);
     assert!(gaps[0]["surviving"].as_u64().unwrap() <= size, "{gaps:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_counts_although_its_signer_has_used_that_boot_counter_again() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.back_up(3);
+    world.cluster.stop(3).await.unwrap();
+    world.cluster.start(3).unwrap();
+    world.wait_until_serving(&[3]).await;
+    world.cluster.stop(1).await.unwrap();
+    world.write_until_purged(2, &["prod/key"]).await;
+    world.restore(3);
+    [3, 1].into_iter().for_each(|node| world.cluster.start(node).unwrap());
+    world.wait_until_serving(&NODES).await;
+}

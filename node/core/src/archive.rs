@@ -197,6 +197,12 @@ impl Archive {
         candidates.map(read).max_by_key(Vec::len).unwrap_or_default()
     }
 
+    /// Returns the index at which the next file after the entry `index` begins, if the archive is readable and has one.
+    pub(crate) fn next_file_start(&self, index: u64) -> Option<u64> {
+        let starts = self.files().ok()?.into_iter().map(|(_, range)| range.start);
+        starts.filter(|start| *start > index).min()
+    }
+
     /// Returns the archive's files, including those that were set aside, each with the indices of its entries.
     fn files(&self) -> io::Result<Vec<(PathBuf, Range<u64>)>> {
         let mut files = Vec::new();
@@ -299,6 +305,7 @@ mod tests {
             "as far as one file has them"
         );
         assert_eq!(archive.entries(300, &hashes[300..310]), leaves[300..310]);
+        assert_eq!([0, 256].map(|index| archive.next_file_start(index)), [Some(256), None]);
         let second = folder.path().join("archive/entries-000000000256-000000000512");
         let mut bytes = std::fs::read(&second).unwrap();
         bytes[4] ^= 1;

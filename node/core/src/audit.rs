@@ -97,10 +97,14 @@ impl NodeAudit {
     pub(crate) fn entries(&self, from: u64, limit: u64) -> Result<Entries, AuditFault> {
         match self.database_entries(from, limit) {
             Err(AuditFault::Forgotten { kept_from }) => {
-                let hashes = self.log.hashes(from, saturating_usize(limit.min(kept_from - from)))?;
+                let mut hashes = self.log.hashes(from, saturating_usize(limit.min(kept_from - from)))?;
                 let archive = self.archive.as_ref();
                 let leaves = archive.map_or_else(Vec::new, |archive| archive.entries(from, &hashes));
                 Ok(if leaves.is_empty() {
+                    // A missing file must not hide the next one.
+                    if let Some(start) = archive.and_then(|archive| archive.next_file_start(from)) {
+                        hashes.truncate(saturating_usize(start - from));
+                    }
                     Entries::Archived(self::hashes_to_bytes(&hashes))
                 } else {
                     Entries::Leaves(leaves)

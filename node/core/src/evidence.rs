@@ -111,8 +111,12 @@ impl Boots {
 
     /// Returns the signing key of a boot.
     pub fn signing_key(&self, node: u16, counter: u64) -> Option<VerifyingKey> {
+        self.signing_keys(node, counter).pop()
+    }
+
+    /// Returns the signing keys of all boots with this counter. A snapshot may be signed by one that a restore has lost.
+    pub fn signing_keys(&self, node: u16, counter: u64) -> Vec<VerifyingKey> {
         self.map_statements(node, counter, |statement| statement.boot.signing_key.clone())
-            .pop()
     }
 
     /// Returns the public key that verifies the audit log checkpoints of boot number `counter` of `node`.
@@ -190,14 +194,14 @@ impl SnapshotGuard for Guard {
             reason,
         };
         let evidence = v1::SnapshotEvidence::decode(evidence).map_err(|_| rejection("the evidence does not parse"))?;
-        let key_of = |node: u16, counter: u64| self.boots.signing_key(node, counter);
+        let keys_of = |node: u16, counter: u64| self.boots.signing_keys(node, counter);
         let ignored_signer = (!self.is_without_a_node.load(Ordering::Relaxed)).then_some(self.node);
         let checked = snapshots::check(
             &claim(meta),
             &evidence,
             ignored_signer,
             &self.roster,
-            key_of,
+            keys_of,
             self.provider.as_ref(),
         );
         checked.map_err(|_| rejection("fewer than t other members signed it"))

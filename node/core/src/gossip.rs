@@ -267,16 +267,19 @@ pub(crate) fn handle_message(member: &Arc<Member>, from: u16, gossip: v1::Gossip
     }
 
     for signature in gossip.snapshots.into_iter().take(SNAPSHOTS_MAX) {
-        let key = u16::try_from(signature.node)
-            .ok()
-            .and_then(|node| member.signing_key(node, signature.boot_counter));
-        if let Some(key) = key
-            && member.signature_check_limit.take(from.into())
-        {
+        let Ok(node) = u16::try_from(signature.node) else {
+            continue;
+        };
+        let mut keys = member.boots_seen.signing_keys(node, signature.boot_counter);
+        let logged_key = member
+            .logged_key(node, signature.boot_counter)
+            .filter(|key| !keys.contains(key));
+        keys.extend(logged_key);
+        for key in keys.iter().filter(|_| member.signature_check_limit.take(from.into())) {
             member
                 .snapshots
                 .lock()
-                .record(signature, &member.roster, &key, member.provider.as_ref());
+                .record(signature.clone(), &member.roster, key, member.provider.as_ref());
         }
     }
 

@@ -84,8 +84,8 @@ pub(crate) fn load_signatures(
     }
     for signature in stored.snapshots {
         let node = u16::try_from(signature.node).unwrap_or_default();
-        if let Some(key) = boots.signing_key(node, signature.boot_counter) {
-            collected.lock().record(signature, roster, &key, provider);
+        for key in boots.signing_keys(node, signature.boot_counter) {
+            collected.lock().record(signature.clone(), roster, &key, provider);
         }
     }
     Ok(())

@@ -69,14 +69,14 @@ fn claim_of(signed: &v1::SnapshotSignature) -> Option<Claim> {
     })
 }
 
-/// Checks that t nodes other than `ignored_signer` signed exactly the snapshot description `claim`. `key_of` returns the
-/// signing key for a node index and boot counter.
-pub fn check(
+/// Checks that t nodes other than `ignored_signer` signed exactly the snapshot description `claim`. `keys_of` returns the
+/// signing keys for a node index and boot counter. A restored node may have used a counter twice.
+pub fn check<Keys: IntoIterator<Item = VerifyingKey>>(
     claim: &Claim,
     evidence: &v1::SnapshotEvidence,
     ignored_signer: Option<u16>,
     roster: &Roster,
-    key_of: impl Fn(u16, u64) -> Option<VerifyingKey>,
+    keys_of: impl Fn(u16, u64) -> Keys,
     verify: &dyn Verify,
 ) -> Result<(), SnapshotRefused> {
     let mut signers: Vec<u16> = Vec::new();
@@ -90,10 +90,8 @@ pub fn check(
             node,
             boot_counter: signed.boot_counter,
         };
-        let Some(key) = key_of(node, signed.boot_counter) else {
-            continue;
-        };
-        if is_signed_by(signed, &signer, &key, roster, claim, verify) {
+        let mut keys = keys_of(node, signed.boot_counter).into_iter();
+        if keys.any(|key| is_signed_by(signed, &signer, &key, roster, claim, verify)) {
             signers.push(node);
         }
     }

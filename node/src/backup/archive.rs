@@ -47,6 +47,27 @@ impl Manifest {
         serde_json::from_slice(&text).map(Some).map_err(damaged)
     }
 
+    /// Removes from the temporary copy in `directory` whatever is below `name` and not listed. The database would replay the
+    /// log file of another backup that was unpacked in the same place.
+    pub(super) fn remove_unlisted(&self, directory: &Path, name: &Path) -> io::Result<()> {
+        for entry in directory.join(name).read_dir()? {
+            let name = name.join(entry?.file_name());
+            if self.sha256.contains_key(&name) || name == Path::new(MANIFEST_FILE) {
+                continue;
+            }
+            if self.sha256.keys().any(|listed| listed.starts_with(&name)) {
+                self.remove_unlisted(directory, &name)?;
+            } else {
+                eprintln!(
+                    "warning: {} is left out, because it is not part of this backup",
+                    name.display()
+                );
+                crate::temporary::remove(&directory.join(name))?;
+            }
+        }
+        File::open(directory.join(name))?.sync_all()
+    }
+
     /// Compares the files of an unpacked backup with their hashes.
     pub(super) fn verify(&self, directory: &Path) -> Result<(), BackupCommandError> {
         for (name, expected) in &self.sha256 {

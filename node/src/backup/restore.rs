@@ -222,6 +222,9 @@ fn verify(config: &Config, backup: &Path) -> Result<Option<u64>, BackupCommandEr
             return Err(BackupCommandError::OtherNode { node: config.node });
         }
         manifest.verify(backup)?;
+        manifest
+            .remove_unlisted(backup, Path::new(""))
+            .map_err(file_error(backup))?;
     }
     if !backup.join(KEY_FILE).exists() {
         return Err(BackupCommandError::Truncated);
