@@ -710,12 +710,12 @@ impl Inner {
 }
 
 /// Returns the log times that nodes report, in ascending order. Log time stops while there is no leader, and then
-/// continues from the nodes' clocks. A booting node may still name the leader of its last run.
+/// continues from the nodes' clocks.
 fn sorted_log_times(answers: &[(u16, Result<v1::StatusReply, Failure>)]) -> Vec<u64> {
     let replies = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let log_time = |reply: &v1::StatusReply| match reply.leader == 0 || reply.state == "booting" {
-        true => reply.log_time_ms.max(reply.clock_ms),
-        false => reply.log_time_ms,
+    let log_time = |reply: &v1::StatusReply| match reply.leader {
+        0 => reply.log_time_ms.max(reply.clock_ms),
+        _ => reply.log_time_ms,
     };
     let mut times: Vec<u64> = replies.map(log_time).collect();
     times.sort_unstable();
