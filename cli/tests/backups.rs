@@ -398,8 +398,8 @@ async fn the_backups_of_a_stopped_node_displace_only_each_other() {
     for _ in 0..3 {
         world.expect_exit(0, &world.node_line(2, "backup --into backups --keep 2"));
     }
-    let kept = world.expect_exit(0, "ls backups");
-    assert!(kept.starts_with(&first) && kept.lines().count() == 2, "{kept}");
+    let listing = world.expect_exit(0, "ls backups");
+    assert!(listing.starts_with(&first) && listing.lines().count() == 2, "{listing}");
     world.expect_exit(0, &format!("! {}", world.node_line(2, "backup --to nas1:2027.tar")));
 
     world.expect_exit(

@@ -227,7 +227,7 @@ impl Selection {
     }
 }
 
-/// Handles a secret that was imported from another one than that which the other cluster has at its path now.
+/// Handles a secret that was imported from a different original.
 fn report_other_origin(path: &str, stored: &v1::MetadataReply, differences: &mut Differences) {
     let text = format!(
         "{path} is skipped, because it was imported from another secret, which a restore may have lost; to replace its \

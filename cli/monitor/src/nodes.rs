@@ -96,7 +96,7 @@ pub fn contradicted_log_warning((node, answer): &Answer) -> Option<String> {
         .as_ref()
         .is_ok_and(|status| status.state == "frozen" || status.disputed);
     is_contradicted
-        .then(|| format!("other nodes contradict node {node}, so a change that only its log has may not be in force"))
+        .then(|| format!("other nodes contradict node {node}, so the cluster may lack a change that only its log has"))
 }
 
 /// Returns the nodes that operators declared lost. At least t nodes must report this, because a single node may lie.

@@ -101,7 +101,8 @@ mod tests {
                 ..StatusReply::default()
             })
         });
-        ClusterRestore::of(&Vec::from_iter((1..).zip(statuses))).unwrap()
+        let answers: Vec<Answer> = (1..).zip(statuses).collect();
+        ClusterRestore::of(&answers).unwrap()
     }
 
     #[test]

@@ -226,7 +226,7 @@ async fn describe_losses(
     query: &Query,
 ) -> Result<Vec<String>, Error> {
     let answer = snapshot.answers().iter().find(|(other, _)| *other == node);
-    let mut losses = Vec::from_iter(answer.and_then(contradicted_log_warning));
+    let mut losses: Vec<String> = answer.and_then(contradicted_log_warning).into_iter().collect();
     // Each read by an auditor adds an entry, so this asks only a node that has a gap.
     let status = answer.and_then(|(_, status)| status.as_ref().ok());
     if status.is_some_and(|status| status.audit_gaps > 0 || status.unrecorded_gap.is_some()) {

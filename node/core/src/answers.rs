@@ -446,7 +446,7 @@ impl RequestContext<'_> {
         if let Err(error) = self.member.require_caller(self.client)
             && (error.code != Code::UnknownKey as u32 || !self.is_first_operator())
         {
-            // A frozen node will never learn of this caller, who would take it for one that is catching up.
+            // A frozen node will never learn of this caller. `UnknownKey` would suggest that it is catching up.
             return Err(match self.member.serving_state().stopped_code() {
                 Some(Code::Frozen) => v1::Error {
                     code: Code::Frozen as u32,
