@@ -146,8 +146,10 @@ pub(crate) async fn run(
         }
     };
 
+    // Others may react to the first output with a signal. With a terminal of its own, the command is in another group.
+    let sentinel = streams.terminal.is_none().then(GroupSentinel::spawn);
     streams.start_copying(&mut child).map_err(stream_error)?;
-    let code = supervise(&child, received_signals, streams.terminal.as_mut())
+    let code = supervise(&child, received_signals, sentinel, streams.terminal.as_mut())
         .await
         .map_err(stream_error)?;
     streams.finish().await?;
@@ -296,11 +298,10 @@ impl Streams {
 async fn supervise(
     child: &Child,
     mut received_signals: UnboundedReceiver<ReceivedSignal>,
+    mut sentinel: Option<GroupSentinel>,
     mut terminal: Option<&mut Terminal>,
 ) -> io::Result<u8> {
     let command = Pid::from_raw(i32::try_from(child.id()).map_err(io::Error::other)?);
-    // With a terminal of its own, the command is in another group.
-    let mut sentinel = terminal.is_none().then(GroupSentinel::spawn);
     let (status_sender, mut statuses) = unbounded_channel();
     // Watch for stops only if there is a leader: a terminal that the command shares with us stops both.
     let flags = terminal.as_ref().map(|_| WaitPidFlag::WUNTRACED);
