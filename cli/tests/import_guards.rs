@@ -8,10 +8,10 @@ use symbolon_fault_injection::ClockShim;
 
 use crate::on_a_cluster::World;
 
-const IMPORT: &str = "symbolon import --from old --access --yes";
+pub(crate) const IMPORT: &str = "symbolon import --from old --access --yes";
 
 /// Returns a cluster with policies, and a new one that has a context for it.
-async fn old_and_new() -> (World, World) {
+pub(crate) async fn old_and_new() -> (World, World) {
     let (old, new) = tokio::join!(World::with(Spec::default()), World::with(Spec::default()));
     old.ok(&["policy", "apply", "policies"]);
     new.add_old_context(&old, &old.cluster.paths().identity("op-1"));
@@ -309,7 +309,7 @@ async fn an_agent_keeps_no_new_group_whose_policies_are_rejected() {
     let answer = "timeout 120 sh -c 'until grep -qs \"Write \" screen; do sleep 0.1; done'; \
                   echo '// own' >>policies/all.cedar; symbolon policy apply policies >&2; echo yes";
     let import = "script -qefc 'symbolon import --from old --access' screen";
-    new.expect_output(8, &format!("{{ {answer}; }} | {import}"), "is suspended");
+    new.expect_exit(8, &format!("{{ {answer}; }} | {import}"));
     assert!(!new.can_read(&old.path("joiner"), "prod/key"));
 }
 
@@ -569,14 +569,49 @@ async fn a_conflict_names_the_suspensions_that_resuming_would_lift() {
         0,
         "symbolon destroy prod/key --all --yes; symbolon agent change limited --leave bots",
     );
-    new.expect_output(
-        0,
-        "symbolon import --from old --access --dry-run",
-        "apply before these revocations",
-    );
     new.expect_exit(
         0,
         "symbolon agent suspend limited prod/payroll; symbolon agent change limited --join own",
     );
     new.expect_output(8, IMPORT, "suspend from prod/payroll");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revoked_value_that_can_no_longer_be_compared_stays_a_conflict() {
+    let (old, new) = old_and_new().await;
+    for path in ["here/key", "there/key", "rotated/key"] {
+        old.put(path, b"leaked");
+        old.ok(&["metadata", "set", path, "--max-versions", "1"]);
+    }
+    old.put("deleted/key", b"leaked");
+    new.expect_exit(0, IMPORT);
+    let import = |folder: &str| format!("symbolon import --from old --secrets-only --yes {folder}");
+
+    new.ok(&["destroy", "here/key", "--all", "--yes"]);
+    old.put("here/key", b"leaked");
+    new.put("there/key", b"leaked");
+    old.ok(&["destroy", "there/key", "--all", "--yes"]);
+    for _ in 0..2 {
+        new.expect_output(8, &import("here"), "may have had the same value");
+        new.expect_exit(7, "symbolon get here/key --reveal");
+        new.expect_output(8, &import("there"), "cannot be compared");
+    }
+    new.ok(&["destroy", "there/key", "--all", "--yes"]);
+    new.expect_exit(0, &import("there"));
+
+    // What an import has revoked itself is no conflict.
+    old.ok(&["destroy", "rotated/key", "--all", "--yes"]);
+    new.expect_exit(0, &import("rotated"));
+    old.put("rotated/key", b"fresh");
+    new.expect_exit(0, &import("rotated"));
+
+    new.put("deleted/key", b"leaked");
+    for revocation in ["delete deleted/key --all", "destroy deleted/key --all --yes"] {
+        old.expect_exit(0, &format!("symbolon {revocation}"));
+        new.expect_exit(0, &import("deleted"));
+    }
+    new.expect_exit(
+        7,
+        "symbolon undelete deleted/key --versions 2 || true; symbolon get deleted/key --reveal",
+    );
 }

@@ -25,6 +25,7 @@ mod console;
 mod every_step;
 mod followed_messages;
 mod import_guards;
+mod import_order;
 mod imports;
 mod lease_crashes;
 mod leases;

@@ -237,6 +237,7 @@ impl Scenario {
         for path in PATHS {
             self.check_secret(path, [&old, &before, &after], code == 0);
         }
+        let has_waiting_grants = output.contains("nobody gets more access");
         self.check_access([&old, &before, &after]);
         self.imported_values.extend(after.values.values().flatten().cloned());
         let known = [(Side::Old, &old), (Side::New, &after)].into_iter();
@@ -256,7 +257,9 @@ impl Scenario {
         }
         let (second_code, output) = self.run(Side::New, IMPORT);
         self.check(
-            second_code == code && !output.contains(" written, ") && !output.contains("revoke "),
+            second_code == code
+                && !output.contains(" written, ")
+                && (has_waiting_grants || !output.contains("revoke ")),
             "a second import has more to do",
         );
     }

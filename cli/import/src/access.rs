@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use symbolon_cli_common::failure::Error;
-use symbolon_cli_common::output::{Record, format_count, printable, say};
+use symbolon_cli_common::output::{Record, format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, v1};
 use symbolon_recovery::revocation;
@@ -15,13 +15,15 @@ use symbolon_wire::ids::PrincipalKind;
 use crate::comparison::{Comparison, revoked};
 use crate::differences::Differences;
 use crate::last_import::LastImport;
+use crate::permissions::{PermissionChanges, with_signature_advice, write_issuers};
 use crate::{agents, authorities, issuers, policies, removed_ids};
 
 /// The policies, OIDC issuers and agents to import: those that the source cluster has and the destination cluster
 /// lacks.
 pub(super) struct AccessImport {
-    pub(super) policies: Option<v1::SetPolicies>,
-    issuers: Vec<v1::SetIssuer>,
+    pub(super) permissions: PermissionChanges,
+    /// The new issuers. Their jobs must not meet the old policies, which may mean another issuer of that name.
+    pub(super) issuers: Vec<v1::SetIssuer>,
     agents: Vec<v1::RegisterPrincipal>,
     last_import: LastImport,
 }
@@ -56,8 +58,11 @@ impl AccessImport {
                 .differences
                 .permission_conflict("a cluster has changed during the comparison");
         }
+        // They may be invalid, and the second comparison holds them back anyway.
+        let policies = policies.filter(|_| !comparison.differences.has_outdated_permissions);
+        let (issuers, changed_issuers) = issuers.into_iter().partition(|issuer| issuer.previous == 0);
         let access = Self {
-            policies,
+            permissions: PermissionChanges::plan(policies, changed_issuers, &mut comparison).await?,
             issuers,
             agents: agents.registrations,
             last_import: comparison.last_import,
@@ -66,18 +71,15 @@ impl AccessImport {
     }
 
     pub(super) fn count(&self) -> usize {
-        self.agents.len() + self.issuers.len() + usize::from(self.policies.is_some())
+        self.records().len()
     }
 
-    /// Returns whether [`Self::write`] may give an existing agent or job more access.
-    pub(super) fn may_widen(&self, differences: &Differences) -> bool {
-        self.policies.as_ref().is_some_and(|policies| policies.previous != 0)
-            || self.issuers.iter().any(|issuer| issuer.previous != 0)
-            || !differences.suspensions_after_failure.is_empty()
+    pub(super) fn has_additions(&self) -> bool {
+        !self.agents.is_empty() || !self.issuers.is_empty()
     }
 
     pub(super) fn records(&self) -> Vec<Record> {
-        let policies = self.policies.as_ref().map(|policies| {
+        let policies = self.permissions.policies.as_ref().map(|policies| {
             let files = format_count(policies.sources.len(), "file", "files");
             Record::new().with("access", "policies").with("name", files)
         });
@@ -85,33 +87,26 @@ impl AccessImport {
             let record = Record::new().with("access", "agent");
             record.with("name", agent.name.as_str())
         });
-        let issuers = self.issuers.iter().map(|issuer| {
+        let issuers = self.permissions.issuers.iter().chain(&self.issuers).map(|issuer| {
             let record = Record::new().with("access", "issuer");
             record.with("name", issuer.name.as_str())
         });
         policies.into_iter().chain(issuers).chain(agents).collect()
     }
 
-    /// Applies the revocations in `differences`, and writes the policies and the changes of issuers.
-    pub(super) async fn write(&mut self, client: &Client, differences: &Differences) -> Result<(), Error> {
+    /// Applies the revocations in `differences`, and the changes of permissions that let nobody read more.
+    pub(super) async fn restrict(&mut self, client: &Client, differences: &Differences) -> Result<(), Error> {
         // This records the plan, in case the import is interrupted.
         self.last_import.save();
-        // Agents are revoked first, so that a stolen key never meets new policies.
-        let writing = async {
-            revocation::apply_all(client, &differences.revocations).await?;
-            write_permissions(client, &mut self.issuers, self.policies.take()).await
-        };
-        if let Err(error) = writing.await {
-            // An agent may still be in a group, or have joined one that only the new policies restrict.
-            suspend_changed_agents(client, differences).await;
-            return Err(error);
-        }
-        Ok(())
+        // Commands expire by log time, which lags after an outage.
+        client.ask_node_clocks().await;
+        revocation::apply_all(client, &differences.revocations).await?;
+        self.permissions.write_restrictions(client, &self.issuers).await
     }
 
     /// Adds the new issuers and agents, and records the import.
     pub(super) async fn finish(self, client: &Client) -> Result<(), Error> {
-        write_issuers(client, self.issuers).await?;
+        write_issuers(client, &self.issuers).await?;
         register(client, self.agents).await?;
         self.last_import.finish();
         Ok(())
@@ -138,77 +133,6 @@ async fn register(client: &Client, agents: Vec<v1::RegisterPrincipal>) -> Result
         ));
     }
     Ok(())
-}
-
-async fn suspend_changed_agents(client: &Client, differences: &Differences) {
-    for suspension in &differences.suspensions_after_failure {
-        let outcome = match revocation::apply_all(client, std::slice::from_ref(suspension)).await {
-            Ok(()) => "it is suspended; once an import has succeeded, resume it, and then import again".to_owned(),
-            Err(error) => format!("suspend it, which has failed here: {}", error.message),
-        };
-        let name = &suspension.subject;
-        say(&format!(
-            "warning: the import has failed while it was changing {name}, so {outcome}"
-        ));
-    }
-}
-
-/// Leaves the new issuers in `issuers`.
-async fn write_permissions(
-    client: &Client,
-    issuers: &mut Vec<v1::SetIssuer>,
-    policies: Option<v1::SetPolicies>,
-) -> Result<(), Error> {
-    // The jobs of a new issuer must not meet the old policies, which may mean another issuer of that name.
-    let changed_issuers = issuers.extract_if(.., |issuer| issuer.previous != 0).collect();
-    write_issuers(client, changed_issuers).await?;
-    if let Some(v1::SetPolicies { previous, sources }) = policies {
-        require_free_names(client, issuers).await?;
-        let result = while_waiting("writing the policies", client.set_policies(Some(previous), sources)).await;
-        result.map_err(with_signature_advice)?;
-    }
-    Ok(())
-}
-
-/// Fails if another operator has taken the name of one of `new_issuers`, whose jobs the imported policies would then mean.
-async fn require_free_names(client: &Client, new_issuers: &[v1::SetIssuer]) -> Result<(), Error> {
-    if new_issuers.is_empty() {
-        return Ok(());
-    }
-    let current = issuers::issuers_of(client).await?;
-    match current
-        .iter()
-        .find(|(issuer, _)| new_issuers.iter().any(|new| new.name == issuer.name))
-    {
-        Some((issuer, _)) => Err(Error::new(
-            Code::Conflict,
-            format!("the issuer {} was added during the import", printable(&issuer.name)),
-        )
-        .next("import again")),
-        None => Ok(()),
-    }
-}
-
-async fn write_issuers(client: &Client, issuers: Vec<v1::SetIssuer>) -> Result<(), Error> {
-    for issuer in issuers {
-        let name = printable(&issuer.name);
-        let result = while_waiting("adding issuers", client.set_issuer(issuer)).await;
-        result.map_err(|error| with_signature_advice(error).because(format!("the issuer {name} was not added")))?;
-        say(&format!(
-            "added the issuer {name}; if its jobs use the cluster as their token audience, change it to this one"
-        ));
-    }
-    Ok(())
-}
-
-fn with_signature_advice(error: Error) -> Error {
-    match error.code {
-        Code::TooFewSignatures => error.next(
-            "an import has only one signature: create the new cluster with one operator, and add the others afterwards: \
-             symbolon operator add FILE.pub --signatures 2",
-        ),
-        _ => error,
-    }
 }
 
 /// Returns whether `new` has an agent or issuer from `old`. It is false if this user may not see them.

@@ -14,6 +14,7 @@ use symbolon_wire::v1::command_body::Payload;
 
 use crate::comparison::{Comparison, revoked};
 use crate::last_import::Changed;
+use crate::permissions::AgentChange;
 
 /// How far apart two expiries may be if an operator has run the same renewal in both clusters.
 const SAME_RENEWAL_MS: u64 = 3_600_000;
@@ -65,6 +66,10 @@ impl Part {
         };
         value.to_string().into_bytes()
     }
+}
+
+fn names_of(parts: &[Part]) -> String {
+    parts.iter().map(|part| part.name()).collect::<Vec<_>>().join(" and ")
 }
 
 /// The agents of the other cluster that this one lacks.
@@ -380,22 +385,10 @@ impl AgentComparison<'_, '_> {
             }
         }
 
-        let names = parts.iter().map(|part| part.name()).collect::<Vec<_>>().join(" and ");
-        if !parts.is_empty() && self.may_change {
-            for part in &parts {
-                let (subject, last_import) = (part.subject(agent), &mut self.shared.last_import);
-                last_import.plan(&subject, &part.value(original));
-                last_import.plan_revision(&subject, original.revision);
-            }
-            if parts.contains(&Part::Groups) || parts.contains(&Part::Description) {
-                let suspension = Revocation::suspend(agent, &v1::Suspension::default(), self.shared.now_ms);
-                self.shared.differences.suspensions_after_failure.extend(suspension);
-            }
-            let change = change_command(target, &parts);
-            // This comes before any suspension, because it names the agent's current revision.
-            let revocation = Revocation::command(name, format!("change its {names}"), Payload::Change(change));
-            self.shared.differences.revocations.push(revocation);
+        if self.may_change {
+            self.plan_change((agent, original), target, parts);
         } else if !parts.is_empty() {
+            let names = names_of(&parts);
             needs_full_suspension |= parts.iter().any(|part| self.may_restrict(*part, agent, original));
             self.shared.differences.permission_conflict(format!(
                 "the other cluster has changed the {names} of {name}, and an import has only one signature; repeat that \
@@ -403,6 +396,41 @@ impl AgentComparison<'_, '_> {
             ));
         }
         self.follow_suspensions(agent, original, needs_full_suspension);
+    }
+
+    /// Gives `agent` these `parts` of `target`.
+    fn plan_change(
+        &mut self,
+        (agent, original): (&v1::Principal, &v1::Principal),
+        target: v1::Principal,
+        parts: Vec<Part>,
+    ) {
+        for part in &parts {
+            let (subject, last_import) = (part.subject(agent), &mut self.shared.last_import);
+            last_import.plan(&subject, &part.value(original));
+            last_import.plan_revision(&subject, original.revision);
+        }
+        let is_valid = agent.expires_ms == 0 || agent.expires_ms > self.shared.now_ms;
+        let grants_nothing = |part: &Part| *part == Part::Keys || *part == Part::Expiry && is_valid;
+        let (first_parts, later_parts): (Vec<Part>, Vec<Part>) = parts.into_iter().partition(grants_nothing);
+        let action = |parts: &[Part]| format!("change its {}", names_of(parts));
+        if !first_parts.is_empty() {
+            let payload = Payload::Change(change_command(target.clone(), &first_parts));
+            // This comes before any suspension, because it names the agent's current revision.
+            self.shared
+                .differences
+                .revocations
+                .push(Revocation::command(&agent.name, action(&first_parts), payload));
+        }
+        if !later_parts.is_empty() {
+            let change = AgentChange {
+                before: agent.clone(),
+                command: change_command(target, &later_parts),
+                action: action(&later_parts),
+                may_restrict: later_parts.iter().any(|part| self.may_restrict(*part, agent, original)),
+            };
+            self.shared.differences.agent_changes.push(change);
+        }
     }
 
     fn follow_suspensions(&mut self, agent: &v1::Principal, original: &v1::Principal, needs_full_suspension: bool) {

@@ -35,8 +35,10 @@ pub(super) async fn compare(
         cluster,
         restored_ms,
         secrets,
+        targets,
         ..
     } = source;
+    let has_all_metadata = secrets.len() == targets.len();
     let stored = match client {
         Some(client) => stored_metadata(client, &secrets).await,
         None => vec![Ok(None); secrets.len()],
@@ -64,6 +66,7 @@ pub(super) async fn compare(
             Err(error) => return Err(error.because(format!("{} cannot be compared", secret.target))),
         }
     }
+    differences.is_complete = has_all_metadata;
     if !selection.unreadable_paths.is_empty() {
         let secrets = format_count(selection.unreadable_paths.len(), "secret", "secrets");
         let paths = selection.unreadable_paths.join(", ");
@@ -137,9 +140,15 @@ fn report_hidden(secret: &SourceSecret, differences: &mut Differences) {
     // An erasure can be repeated, and without it the imported rule set would show this person.
     match values_folder_of_key(path).is_some() && is_erased(&secret.metadata) {
         true => differences.revocations.push(Revocation::erase(path)),
-        false => differences.conflict(format!(
+        false => {
+            let has_revoked_version = secret.metadata.versions.iter().any(|version| version.deleted);
+            differences
+                .unprotected_paths
+                .extend(has_revoked_version.then(|| path.to_owned()));
+            differences.conflict(format!(
             "{path} is skipped, because you may not see it in this cluster; once the policies allow that, import again"
-        )),
+        ));
+        }
     }
 }
 

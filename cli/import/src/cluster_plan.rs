@@ -12,9 +12,11 @@ use symbolon_recovery::revocation::{self};
 
 use crate::access::AccessImport;
 use crate::comparison::Comparison;
+use crate::differences::Differences;
 use crate::last_import::LastImport;
 use crate::plan::{Plan, first_error};
 use crate::record_file::RecordFile;
+use crate::restrictions::{defines_rule_set, lacks_rule_set};
 use crate::rollback::Position;
 use crate::{Import, access, cluster, missing_originals, source_cluster, visibility, write_permissions};
 
@@ -60,17 +62,21 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
             .unwrap_or_default(),
     };
     let mut is_first = false;
-    if import.access && !folder.is_empty() && client.policies().await?.version > 0 {
-        let differences = &mut plan.access_differences;
-        if let Err(error) = missing_originals::report_outside((&old, client), folder, differences).await {
-            differences.permission_conflict(format!(
-                "the secrets outside {folder} cannot be compared: {}",
-                error.message
-            ));
-        }
-    }
     if !import.secrets_only && (import.access || old.roster().cluster != client.roster().cluster) {
+        let earlier_differences = plan.access_differences.clone();
+        if import.access {
+            planner.check_outside(folder, &mut plan.access_differences).await?;
+        }
         is_first = planner.add_access(&mut plan, old_settings).await?;
+        // Imported agents join groups even without --access.
+        let grants = |access: &AccessImport| !access.permissions.effect.gained.is_empty();
+        if !import.access && !to.unwrap_or(folder).is_empty() && plan.access.as_ref().is_some_and(grants) {
+            plan.access_differences = earlier_differences;
+            planner
+                .check_outside(to.unwrap_or(folder), &mut plan.access_differences)
+                .await?;
+            planner.add_access(&mut plan, old_settings).await?;
+        }
     }
     planner.add_secrets(&mut plan, (folder, to), is_first).await?;
     position.advance(&old).await;
@@ -89,6 +95,20 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
+    /// Adds a conflict if more access could expose something outside `folder`.
+    async fn check_outside(&self, folder: &str, differences: &mut Differences) -> Result<(), Error> {
+        if !folder.is_empty()
+            && self.client.policies().await?.version > 0
+            && let Err(error) = missing_originals::report_outside((self.old, self.client), folder, differences).await
+        {
+            differences.permission_conflict(format!(
+                "the secrets outside {folder} cannot be compared: {}",
+                error.message
+            ));
+        }
+        Ok(())
+    }
+
     /// Adds the policies, issuers and agents. Returns whether they will be this cluster's first policies.
     async fn add_access(&self, plan: &mut Plan, old_settings: &Settings) -> Result<bool, Error> {
         let Self {
@@ -150,13 +170,23 @@ impl Planner<'_> {
                 _ => {}
             }
             let (folder, differences) = (to.unwrap_or(folder), &mut plan.secret_differences);
+            let tokenized = source
+                .secrets
+                .iter()
+                .filter(|secret| defines_rule_set(secret.target.as_str()) || lacks_rule_set(&secret.metadata, None));
+            differences.tokenized_paths = folder
+                .is_empty()
+                .then(|| tokenized.map(|secret| secret.target.to_string()).collect());
             let readable_client = (!is_first).then_some(client);
             if let Some(client) = readable_client {
                 missing_originals::report(client, folder, &source, differences).await?;
             }
             let is_held_back = read_error.is_some() || plan.access_differences.has_outdated_permissions;
             let mut writes = cluster::compare((old, readable_client), source, is_held_back, differences).await?;
-            let policies = plan.access.as_ref().and_then(|access| access.policies.as_ref());
+            let policies = plan
+                .access
+                .as_ref()
+                .and_then(|access| access.permissions.policies.as_ref());
             let count = writes.len();
             plan.denial = write_permissions::check(client, policies, &mut writes).await?;
             plan.lacks_rule_set = writes.len() < count;

@@ -1,17 +1,34 @@
 //! What a repeated import finds besides new data: revocations to carry over, and differences that it leaves alone.
 
+use std::collections::BTreeSet;
+
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{Record, format_count, printable, say};
+use symbolon_client::MetadataChange;
 use symbolon_recovery::revocation::Revocation;
 use symbolon_wire::Code;
+
+use crate::permissions::AgentChange;
 
 /// The differences between two clusters that writing new data does not remove.
 #[derive(Clone, Default)]
 pub(super) struct Differences {
     /// The revocations of the other cluster that apply to what was imported before.
     pub(super) revocations: Vec<Revocation>,
-    /// The suspensions of the agents whose changes are safe only if all of them and the policies are written.
-    pub(super) suspensions_after_failure: Vec<Revocation>,
+    /// The changes of imported agents that may grant access too.
+    pub(super) agent_changes: Vec<AgentChange>,
+    /// The metadata that restricts imported values, by path. The secrets' own writes include it.
+    pub(super) metadata_restrictions: Vec<(String, MetadataChange)>,
+    /// The records of origin that must be written before the revocations, by path.
+    pub(super) origins: Vec<(String, String)>,
+    /// The paths of the rule sets and of the keys that name one. An import of one folder does not know them.
+    pub(super) tokenized_paths: Option<Vec<String>>,
+    /// The rules and keys of existing rule sets that have changed, and the API keys that only their whole write restricts.
+    pub(super) changed_rules: BTreeSet<String>,
+    /// The secrets that may keep a revoked value or lack a restriction, because of a conflict.
+    pub(super) unprotected_paths: BTreeSet<String>,
+    /// Whether the metadata of all secrets was compared.
+    pub(super) is_complete: bool,
     /// The differences that are left alone, because they were made in this cluster.
     notes: Vec<String>,
     /// The differences that may be changes of the other cluster, and that the import cannot carry over.
@@ -35,6 +52,12 @@ impl Differences {
         self.conflicts.push(text.into());
     }
 
+    /// Adds a conflict that keeps the import from giving anybody access to the secret at `path`.
+    pub(super) fn restriction_conflict(&mut self, path: &str, text: impl Into<String>) {
+        self.unprotected_paths.insert(path.to_owned());
+        self.conflict(text);
+    }
+
     /// Adds a conflict about permissions, which keeps the import from writing values.
     pub(super) fn permission_conflict(&mut self, text: impl Into<String>) {
         self.has_outdated_permissions = true;
@@ -50,11 +73,16 @@ impl Differences {
     }
 
     pub(super) fn records(&self) -> Vec<Record> {
-        let record = |revocation: &Revocation| {
-            let record = Record::new().with("revoke", revocation.subject.as_str());
-            record.with("action", revocation.action.as_str())
-        };
-        self.revocations.iter().map(record).collect()
+        let record = |subject: &str, action: &str| Record::new().with("revoke", subject).with("action", action);
+        let changes = self
+            .agent_changes
+            .iter()
+            .map(|change| record(&change.before.name, &change.action));
+        let revocations = self.revocations.iter();
+        revocations
+            .map(|revocation| record(&revocation.subject, &revocation.action))
+            .chain(changes)
+            .collect()
     }
 
     pub(super) fn print_notes(&self) {

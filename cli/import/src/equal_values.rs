@@ -1,76 +1,153 @@
 //! Finds the versions that were stored in this cluster with an imported value, for example by a deployment script. A
-//! revocation of that value must reach them too.
+//! revocation of that value must reach them too. No hash of a value is kept, because it would outlast a destruction, so
+//! what can no longer be compared is a conflict.
 
-use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, Code, Opened, v1};
+use symbolon_recovery::revocation::describe_versions;
 
 use crate::differences::Differences;
 use crate::origin::{self, CHECKED_KEY, Origin};
 use crate::source_cluster::SourceSecret;
-use crate::versions::is_displaced;
+use crate::versions::{exceeds_limit, is_displaced};
 
-/// Adds to `origin` each version of `stored` that has the value of a copy which this import will revoke.
+const READ_PURPOSE: &str = "compare before an import";
+
+/// An imported version whose original is revoked, and with which no import has dealt yet.
+struct RevokedCopy {
+    version: u64,
+    original: u64,
+    is_original_destroyed: bool,
+    /// Whether it was deleted in this cluster, and not just displaced.
+    is_deleted: bool,
+    value: Option<Opened>,
+}
+
+/// Adds to `origin` each version of `stored` that has the value of a revoked copy, or may have it. If later imports need
+/// to know that, `stored` gets the record that will be written.
 pub(super) async fn add_to_origin(
     client: &Client,
-    (secret, stored): (&SourceSecret, &v1::MetadataReply),
+    (secret, stored): (&SourceSecret, &mut v1::MetadataReply),
     origin: &mut Origin,
     differences: &mut Differences,
 ) {
-    let path = secret.target.as_str();
-    let is_revoked = |original: &u64| {
-        let is_deleted = |source: &v1::VersionInfo| source.version == *original && source.deleted;
-        secret.metadata.versions.iter().any(is_deleted) || is_displaced(*original, &secret.metadata)
-    };
-    let (mut revoked_copies, mut own_versions) = (Vec::new(), Vec::new());
-    for version in stored.versions.iter().filter(|version| !version.deleted) {
-        match origin.source_versions.get(&version.version) {
-            Some(original) if is_revoked(original) => revoked_copies.push((version.version, *original)),
-            None if version.version > origin::checked_version(stored) => own_versions.push(version.version),
-            _ => {}
+    let (path, before) = (secret.target.as_str(), origin.clone());
+    let mut copies = revoked_copies(&secret.metadata, stored, origin);
+    let own = own_versions(stored, origin);
+    if !own.is_empty() && !copies.is_empty() {
+        for copy in &mut copies {
+            // Whatever the cause, a missing value leads to a conflict.
+            copy.value = client.get(path, Some(copy.version), READ_PURPOSE).await.ok();
+        }
+        for version in &own {
+            compare(client, (secret, version), &copies, origin, differences).await;
         }
     }
-    if own_versions.is_empty() {
-        return;
+    let handled = copies.iter().filter(|copy| !copy.is_deleted).map(|copy| copy.version);
+    if let Some(last) = handled.max() {
+        origin.last_revoked = origin.last_revoked.max(Some(last));
+        origin.last_compared = Some(stored.latest);
     }
-    for (copy, original) in revoked_copies {
-        match with_value_of(client, (path, copy), &own_versions).await {
-            Ok(versions) => {
-                for version in versions {
-                    origin.source_versions.insert(version, original);
-                    differences.note(format!(
-                        "version {version} of {path} was stored here with the value of version {copy}, so it is revoked \
-                         too; to prevent that: symbolon metadata set {path} {CHECKED_KEY}={version}"
-                    ));
-                }
+    let has_limit = secret
+        .metadata
+        .settings
+        .is_some_and(|settings| settings.max_versions != 0);
+    if *origin != before && (has_limit || !own.is_empty()) {
+        for entry in stored
+            .custom
+            .iter_mut()
+            .filter(|entry| entry.key == origin::METADATA_KEY)
+        {
+            entry.text = origin.to_text();
+        }
+        differences.origins.push((path.to_owned(), origin.to_text()));
+    }
+
+    let uncompared = uncompared_versions(stored, origin);
+    if let Some((versions, last)) = describe_versions(&uncompared).zip(uncompared.last()) {
+        let text = format!(
+            "the other cluster has revoked a value of {path} that cannot be compared with this one's own {versions}; if it \
+             is the same: symbolon destroy {path} --versions N; if not: symbolon metadata set {path} {CHECKED_KEY}={last}"
+        );
+        differences.restriction_conflict(path, text);
+    }
+}
+
+/// Returns the versions that may have a revoked value, and that no operator has checked or destroyed yet.
+pub(super) fn uncompared_versions(stored: &v1::MetadataReply, origin: &Origin) -> Vec<u64> {
+    let numbers = own_versions(stored, origin).into_iter().map(|version| version.version);
+    numbers
+        .filter(|number| Some(*number) <= origin.last_uncompared)
+        .collect()
+}
+
+fn revoked_copies(source: &v1::MetadataReply, stored: &v1::MetadataReply, origin: &Origin) -> Vec<RevokedCopy> {
+    let state = |secret: &v1::MetadataReply, number| match secret.versions.iter().find(|info| info.version == number) {
+        Some(info) => (info.deleted, info.destroyed),
+        None => (is_displaced(number, secret), is_displaced(number, secret)),
+    };
+    let to_copy = |(&version, &original): (&u64, &u64)| {
+        let (is_original_deleted, is_original_destroyed) = state(source, original);
+        let (is_deleted, is_destroyed) = state(stored, version);
+        let is_deleted = is_deleted && !(exceeds_limit(version, stored) && Some(version) > origin.last_revoked);
+        let is_pending = is_original_deleted && !is_deleted || is_original_destroyed && !is_destroyed;
+        is_pending.then_some(RevokedCopy {
+            version,
+            original,
+            is_original_destroyed,
+            is_deleted,
+            value: None,
+        })
+    };
+    origin.source_versions.iter().filter_map(to_copy).collect()
+}
+
+fn own_versions(stored: &v1::MetadataReply, origin: &Origin) -> Vec<v1::VersionInfo> {
+    let checked = origin::checked_version(stored);
+    let is_own = |number: u64| number > checked && !origin.source_versions.contains_key(&number);
+    let versions = stored.versions.iter();
+    versions
+        .filter(|version| !version.destroyed && is_own(version.version))
+        .cloned()
+        .collect()
+}
+
+/// Compares one version that was stored in this cluster with `copies`.
+async fn compare(
+    client: &Client,
+    (secret, version): (&SourceSecret, &v1::VersionInfo),
+    copies: &[RevokedCopy],
+    origin: &mut Origin,
+    differences: &mut Differences,
+) {
+    let (path, number) = (secret.target.as_str(), version.version);
+    let is_uncertain = match client.get(path, Some(number), READ_PURPOSE).await {
+        // Somebody could undelete it.
+        _ if version.deleted => copies.iter().any(|copy| copy.is_original_destroyed),
+        Err(error) => error.code != Code::NotFound && !error.are_fragments_lost(),
+        Ok(own) => {
+            let is_equal = |other: &Option<Opened>| {
+                other
+                    .as_ref()
+                    .is_some_and(|other| other.value.expose() == own.value.expose())
+            };
+            let equal_copies = copies.iter().filter(|copy| is_equal(&copy.value));
+            if let Some(copy) = equal_copies.max_by_key(|copy| copy.is_original_destroyed) {
+                origin.source_versions.insert(number, copy.original);
+                return differences.note(format!(
+                    "version {number} of {path} was stored here with the value of version {}, so it is revoked too; to \
+                     prevent that: symbolon metadata set {path} {CHECKED_KEY}={number}",
+                    copy.version
+                ));
             }
-            Err(error) => differences.conflict(format!(
-                "check that no other version of {path} has the revoked value of version {copy}, because they cannot be \
-                 compared: {}",
-                error.message
-            )),
+            // The import that has deleted a copy has compared it.
+            let is_compared = |copy: &RevokedCopy| {
+                copy.value.is_some()
+                    || copy.is_deleted
+                        && Some(copy.version) <= origin.last_revoked
+                        && Some(number) <= origin.last_compared
+            };
+            !is_equal(&secret.latest) && !copies.iter().all(is_compared)
         }
-    }
-}
-
-/// Returns those of `candidates` that have the same value as `version`.
-async fn with_value_of(client: &Client, (path, version): (&str, u64), candidates: &[u64]) -> Result<Vec<u64>, Error> {
-    let mut equal = Vec::new();
-    let Some(wanted) = read(client, path, version).await? else {
-        return Ok(equal);
     };
-    for &candidate in candidates {
-        let opened = read(client, path, candidate).await?;
-        if opened.is_some_and(|opened| opened.value.expose() == wanted.value.expose()) {
-            equal.push(candidate);
-        }
-    }
-    Ok(equal)
-}
-
-/// Returns `None` if nobody can read that version.
-async fn read(client: &Client, path: &str, version: u64) -> Result<Option<Opened>, Error> {
-    match client.get(path, Some(version), "compare before an import").await {
-        Err(error) if error.code == Code::NotFound || error.are_fragments_lost() => Ok(None),
-        result => result.map(Some),
-    }
+    origin.last_uncompared = origin.last_uncompared.max(is_uncertain.then_some(number));
 }

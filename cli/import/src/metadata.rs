@@ -132,6 +132,9 @@ pub(super) fn merge(
         conflicts.push((RULE_SET_KEY, "the other cluster may have attached its rule set again"));
     }
     for key in &suspects {
+        differences
+            .unprotected_paths
+            .extend((*key == HOSTS_KEY).then(|| path.to_string()));
         differences.conflict(format!(
             "the other cluster may have removed the metadata key {key} of {path}; remove it here, or to keep it: symbolon \
              metadata set {path} {}={}",
@@ -141,6 +144,9 @@ pub(super) fn merge(
     }
     for (key, reason) in &conflicts {
         change.set.remove(*key);
+        differences
+            .unprotected_paths
+            .extend((*key == HOSTS_KEY).then(|| path.to_string()));
         differences.conflict(format!(
             "the metadata key {key} of {path} differs, and {reason}; make it the same in both: symbolon metadata set"
         ));

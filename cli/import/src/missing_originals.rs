@@ -13,8 +13,10 @@ use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
+use crate::equal_values::uncompared_versions;
+use crate::metadata::comparable_entries;
 use crate::origin::{self, CHECKED_KEY, Origin};
-use crate::restrictions::{defines_rule_set, lacks_rule_set};
+use crate::restrictions::{defines_rule_set, has_withdrawn_hosts, lacks_rule_set};
 use crate::source_cluster::{Source, short_id};
 use crate::versions::is_displaced;
 
@@ -51,12 +53,13 @@ pub(super) async fn report(
         .zip(while_waiting("comparing", fetch_metadata(client, &unmatched)).await)
     {
         match stored {
-        Ok(stored) if has_revoked_copy(&stored, &source.cluster, &originals) => differences.conflict(format!(
-            "{path} is a copy of a value that the other cluster has deleted or destroyed; repeat its import with --to"
-        )),
-        Err(error) if error.code != Code::Denied => return Err(error),
-        _ => differences.note(format!("{path} exists only in this cluster")),
-    }
+            Ok(stored) if has_revoked_copy(&stored, &source.cluster, &originals) => {
+                let text = format!("{path} is a copy of a value that the other cluster has deleted or destroyed");
+                differences.restriction_conflict(path, text + "; repeat its import with --to");
+            }
+            Err(error) if error.code != Code::Denied => return Err(error),
+            _ => differences.note(format!("{path} exists only in this cluster")),
+        }
     }
     // A secret whose metadata cannot be read would seem lost.
     let Some(restored_ms) = source
@@ -95,7 +98,7 @@ pub(super) async fn report(
                 format!("symbolon destroy {path} --versions {}", numbers.join(","))
             }
         };
-        differences.conflict(format!(
+        differences.restriction_conflict(path.as_str(), format!(
             "the other cluster has lost the original of {versions} of {path} in a restore, perhaps after a revocation: \
              {destruction}; to keep this copy: symbolon metadata set {path} {CHECKED_KEY}={last}"
         ));
@@ -148,6 +151,14 @@ pub(super) async fn report_outside(
         ) {
             differences.permission_conflict(format!(
                 "{path} has a value that the other cluster has deleted or destroyed; import its folder too"
+            ));
+        }
+        let origin = Origin::of(Some(&copy), &original);
+        if has_withdrawn_hosts(&comparable_entries(&copy), &comparable_entries(&original), &origin)
+            || !uncompared_versions(&copy, &origin).is_empty()
+        {
+            differences.permission_conflict(format!(
+                "{path} may lack a restriction of the other cluster; import its folder too"
             ));
         }
         if lacks_rule_set(&original, Some(&copy))

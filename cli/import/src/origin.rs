@@ -8,8 +8,8 @@ use symbolon_client::v1;
 use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
 
 /// The key of the metadata entry. Its text is the other secret's id, `cluster=ID`, `entries=HASH`, `revision=N`,
-/// `restored=TIME`, and pairs such as `7.CREATED=2`. A restored cluster reuses version numbers, so each one comes with
-/// its time of creation, in hexadecimal milliseconds.
+/// `restored=TIME`, `revoked=N`, `seen=N`, `uncompared=N`, and pairs such as `7.CREATED=2`. A restored cluster reuses version
+/// numbers, so each one comes with its time of creation, in hexadecimal milliseconds.
 pub(super) const METADATA_KEY: &str = IMPORTED_FROM_KEY;
 
 /// The key of the metadata entry with which an operator declares that, up to the version in its text, only the recorded
@@ -31,6 +31,12 @@ pub(super) struct Origin {
     pub(super) revision: Option<u64>,
     /// The time of the other cluster's last restore after which the entries were compared without a conflict.
     pub(super) restored_ms: Option<u64>,
+    /// The last copy that an import has revoked, as opposed to somebody in this cluster.
+    pub(super) last_revoked: Option<u64>,
+    /// The latest version at that time, up to which the others were compared with it.
+    pub(super) last_compared: Option<u64>,
+    /// The last version that was stored in this cluster, and could not be compared with a revoked copy.
+    pub(super) last_uncompared: Option<u64>,
     /// The version in the other cluster, by the version in this one.
     pub(super) source_versions: BTreeMap<u64, u64>,
     /// The time at which each version was created in the other cluster, by its number there.
@@ -113,6 +119,9 @@ impl Origin {
             entries_hash: field(pairs, "entries").map(str::to_owned),
             revision: field(pairs, "revision").and_then(|text| text.parse().ok()),
             restored_ms: restore_time(pairs),
+            last_revoked: field(pairs, "revoked").and_then(|text| text.parse().ok()),
+            last_compared: field(pairs, "seen").and_then(|text| text.parse().ok()),
+            last_uncompared: field(pairs, "uncompared").and_then(|text| text.parse().ok()),
             cluster: field(pairs, "cluster").map(str::to_owned),
             created_ms,
             secret_id,
@@ -140,6 +149,9 @@ impl Origin {
         text.extend(self.entries_hash.iter().map(|hash| format!(" entries={hash}")));
         text.extend(self.revision.map(|revision| format!(" revision={revision}")));
         text.extend(self.restored_ms.map(|time_ms| format!(" restored={time_ms:x}")));
+        text.extend(self.last_revoked.map(|version| format!(" revoked={version}")));
+        text.extend(self.last_compared.map(|version| format!(" seen={version}")));
+        text.extend(self.last_uncompared.map(|version| format!(" uncompared={version}")));
         for (version, source_version) in self.source_versions.iter().rev() {
             let created_ms = self.created_ms(*source_version);
             let pair = format!(" {source_version}.{created_ms:x}={version}");

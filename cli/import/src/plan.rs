@@ -1,20 +1,18 @@
-//! Shows what an import will do, asks for confirmation, and carries it out in a safe order.
+//! Shows what an import will do, and asks for confirmation.
 
-use std::collections::BTreeMap;
-
-use symbolon_cli_common::bulk_write::{Change, ImportItem, write};
+use symbolon_cli_common::bulk_write::{Change, ImportItem};
 use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, format_count, say};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::timestamp_json;
 use symbolon_client::{Client, Code};
-use symbolon_recovery::revocation::{self, Revocation};
 
 use crate::Import;
 use crate::access::AccessImport;
 use crate::differences::Differences;
-use crate::restrictions::defines_rule_set;
+use crate::execution::execute;
+use crate::protection;
 use crate::rollback::Position;
 
 /// Everything that an import will do.
@@ -40,25 +38,24 @@ pub(super) struct Plan {
 
 impl Plan {
     /// Returns the numbers of secrets to write, of policy sets, issuers and agents to write, and of revocations.
-    fn counts(&self) -> [usize; 3] {
+    pub(super) fn counts(&self) -> [usize; 3] {
         [
             self.changes.iter().filter(|change| **change != Change::None).count(),
             self.access.as_ref().map_or(0, AccessImport::count),
-            self.access_differences.revocations.len() + self.secret_differences.revocations.len(),
+            self.access_differences.records().len() + self.secret_differences.records().len(),
         ]
     }
 
-    /// Returns whether an agent that is already here may get access to a revoked value, or with outdated rules.
-    fn may_grant_too_early(&self) -> bool {
-        let mut writes = self.items.iter().zip(&self.changes);
-        let restricts_data = !self.secret_differences.revocations.is_empty()
-            || self.secret_differences.has_outdated_rules
-            || writes.any(|(item, change)| change.writes_value() && defines_rule_set(item.path.as_str()));
-        restricts_data
-            && self
-                .access
-                .as_ref()
-                .is_some_and(|access| access.may_widen(&self.access_differences))
+    /// Fails if the import leaves something undone.
+    pub(super) fn require_no_conflicts(&self) -> Result<(), Error> {
+        if let Some(error) = self.secrets_error.clone() {
+            return Err(error.because("no value was written; if this import has changed the policies, run it again"));
+        }
+        let conflicts = self.access_differences.require_no_conflicts();
+        first_error(
+            self.denial.clone().map_or(Ok(()), Err),
+            conflicts.and(self.secret_differences.require_no_conflicts()),
+        )
     }
 
     fn show(&self, settings: &Settings) -> Result<(), Error> {
@@ -88,11 +85,8 @@ impl Plan {
 /// Shows the plan, and carries it out unless this is a dry run. Returns the exit code.
 pub(super) async fn run(mut plan: Plan, client: &Client, import: &Import, settings: &Settings) -> Result<u8, Error> {
     plan.show(settings)?;
-    if plan.may_grant_too_early() {
-        say(
-            "warning: changed policies, groups and issuers apply before these revocations and rules, and even if those \
-             fail; suspend here any imported agent that gains access, until an import has succeeded",
-        );
+    if let Some(access) = &plan.access {
+        protection::announce(&plan, &access.permissions.effect);
     }
     if import.dry_run {
         say("nothing was changed, because of --dry-run");
@@ -134,113 +128,6 @@ fn confirm(plan: &Plan, is_confirmed: bool) -> Result<(), Error> {
             format_count(count, "revocation", "revocations")
         ),
     })
-}
-
-async fn execute(mut plan: Plan, client: &Client) -> Result<(), Error> {
-    let differences = [&plan.access_differences, &plan.secret_differences];
-    let denial = || plan.denial.clone().map_or(Ok(()), Err);
-    let require_no_conflicts = || match &plan.secrets_error {
-        Some(error) => Err(error
-            .clone()
-            .because("no value was written; if this import has changed the policies, run it again")),
-        None => first_error(
-            denial(),
-            differences.into_iter().try_for_each(Differences::require_no_conflicts),
-        ),
-    };
-
-    let [write_count, access_count, revocation_count] = plan.counts();
-    if write_count + access_count + revocation_count == 0 {
-        if let Some(access) = plan.access {
-            access.finish(client).await?;
-        }
-        require_no_conflicts()?;
-        say(match differences.into_iter().all(Differences::is_empty) {
-            true => "nothing to write: the cluster is already up to date",
-            false => "nothing to write: the cluster is already up to date, apart from the differences above",
-        });
-        return Ok(());
-    }
-    let secrets = format_count(write_count, "secret", "secrets");
-    let revocations = format_count(revocation_count, "revocation", "revocations");
-
-    // Policies come before secrets, because they decide who may read and write.
-    let access_result = match &mut plan.access {
-        Some(access) => access.write(client, &plan.access_differences).await,
-        None => Ok(()),
-    };
-    // No failure may keep a secret from being revoked, and no such revocation keeps other secrets from being imported.
-    let secret_revocations = plan.secret_differences.revocations.iter().cloned();
-    let (erasures, mut others): (Vec<_>, Vec<_>) = secret_revocations.partition(Revocation::hides_person);
-    let erasure_result = revocation::apply_all(client, &erasures).await;
-    // With a rule set, an agent would get the records of a person whose erasure is missing.
-    let is_safe = |(item, _): &(ImportItem, Change)| erasure_result.is_ok() || !item.path.as_str().starts_with("data/");
-    let (items, changes): (Vec<_>, Vec<_>) = plan.items.into_iter().zip(plan.changes).filter(is_safe).unzip();
-    let erasure_result = erasure_result.map_err(|error| error.because("nothing in the folder data was imported"));
-    let after_writes = split_off_replaced(&mut others, &items, &changes);
-    let revocation_result = first_error(erasure_result, revocation::apply_all(client, &others).await);
-    let access = plan.access.filter(|_| access_result.is_ok());
-    let mut write_result = match access_result {
-        Ok(()) => write(client, &items, &changes).await,
-        Err(error) => Err(error.because("no secret was written, because they must not meet outdated permissions")),
-    };
-    let revocation_result = first_error(revocation_result, revocation::apply_all(client, &after_writes).await);
-    if let Some(access) = access {
-        let may_lack_rule_set = plan.lacks_rule_set
-            || plan.secret_differences.has_outdated_rules && access.count() > 0
-            || write_result.is_err()
-                && items
-                    .iter()
-                    .any(|item| item.rule_set().is_some() || defines_rule_set(item.path.as_str()));
-        write_result = first_error(
-            write_result,
-            finish_access(client, access, may_lack_rule_set, &revocation_result).await,
-        );
-    }
-    let revocation_result = revocation_result.map_err(|error| match write_result.is_ok() {
-        true => error.because("the other secrets were imported"),
-        false => error,
-    });
-    first_error(write_result, revocation_result).or_else(|error| first_error(Err(error), denial()))?;
-    let mut summary = format!("{secrets} written, {} unchanged", items.len() - write_count);
-    if revocation_count > 0 {
-        summary += &format!("; {revocations} repeated");
-    }
-    say(&summary);
-    require_no_conflicts()
-}
-
-/// Takes the versions that `items` replace out of `revocations`. Programs must find the new value before the old one goes.
-fn split_off_replaced(revocations: &mut [Revocation], items: &[ImportItem], changes: &[Change]) -> Vec<Revocation> {
-    let writes = items.iter().zip(changes).filter(|(_, change)| change.writes_value());
-    let replaced: BTreeMap<&str, u64> = writes
-        .filter_map(|(item, _)| Some((item.path.as_str(), item.expected_version?)))
-        .collect();
-    let split = |revocation: &mut Revocation| revocation.split_off(*replaced.get(revocation.subject.as_str())?);
-    revocations.iter_mut().filter_map(split).collect()
-}
-
-/// Adds the new agents and issuers, unless they could get a revoked value, or a key without its rule set.
-async fn finish_access(
-    client: &Client,
-    access: AccessImport,
-    may_lack_rule_set: bool,
-    revocation_result: &Result<(), Error>,
-) -> Result<(), Error> {
-    if may_lack_rule_set {
-        say("warning: new agents and issuers wait until every key has its rule set, with the current rules");
-        return Ok(());
-    }
-    match revocation_result {
-        Err(error) if access.count() > 0 => {
-            say("warning: new agents and issuers wait until the revoked values are revoked here too");
-            match error.code {
-                Code::ApprovalMissing => access.register_people(client).await,
-                _ => Ok(()),
-            }
-        }
-        _ => access.finish(client).await,
-    }
 }
 
 /// Returns the first of two errors, and prints the other.

@@ -53,6 +53,31 @@ pub(super) fn keep_restrictions(stored: &v1::MetadataReply, change: &mut Metadat
     true
 }
 
+/// Notes the part of `change` that must be written before anybody gains access to an imported secret.
+pub(super) fn note_restrictions(
+    (path, stored): (&str, &v1::MetadataReply),
+    mut change: MetadataChange,
+    origin: &Origin,
+    differences: &mut Differences,
+) {
+    change.set.retain(|key, _| key == HOSTS_KEY || key == RULE_SET_KEY);
+    let rule_sets = comparable_entries(stored)
+        .remove(RULE_SET_KEY)
+        .zip(change.set.get(RULE_SET_KEY));
+    if rule_sets.is_some_and(|(ours, theirs)| ours != theirs) {
+        differences.changed_rules.insert(path.to_owned());
+    }
+    if !keep_restrictions(stored, &mut change, origin) {
+        return;
+    }
+    // This cluster's own secret gets the other's metadata only together with its value.
+    if origin.source_versions.is_empty() {
+        differences.changed_rules.insert(path.to_owned());
+    } else {
+        differences.metadata_restrictions.push((path.to_owned(), change));
+    }
+}
+
 /// Like [`keep_restrictions`], for a `change` that has all entries of `source`. Hosts and rule set stay as they are if only
 /// this cluster has changed them.
 pub(super) fn keep_source_restrictions(
@@ -116,13 +141,16 @@ pub(super) fn report_missing_restrictions(
             "a value of {path} would be used here without the rule set that the other cluster names: {step}"
         ));
     }
-    let is_changed_there = origin
-        .entries_hash
-        .as_ref()
-        .is_some_and(|imported| *imported != hash(&theirs));
-    if is_changed_there && has_more_hosts(&ours, &theirs) {
-        differences.conflict(format!("{path} has {HOSTS_KEY} that the other cluster may have withdrawn; make them the same in both: symbolon metadata set"));
+    if has_withdrawn_hosts(&ours, &theirs, origin) {
+        let text = format!("{path} has {HOSTS_KEY} that the other cluster may have withdrawn");
+        differences.restriction_conflict(path, text + "; make them the same in both: symbolon metadata set");
     }
+}
+
+/// Returns whether the other cluster may have withdrawn one of our hosts since the last import.
+pub(super) fn has_withdrawn_hosts(ours: &Entries<'_>, theirs: &Entries<'_>, origin: &Origin) -> bool {
+    let imported = origin.entries_hash.as_ref();
+    imported.is_some_and(|imported| *imported != hash(theirs)) && has_more_hosts(ours, theirs)
 }
 
 pub(super) fn has_more_hosts(ours: &Entries<'_>, theirs: &Entries<'_>) -> bool {
@@ -133,6 +161,11 @@ pub(super) fn has_more_hosts(ours: &Entries<'_>, theirs: &Entries<'_>) -> bool {
 /// Returns whether the secret at `path` holds the rules or the keys of a rule set. Both decide what agents see.
 pub(super) fn defines_rule_set(path: &str) -> bool {
     matches!(path.split('/').collect::<Vec<_>>()[..], ["data", _, "rules" | "keys"])
+}
+
+/// Returns whether the secret at `path` holds the rules of a rule set.
+pub(super) fn holds_rules(path: &str) -> bool {
+    defines_rule_set(path) && path.ends_with("/rules")
 }
 
 /// Returns whether `source` names a rule set that `stored` is not known to have.

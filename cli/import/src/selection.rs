@@ -59,7 +59,7 @@ impl Selection {
         &mut self,
         client: Option<&Client>,
         secret: &SourceSecret,
-        stored: Option<v1::MetadataReply>,
+        mut stored: Option<v1::MetadataReply>,
         differences: &mut Differences,
     ) {
         let path = secret.target.as_str();
@@ -73,8 +73,15 @@ impl Selection {
         }
         let mut origin = Origin::of(stored.as_ref(), &secret.metadata);
         origin.cluster = Some(self.cluster.clone());
-        if let Some((client, stored)) = client.zip(stored.as_ref()) {
+        if let Some((client, stored)) = client.zip(stored.as_mut()) {
             equal_values::add_to_origin(client, (secret, stored), &mut origin, differences).await;
+        }
+        let is_changed = origin
+            .source_versions
+            .values()
+            .all(|version| *version != secret.metadata.latest);
+        if stored.is_some() && is_changed && restrictions::defines_rule_set(path) {
+            differences.changed_rules.insert(path.to_owned());
         }
         let is_latest_revoked = stored
             .as_ref()
@@ -103,6 +110,9 @@ impl Selection {
         let versions = (&secret.metadata, stored.as_ref());
         let merged = metadata::merge(&secret.target, versions, (&mut origin, self.restored_ms), differences);
         let mut metadata = merged.change;
+        if let Some(stored) = &stored {
+            restrictions::note_restrictions((path, stored), metadata.clone(), &origin, differences);
+        }
         if let Some(stored) = &stored
             && (is_superseded((path, latest), stored, (&origin, self.restored_ms), differences) || merged.has_conflict)
         {
@@ -172,6 +182,7 @@ impl Selection {
         if let Some(stored) = stored.filter(|_| secret.read_error.is_some() && !origin.source_versions.is_empty())
             && restrictions::keep_source_restrictions((&secret.metadata, stored), &mut change, origin)
         {
+            restrictions::note_restrictions((path, stored), change.clone(), origin, differences);
             self.metadata_items.push(ImportItem {
                 metadata: Some(change),
                 ..ImportItem::new(secret.target.clone(), b"")

@@ -13,6 +13,7 @@ use symbolon_wire::path::Path;
 use crate::differences::Differences;
 use crate::metadata;
 use crate::origin::{self, CHECKED_KEY, Origin};
+use crate::restrictions::holds_rules;
 use crate::source_cluster::{READ_PURPOSE, SourceSecret};
 
 /// How far the dates of a copy and its original may be off, because each cluster has its own log time.
@@ -56,12 +57,11 @@ pub(super) fn carry_revocations(
         && secret.read_error.is_some()
         && to_destroy.pop_if(|last| *last == stored.latest).is_some()
     {
-        differences.conflict(format!(
+        differences.restriction_conflict(path, format!(
             "version {} of {path} is not destroyed yet, because nothing could replace it; repair it in the other cluster",
             stored.latest
         ));
     }
-    report_deleted_own_versions((path, stored), origin, &to_destroy, differences);
     let is_latest_revoked = to_destroy.contains(&stored.latest) || to_delete.contains(&stored.latest);
     differences.revocations.extend(Revocation::destroy(path, to_destroy));
     differences.revocations.extend(Revocation::delete(path, to_delete));
@@ -69,26 +69,10 @@ pub(super) fn carry_revocations(
     is_latest_revoked
 }
 
-/// Reports the versions that an earlier import may have deleted for having the value of one in `to_destroy`.
-fn report_deleted_own_versions(
-    (path, stored): (&str, &v1::MetadataReply),
-    origin: &Origin,
-    to_destroy: &[u64],
-    differences: &mut Differences,
-) {
-    let deleted = stored
-        .versions
-        .iter()
-        .filter(|version| version.deleted && !version.destroyed);
-    let mut numbers: Vec<u64> = deleted.map(|version| version.version).collect();
-    let destroys_deleted_copy = numbers.iter().any(|number| to_destroy.contains(number));
-    numbers.retain(|number| !origin.source_versions.contains_key(number) && *number > origin::checked_version(stored));
-    if let Some(versions) = describe_versions(&numbers).filter(|_| destroys_deleted_copy) {
-        differences.conflict(format!(
-            "the deleted {versions} of {path} may have the value that is destroyed now; if so: symbolon destroy {path} \
-             --versions N"
-        ));
-    }
+/// Returns whether `secret` has too many newer versions to keep `version`, so that nobody need have chosen to destroy it.
+pub(super) fn exceeds_limit(version: u64, secret: &v1::MetadataReply) -> bool {
+    let limit = secret.settings.unwrap_or_default().max_versions;
+    is_displaced(version, secret) || limit != 0 && version + limit <= secret.latest
 }
 
 /// Returns whether a version was destroyed and forgotten, because `secret` had reached the maximum number of versions.
@@ -115,10 +99,13 @@ fn report_possible_copies(
     if let Some(versions) = describe_versions(&untraced)
         && source_versions.iter().any(|source| source.deleted)
     {
-        differences.conflict(format!(
-            "versions of {path} were deleted or destroyed in the other cluster, and the originals of this one's \
+        differences.restriction_conflict(
+            path,
+            format!(
+                "versions of {path} were deleted or destroyed in the other cluster, and the originals of this one's \
              {versions} are no longer known: symbolon delete {path} --versions N, or symbolon destroy"
-        ));
+            ),
+        );
     }
 
     let Some(versions) = describe_versions(unknown) else {
@@ -141,7 +128,7 @@ fn report_possible_copies(
         || unknown_versions.any(|version| may_be_unrecorded_copy(version, source_versions, origin))
     {
         // An earlier build, or an interrupted import, has not recorded what it imported.
-        differences.conflict(format!(
+        differences.restriction_conflict(path, format!(
             "versions of {path} were deleted or destroyed in the other cluster, but this one has {versions} of unknown \
              origin; destroy any copy: symbolon destroy {path} --versions N; if there is none: symbolon metadata set \
              {path} {}={}",
@@ -264,7 +251,14 @@ pub(super) async fn describe_revival(
     stored: &v1::MetadataReply,
     origin: &Origin,
 ) -> Result<Option<String>, Error> {
-    for copy in stored.versions.iter().filter(|version| version.deleted) {
+    // An import may have deleted the rules that it has replaced.
+    let is_replaced_rule =
+        |copy: &v1::VersionInfo| holds_rules(item.path.as_str()) && !copy.destroyed && copy.version < stored.latest;
+    for copy in stored
+        .versions
+        .iter()
+        .filter(|copy| copy.deleted && !is_replaced_rule(copy))
+    {
         let Some(&original) = origin
             .source_versions
             .get(&copy.version)
@@ -283,10 +277,40 @@ pub(super) async fn describe_revival(
             Err(error) if error.code != Code::NotFound && !error.are_fragments_lost() => {
                 return Err(error.because(format!("{source_path} cannot be compared")));
             }
+            Err(_)
+                if is_revoked_only_here(copy, stored, origin) && !was_revoked(old, source_path, original).await? =>
+            {
+                return Ok(Some(describe_possible_revival(&item.path, copy.version)));
+            }
             _ => {}
         }
     }
     Ok(None)
+}
+
+/// Returns whether the deleted `copy` is the latest version, and neither an import has revoked it nor an operator checked it.
+fn is_revoked_only_here(copy: &v1::VersionInfo, stored: &v1::MetadataReply, origin: &Origin) -> bool {
+    // An import deletes a copy whose successor has expired, without recording that.
+    let may_have_expired = copy.expires_ms != 0 && !copy.destroyed;
+    let last_settled = origin::checked_version(stored).max(origin.last_revoked.unwrap_or_default());
+    copy.version == stored.latest && copy.version > last_settled && !may_have_expired
+}
+
+/// Returns whether somebody has certainly chosen to delete or destroy a version.
+async fn was_revoked(client: &Client, path: &Path, version: u64) -> Result<bool, Error> {
+    let secret = client.metadata(path.as_str()).await?;
+    let is_deleted = secret
+        .versions
+        .iter()
+        .any(|info| info.version == version && info.deleted);
+    Ok(is_deleted && !exceeds_limit(version, &secret))
+}
+
+fn describe_possible_revival(path: &Path, version: u64) -> String {
+    format!(
+        "{path} is skipped, because its version {version} was deleted or destroyed in this cluster, and may have had the \
+         same value; if not: symbolon metadata set {path} {CHECKED_KEY}={version}"
+    )
 }
 
 /// Explains why no new version may be imported on top of `stored`, if that would lose data of either cluster.
@@ -322,11 +346,7 @@ pub(super) fn describe_harm(
         may_have_same_value && version.version > origin::checked_version(stored)
     };
     if let Some(revoked) = stored.versions.iter().rfind(may_be_revoked_copy) {
-        return Some(format!(
-            "{path} is skipped, because its version {0} was deleted or destroyed in this cluster, and may have had the \
-             same value; if not: symbolon metadata set {path} {CHECKED_KEY}={0}",
-            revoked.version
-        ));
+        return Some(describe_possible_revival(path, revoked.version));
     }
     let own_latest = stored
         .versions

@@ -183,6 +183,9 @@ pub fn describe_versions(versions: &[u64]) -> Option<String> {
 /// # Errors
 /// The first failure, with a line for each of the others.
 pub async fn apply_all(client: &Client, revocations: &[Revocation]) -> Result<(), Error> {
+    if revocations.is_empty() {
+        return Ok(());
+    }
     let mut failures = Vec::new();
     // Commands expire by log time, which lags after an outage.
     client.ask_node_clocks().await;

@@ -39,6 +39,7 @@
 //! This crate does no IO and reads no clock.
 #![forbid(unsafe_code)]
 
+mod access_change;
 mod access_review;
 mod attributes;
 mod claims;
@@ -57,6 +58,7 @@ mod scan;
 mod schema;
 mod set;
 
+pub use access_change::{AccessChange, PrincipalAttributes, SecretScope};
 pub use access_review::Rule;
 pub use decision::{Decision, DecisionError, Effect, Miss, NearMiss, PolicyRef, Reason};
 pub use error::{CompileError, LiteralDefect, Problem, Problems, SourceNameDefect};

@@ -218,12 +218,12 @@ impl Plan {
     }
 }
 
-fn kind_of(uid: &EntityUid) -> Option<EntityKind> {
+pub(crate) fn kind_of(uid: &EntityUid) -> Option<EntityKind> {
     EntityKind::from_type_name(uid.type_name())
 }
 
 /// Operators can grant themselves any permission, so narrowing theirs would protect nothing.
-fn is_for_operators(policy: &Policy) -> bool {
+pub(crate) fn is_for_operators(policy: &Policy) -> bool {
     match policy.principal_constraint() {
         PrincipalConstraint::Any => false,
         PrincipalConstraint::Is(name) | PrincipalConstraint::IsIn(name, _) => {

@@ -1,0 +1,212 @@
+//! Carries out an import in an order that is safe wherever it fails or is interrupted:
+//!
+//! 1. Access is taken away, so that a stolen key meets neither new policies nor new values.
+//! 2. The secrets to which somebody gains access are restricted.
+//! 3. The other permissions change.
+//! 4. The other secrets are revoked and written.
+//! 5. New agents and issuers are added.
+
+use std::collections::BTreeMap;
+
+use symbolon_cli_common::bulk_write::{Change, ImportItem, write};
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{format_count, say};
+use symbolon_client::{Client, Code, MetadataChange};
+use symbolon_policy::SecretScope;
+use symbolon_recovery::revocation::{self, Revocation};
+
+use crate::access::AccessImport;
+use crate::plan::{Plan, first_error};
+use crate::restrictions::defines_rule_set;
+use crate::{origin, protection};
+
+pub(super) async fn execute(mut plan: Plan, client: &Client) -> Result<(), Error> {
+    let [write_count, access_count, revocation_count] = plan.counts();
+    let mut access = plan.access.take();
+    if write_count + access_count + revocation_count == 0 {
+        if let Some(access) = access {
+            access.finish(client).await?;
+        }
+        plan.require_no_conflicts()?;
+        say(
+            match plan.access_differences.is_empty() && plan.secret_differences.is_empty() {
+                true => "nothing to write: the cluster is already up to date",
+                false => "nothing to write: the cluster is already up to date, apart from the differences above",
+            },
+        );
+        return Ok(());
+    }
+
+    let mut access_result = match &mut access {
+        Some(access) => access.restrict(client, &plan.access_differences).await,
+        None => Ok(()),
+    };
+    record_origins(client, &plan.secret_differences.origins).await;
+    let effect = access
+        .as_ref()
+        .map(|access| access.permissions.effect.clone())
+        .unwrap_or_default();
+    let is_affected = |path: &str| access_result.is_err() || effect.gained.contains(path) || effect.lost.contains(path);
+    protection::restrict_metadata(client, &mut plan, is_affected).await;
+    if let Some(access) = &access {
+        access_result = grant(client, &mut plan, access, access_result).await;
+        if access_result.is_err() {
+            access.permissions.suspend_restricted_agents(client).await;
+        }
+    }
+    let (mut write_result, revocation_result) = write_secrets(client, &mut plan).await;
+    if let Some(access) = access {
+        let result = match &access_result {
+            Ok(()) => add_agents(client, (&plan, access), write_result.is_ok(), &revocation_result).await,
+            Err(error) if error.code == Code::ApprovalMissing && effect.lost.is_empty() => {
+                access.register_people(client).await
+            }
+            Err(_) => Ok(()),
+        };
+        write_result = first_error(write_result, result);
+    }
+    let write_result = first_error(access_result, write_result);
+    let revocation_result = revocation_result.map_err(|error| match write_result.is_ok() {
+        true => error.because("the other secrets were imported"),
+        false => error,
+    });
+    if let Err(error) = first_error(write_result, revocation_result) {
+        return first_error(Err(error), plan.secrets_error.or(plan.denial).map_or(Ok(()), Err));
+    }
+    let secrets = format_count(write_count, "secret", "secrets");
+    let mut summary = format!("{secrets} written, {} unchanged", plan.items.len() - write_count);
+    if revocation_count > 0 {
+        summary += &format!(
+            "; {} repeated",
+            format_count(revocation_count, "revocation", "revocations")
+        );
+    }
+    say(&summary);
+    plan.require_no_conflicts()
+}
+
+/// Stores what later imports cannot find out once the copies are revoked. A failure must not delay those revocations.
+async fn record_origins(client: &Client, origins: &[(String, String)]) {
+    for (path, text) in origins {
+        let set = [(origin::METADATA_KEY.to_owned(), text.clone())].into();
+        if let Err(error) = client
+            .set_metadata(
+                path,
+                &MetadataChange {
+                    set,
+                    ..MetadataChange::default()
+                },
+            )
+            .await
+        {
+            say(&format!(
+                "warning: act now on what this import says about {path}, because it cannot be recorded: {}",
+                error.message
+            ));
+        }
+    }
+}
+
+/// Completes the change of permissions. If that fails, it drops the writes that would meet outdated ones.
+async fn grant(
+    client: &Client,
+    plan: &mut Plan,
+    access: &AccessImport,
+    mut result: Result<(), Error>,
+) -> Result<(), Error> {
+    let permissions = &access.permissions;
+    let mut outdated = SecretScope::everything();
+    if result.is_ok() {
+        result = match protection::apply(client, plan, &permissions.effect).await {
+            Ok(()) => permissions.write_grants(client, &access.issuers).await,
+            Err(error) => {
+                let rest = permissions.hold_back_grants(client, &access.issuers).await;
+                let cause = "the changes that let agents read more wait for this; if it needs one of them, make that one here yourself";
+                first_error(Err(error.because(cause)), rest.map(|lost| outdated = lost))
+            }
+        };
+    }
+    result.map_err(|error| {
+        let is_outdated = protection::covers(&outdated, &plan.secret_differences);
+        match drop_writes(plan, is_outdated) {
+            0 => error,
+            count => error.because(format!(
+                "{} not written, because of outdated permissions",
+                format_count(count, "secret was", "secrets were")
+            )),
+        }
+    })
+}
+
+/// Returns how many writes it has dropped.
+fn drop_writes(plan: &mut Plan, is_unsafe: impl Fn(&str) -> bool) -> usize {
+    let mut count = 0;
+    for (item, change) in plan.items.iter().zip(&mut plan.changes) {
+        if *change != Change::None && is_unsafe(item.path.as_str()) {
+            *change = Change::None;
+            count += 1;
+        }
+    }
+    count
+}
+
+/// Returns the results of the writes and of the revocations. No failure may keep a secret from being revoked, and no such
+/// revocation keeps other secrets from being imported.
+async fn write_secrets(client: &Client, plan: &mut Plan) -> (Result<(), Error>, Result<(), Error>) {
+    let revocations = plan.secret_differences.revocations.iter().cloned();
+    let (erasures, mut others): (Vec<_>, Vec<_>) = revocations.partition(Revocation::hides_person);
+    let erasure_result = revocation::apply_all(client, &erasures).await;
+    // With a rule set, an agent would get the records of a person whose erasure is missing.
+    drop_writes(plan, |path| erasure_result.is_err() && path.starts_with("data/"));
+    let erasure_result = erasure_result.map_err(|error| error.because("nothing in the folder data was imported"));
+    let after_writes = split_off_replaced(&mut others, &plan.items, &plan.changes);
+    let revocation_result = first_error(erasure_result, revocation::apply_all(client, &others).await);
+    let write_result = write(client, &plan.items, &plan.changes).await;
+    (
+        write_result,
+        first_error(revocation_result, revocation::apply_all(client, &after_writes).await),
+    )
+}
+
+/// Takes the versions that `items` replace out of `revocations`. Programs must find the new value before the old one goes.
+pub(super) fn split_off_replaced(
+    revocations: &mut [Revocation],
+    items: &[ImportItem],
+    changes: &[Change],
+) -> Vec<Revocation> {
+    let writes = items.iter().zip(changes).filter(|(_, change)| change.writes_value());
+    let replaced: BTreeMap<&str, u64> = writes
+        .filter_map(|(item, _)| Some((item.path.as_str(), item.expected_version?)))
+        .collect();
+    let split = |revocation: &mut Revocation| revocation.split_off(*replaced.get(revocation.subject.as_str())?);
+    revocations.iter_mut().filter_map(split).collect()
+}
+
+/// Adds the new agents and issuers, unless they could get a revoked value, or a key without its restrictions.
+async fn add_agents(
+    client: &Client,
+    (plan, access): (&Plan, AccessImport),
+    is_written: bool,
+    revocation_result: &Result<(), Error>,
+) -> Result<(), Error> {
+    if !access.has_additions() {
+        return access.finish(client).await;
+    }
+    let has_rules = |item: &ImportItem| item.rule_set().is_some() || defines_rule_set(item.path.as_str());
+    let has_restrictions =
+        plan.items.iter().any(has_rules) || !plan.secret_differences.metadata_restrictions.is_empty();
+    let is_incomplete = !is_written || plan.secrets_error.is_some();
+    let failed_write = (is_incomplete && has_restrictions).then(|| "every key has its hosts and rule set".to_owned());
+    if let Some(obstacle) = protection::find_obstacle(plan, &SecretScope::everything()).or(failed_write) {
+        say(&format!("warning: new agents and issuers wait until {obstacle}"));
+        return Ok(());
+    }
+    let Err(error) = revocation_result else {
+        return access.finish(client).await;
+    };
+    say("warning: new agents and issuers wait until the revoked values are revoked here too");
+    match error.code {
+        Code::ApprovalMissing => access.register_people(client).await,
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,395 @@
+//! Writes the changes that can give existing agents and jobs more access: policies, groups and the settings of issuers.
+
+use std::collections::BTreeSet;
+
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{printable, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_client::{Client, Code, v1};
+use symbolon_monitor::access::compile_active;
+use symbolon_policy::{AccessChange, PolicySet, PrincipalAttributes, SecretScope};
+use symbolon_recovery::revocation::{self, Revocation};
+use symbolon_wire::v1::command_body::Payload;
+
+use crate::agents::agents_of;
+use crate::comparison::Comparison;
+use crate::differences::Differences;
+use crate::issuers::issuers_of;
+use crate::permits::permits_in;
+use crate::plan::first_error;
+
+/// A change of an imported agent's groups or description, or its renewal after it has expired.
+#[derive(Clone)]
+pub(super) struct AgentChange {
+    pub(super) before: v1::Principal,
+    pub(super) command: v1::ChangePrincipal,
+    /// What the plan calls it.
+    pub(super) action: String,
+    pub(super) may_restrict: bool,
+}
+
+impl AgentChange {
+    fn effect_under(&self, policies: &PolicySet) -> AccessChange {
+        let (agent, command) = (&self.before, &self.command);
+        let before = PrincipalAttributes {
+            groups: &agent.groups,
+            owner: &agent.owner,
+            purpose: &agent.purpose,
+        };
+        let after = PrincipalAttributes {
+            groups: command.groups.as_ref().map_or(before.groups, |groups| &groups.names),
+            owner: if command.owner.is_empty() {
+                before.owner
+            } else {
+                &command.owner
+            },
+            purpose: if command.purpose.is_empty() {
+                before.purpose
+            } else {
+                &command.purpose
+            },
+        };
+        let mut effect = policies.access_change_of(before, after);
+        if command.expires_ms != 0 {
+            effect.gained = SecretScope::everything();
+        }
+        effect
+    }
+
+    /// Returns the command for the agent as it is now. This import may have rekeyed or suspended it, but if somebody has
+    /// changed the same attributes, the nodes must reject the command.
+    fn for_current(&self, agent: Option<&v1::Principal>) -> Revocation {
+        let before = &self.before;
+        let is_unchanged = |agent: &&v1::Principal| {
+            (&agent.groups, &agent.owner, &agent.purpose) == (&before.groups, &before.owner, &before.purpose)
+                && (self.command.expires_ms == 0 || agent.expires_ms == before.expires_ms)
+        };
+        let previous = agent.filter(is_unchanged).unwrap_or(before).revision;
+        let command = v1::ChangePrincipal {
+            previous,
+            ..self.command.clone()
+        };
+        Revocation::command(&before.name, &self.action, Payload::Change(command))
+    }
+
+    fn suspension(&self) -> Option<Revocation> {
+        Revocation::suspend(&self.before, &v1::Suspension::default(), 0)
+    }
+}
+
+/// When an agent is changed. In between, it must have no access that it has neither before nor after the import.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Before any secret is touched, because the change lets the agent read nothing new, and needs no new policy.
+    First,
+    BeforePolicies,
+    AfterPolicies,
+}
+
+/// The changes of what existing agents and jobs may do.
+#[derive(Default)]
+pub(super) struct PermissionChanges {
+    pub(super) policies: Option<v1::SetPolicies>,
+    current_policies: Vec<v1::PolicySource>,
+    /// The issuers that this cluster already has.
+    pub(super) issuers: Vec<v1::SetIssuer>,
+    /// Those whose keys are replaced, without their other changes.
+    issuers_with_new_keys: Vec<v1::SetIssuer>,
+    agents: Vec<(AgentChange, Stage)>,
+    /// Whether the policies let nobody read more, and no agent needs another change to keep its access.
+    are_policies_first: bool,
+    /// Whether the policies only restrict the jobs of `issuers`, which may admit more jobs afterwards.
+    are_issuers_last: bool,
+    /// The part of `effect` that agents and issuers cause.
+    principal_effect: AccessChange,
+    /// What the changes that follow [`Self::write_restrictions`] may do to read access.
+    pub(super) effect: AccessChange,
+}
+
+impl PermissionChanges {
+    /// Orders the changes, including those of agents in `comparison`, and finds their effect.
+    pub(super) async fn plan(
+        policies: Option<v1::SetPolicies>,
+        issuers: Vec<v1::SetIssuer>,
+        comparison: &mut Comparison<'_>,
+    ) -> Result<Self, Error> {
+        let current = comparison.new.policies().await?;
+        let before = compile_active(&current)?;
+        let after = compile(policies.as_ref().map_or(&current.sources, |policies| &policies.sources))?;
+        let mut changes = Self {
+            policies,
+            current_policies: current.sources,
+            issuers,
+            ..Self::default()
+        };
+        for change in comparison.differences.agent_changes.clone() {
+            changes.plan_agent(change, [&before, &after], &mut comparison.differences);
+        }
+        let policy_effect = before.access_change_to(&after);
+        // Without policies, nobody has stored a secret.
+        changes.are_policies_first =
+            current.version == 0 || policy_effect.gained.is_empty() && changes.effect.gained.is_empty();
+        for (issuer, previous) in issuers_of(comparison.new).await? {
+            changes.plan_issuer(&v1::SetIssuer { previous, ..issuer });
+        }
+        let is_for_jobs = |group: &str| {
+            changes
+                .issuers
+                .iter()
+                .any(|issuer| group.split(':').next() == Some(&issuer.name))
+        };
+        changes.are_issuers_last = before.access_change_for(&after, is_for_jobs).gained.is_empty();
+        changes.principal_effect = changes.effect.clone();
+        if !changes.are_policies_first {
+            changes.effect.extend(policy_effect);
+        }
+        Ok(changes)
+    }
+
+    fn plan_agent(&mut self, change: AgentChange, [before, after]: [&PolicySet; 2], differences: &mut Differences) {
+        let (early_effect, late_effect) = (change.effect_under(before), change.effect_under(after));
+        if change.may_restrict && early_effect.gained.is_empty() && late_effect == early_effect {
+            return self.agents.push((change, Stage::First));
+        }
+        let (name, mut groups) = (&change.before.name, change.before.groups.clone());
+        groups.extend(change.command.groups.iter().flat_map(|groups| groups.names.clone()));
+        let policy_effect = before.access_change_for(after, |other| {
+            other == name || groups.iter().any(|group| group == other)
+        });
+        let is_unsafe_before = early_effect.gained.overlaps(&policy_effect.lost);
+        if is_unsafe_before && late_effect.lost.overlaps(&policy_effect.gained) {
+            differences.revocations.extend(change.suspension());
+            differences.conflict(format!(
+                "{name} is suspended here, because it could read too much between its change and that of the policies; \
+                 afterwards resume it, repeat your own suspensions of it, and import again"
+            ));
+        }
+        let stage = match change.may_restrict && !is_unsafe_before {
+            true => Stage::BeforePolicies,
+            false => Stage::AfterPolicies,
+        };
+        self.effect.extend(early_effect);
+        self.effect.extend(late_effect);
+        self.agents.push((change, stage));
+    }
+
+    fn plan_issuer(&mut self, current: &v1::SetIssuer) {
+        let Some(target) = self.issuers.iter().find(|issuer| issuer.id == current.id) else {
+            return;
+        };
+        let with_new_keys = v1::SetIssuer {
+            keys: target.keys.clone(),
+            ..current.clone()
+        };
+        if with_new_keys != *target {
+            (self.effect.gained, self.effect.lost) = (SecretScope::everything(), SecretScope::everything());
+        }
+        if with_new_keys != *current && current.url == target.url {
+            self.issuers_with_new_keys.push(with_new_keys);
+        }
+    }
+
+    /// Writes the changes that let nobody read more. The imported policies may name `new_issuers`, which are added later.
+    pub(super) async fn write_restrictions(
+        &mut self,
+        client: &Client,
+        new_issuers: &[v1::SetIssuer],
+    ) -> Result<(), Error> {
+        let has_no_other_change = |issuer: &mut v1::SetIssuer| self.issuers.contains(issuer);
+        let rekeyed: Vec<_> = self.issuers_with_new_keys.extract_if(.., has_no_other_change).collect();
+        self.issuers.retain(|issuer| !rekeyed.contains(issuer));
+        first_error(
+            self.change_agents(client, Stage::First).await,
+            write_issuers(client, &rekeyed).await,
+        )?;
+        write_policies(client, self.policies.take_if(|_| self.are_policies_first), new_issuers).await?;
+        self.agents.retain(|(_, stage)| *stage != Stage::First);
+        Ok(())
+    }
+
+    /// Writes the other changes.
+    pub(super) async fn write_grants(&self, client: &Client, new_issuers: &[v1::SetIssuer]) -> Result<(), Error> {
+        self.change_agents(client, Stage::BeforePolicies).await?;
+        let (first, last) = self
+            .issuers
+            .split_at(if self.are_issuers_last { 0 } else { self.issuers.len() });
+        write_issuers(client, first).await?;
+        write_policies(client, self.policies.clone(), new_issuers).await?;
+        write_issuers(client, last).await?;
+        self.change_agents(client, Stage::AfterPolicies).await
+    }
+
+    /// Writes as much of the other changes as lets nobody read more, and names the rest. Returns the secrets that
+    /// somebody may still read only because of that rest.
+    pub(super) async fn hold_back_grants(
+        &self,
+        client: &Client,
+        new_issuers: &[v1::SetIssuer],
+    ) -> Result<SecretScope, Error> {
+        for issuer in &self.issuers {
+            warn_of_waiting("the issuer", &issuer.name);
+        }
+        let result = write_issuers(client, &self.issuers_with_new_keys).await;
+        let policies = self
+            .policies
+            .as_ref()
+            .and_then(|policies| without_grants(&self.current_policies, policies));
+        first_error(result, write_policies(client, policies.clone(), new_issuers).await)?;
+        let Some((written, target)) = policies.zip(self.policies.as_ref()) else {
+            return Ok(self.effect.lost.clone());
+        };
+        let mut rest = compile(&written.sources)?.access_change_to(&compile(&target.sources)?);
+        rest.extend(self.principal_effect.clone());
+        Ok(rest.lost)
+    }
+
+    async fn change_agents(&self, client: &Client, stage: Stage) -> Result<(), Error> {
+        let mut changes = self.agents.iter().filter(|(_, other)| *other == stage).peekable();
+        if changes.peek().is_none() {
+            return Ok(());
+        }
+        let agents = agents_of(client).await?;
+        let commands: Vec<_> = changes
+            .map(|(change, _)| change.for_current(agents.get(&change.before.id)))
+            .collect();
+        revocation::apply_all(client, &commands).await
+    }
+
+    /// Handles a failure. An agent may still be in a group, or have joined one that only the new policies restrict.
+    pub(super) async fn suspend_restricted_agents(&self, client: &Client) {
+        let restrictions = self.agents.iter().filter(|(change, _)| change.may_restrict);
+        for suspension in restrictions.filter_map(|(change, _)| change.suspension()) {
+            let outcome = match revocation::apply_all(client, std::slice::from_ref(&suspension)).await {
+                Ok(()) => "it is suspended; once an import has succeeded, resume it, and then import again".to_owned(),
+                Err(error) => format!("suspend it, which has failed here: {}", error.message),
+            };
+            say(&format!(
+                "warning: the import cannot complete the change of {}, so {outcome}",
+                suspension.subject
+            ));
+        }
+    }
+}
+
+fn warn_of_waiting(kind: &str, name: &str) {
+    let name = printable(name);
+    say(&format!(
+        "warning: the change of {kind} {name} waits; if it also takes access away, do that here yourself now"
+    ));
+}
+
+fn compile(sources: &[v1::PolicySource]) -> Result<PolicySet, Error> {
+    compile_active(&v1::PoliciesReply {
+        sources: sources.to_vec(),
+        ..v1::PoliciesReply::default()
+    })
+}
+
+/// Reduces `policies` to the changes of files that let nobody read more than `current`. Returns `None` if there are none.
+fn without_grants(current: &[v1::PolicySource], policies: &v1::SetPolicies) -> Option<v1::SetPolicies> {
+    let before = compile(current).ok()?;
+    let changed = current.iter().filter(|file| !policies.sources.contains(file));
+    let added = policies
+        .sources
+        .iter()
+        .filter(|file| current.iter().all(|other| other.name != file.name));
+    let mut sources = current.to_vec();
+    let permits = |files: &[v1::PolicySource]| -> BTreeSet<String> {
+        files.iter().flat_map(|file| permits_in(&file.text)).collect()
+    };
+    let lasting_permits = &permits(current) & &permits(&policies.sources);
+    // New files come first, because a policy may have moved into one.
+    for name in added.chain(changed).map(|file| &file.name) {
+        let others = sources.iter().filter(|file| file.name != *name);
+        let candidate: Vec<_> = others
+            .chain(policies.sources.iter().find(|file| file.name == *name))
+            .cloned()
+            .collect();
+        let grants_nothing = compile(&candidate).is_ok_and(|after| before.access_change_to(&after).gained.is_empty());
+        match grants_nothing && lasting_permits.is_subset(&permits(&candidate)) {
+            true => sources = candidate,
+            false => warn_of_waiting("the policy file", name),
+        }
+    }
+    (sources != current).then_some(v1::SetPolicies {
+        previous: policies.previous,
+        sources,
+    })
+}
+
+async fn write_policies(
+    client: &Client,
+    policies: Option<v1::SetPolicies>,
+    new_issuers: &[v1::SetIssuer],
+) -> Result<(), Error> {
+    let Some(v1::SetPolicies { previous, sources }) = policies else {
+        return Ok(());
+    };
+    require_free_names(client, new_issuers).await?;
+    let result = while_waiting("writing the policies", client.set_policies(Some(previous), sources)).await;
+    result.map(drop).map_err(with_signature_advice)
+}
+
+/// Fails if another operator has taken the name of one of `new_issuers`, whose jobs the imported policies would then mean.
+async fn require_free_names(client: &Client, new_issuers: &[v1::SetIssuer]) -> Result<(), Error> {
+    if new_issuers.is_empty() {
+        return Ok(());
+    }
+    let current = issuers_of(client).await?;
+    match current
+        .iter()
+        .find(|(issuer, _)| new_issuers.iter().any(|new| new.name == issuer.name))
+    {
+        Some((issuer, _)) => Err(Error::new(
+            Code::Conflict,
+            format!("the issuer {} was added during the import", printable(&issuer.name)),
+        )
+        .next("import again")),
+        None => Ok(()),
+    }
+}
+
+pub(super) async fn write_issuers(client: &Client, issuers: &[v1::SetIssuer]) -> Result<(), Error> {
+    for issuer in issuers {
+        let name = printable(&issuer.name);
+        let result = while_waiting("adding issuers", client.set_issuer(issuer.clone())).await;
+        result.map_err(|error| with_signature_advice(error).because(format!("the issuer {name} was not added")))?;
+        say(&format!(
+            "added the issuer {name}; if its jobs use the cluster as their token audience, change it to this one"
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn with_signature_advice(error: Error) -> Error {
+    match error.code {
+        Code::TooFewSignatures => error.next(
+            "an import has only one signature: create the new cluster with one operator, and add the others afterwards: \
+             symbolon operator add FILE.pub --signatures 2",
+        ),
+        _ => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_permit_that_has_moved_into_a_waiting_file_stays() {
+        let file = |name: &str, groups: &[&str]| v1::PolicySource {
+            name: format!("{name}.cedar"),
+            text: groups
+                .iter()
+                .map(|group| format!("permit(principal in Group::{group:?}, action, resource);"))
+                .collect::<Vec<_>>()
+                .concat(),
+        };
+        let current = [file("old", &["kept"]), file("other", &["removed"])];
+        let target = v1::SetPolicies {
+            previous: 1,
+            sources: vec![file("renamed", &["kept", "added"])],
+        };
+        assert_eq!(without_grants(&current, &target).unwrap().sources, current[..1]);
+    }
+}

@@ -1,0 +1,108 @@
+//! Tests that an import never lets an agent read what it could read in neither cluster, wherever the import stops.
+
+use std::fs;
+
+use crate::import_guards::{IMPORT, old_and_new};
+use crate::on_a_cluster::World;
+
+/// Writes a policy file, and applies all of them.
+fn apply(world: &World, name: &str, text: &str) {
+    fs::write(world.path(&format!("policies/{name}.cedar")), text).unwrap();
+    world.ok(&["policy", "apply", "policies"]);
+}
+
+fn permit(agent: &str, folder: &str) -> String {
+    format!(
+        r#"permit(principal == Agent::"spiffe://acme/{agent}", action == Action::"read", resource in Folder::"{folder}");"#
+    )
+}
+
+/// Asserts that the last uses of these actions were in this order.
+#[track_caller]
+fn assert_order(world: &World, actions: &[&str]) {
+    world.wait_for_replication();
+    let log = world.ok(&["audit", "tail", "--node", "1", "--limit", "500", "-o", "jsonl"]);
+    let positions: Vec<_> = actions
+        .iter()
+        .map(|action| log.rfind(&format!(r#""action":"{action}""#)))
+        .collect();
+    assert!(positions[0].is_some() && positions.is_sorted(), "{actions:?} in {log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_reader_never_meets_the_revoked_value_nor_a_former_one_its_successor() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["first", "second"]);
+    old.add_patient();
+    old.put("team/key", b"one");
+    new.expect_exit(0, IMPORT);
+    let replace = |version: &str| {
+        old.put("team/key", version.as_bytes());
+        old.ok(&["destroy", "team/key", "--versions", version, "--yes"]);
+    };
+
+    replace("1");
+    apply(&old, "team", &permit("first", "team"));
+    new.expect_exit(0, IMPORT);
+    assert_order(&new, &["write", "destroy", "applyPolicies"]);
+
+    replace("2");
+    apply(&old, "team", &permit("second", "team"));
+    new.expect_output(0, IMPORT, "will have no value while the permissions change");
+    assert_order(&new, &["destroy", "applyPolicies", "write"]);
+    assert!(new.can_read(&old.path("second"), "team/key") && !new.can_read(&old.path("first"), "team/key"));
+
+    old.ok(&["data", "erase", "clinic", "1002", "--yes"]);
+    apply(&old, "clinic", &permit("first", "data/clinic"));
+    new.expect_exit(0, IMPORT);
+    assert_order(&new, &["destroy", "applyPolicies"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn grants_wait_for_a_revocation_that_fails_but_restrictions_do_not() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["joiner", "allowed", "leaver", "forbidden"]);
+    old.expect_exit(
+        0,
+        "for name in joiner allowed; do symbolon agent change $name --leave bots; done",
+    );
+    for path in ["prod/leaked", "prod/kept", "other/key"] {
+        old.put(path, b"value");
+    }
+    new.expect_exit(0, IMPORT);
+    apply(
+        &new,
+        "hold",
+        r#"forbid(principal, action in [Action::"delete", Action::"destroy"], resource);"#,
+    );
+    old.expect_exit(
+        0,
+        "symbolon destroy prod/leaked --all --yes; symbolon agent change joiner --join bots",
+    );
+    new.expect_output(8, "symbolon import --from old --yes other", "import its folder too");
+    old.ok(&["agent", "change", "leaver", "--leave", "bots"]);
+    apply(&old, "grant", &permit("allowed", "prod"));
+    apply(
+        &old,
+        "restriction",
+        &permit("forbidden", "prod").replace("permit", "forbid"),
+    );
+    old.put("other/key", b"fresh");
+    let readers =
+        || ["joiner", "allowed", "leaver", "forbidden"].map(|name| new.can_read(&old.path(name), "prod/kept"));
+    for _ in 0..2 {
+        new.expect_exit(4, IMPORT);
+        assert_eq!(readers(), [false; 4]);
+        assert_eq!(new.ok(&["get", "other/key"]), "fresh");
+    }
+
+    fs::copy(
+        old.path("policies/restriction.cedar"),
+        new.path("policies/restriction.cedar"),
+    )
+    .unwrap();
+    apply(&new, "hold", "// lifted");
+    new.expect_exit(0, IMPORT);
+    assert_eq!(readers(), [true, true, false, false]);
+    new.expect_exit(7, "symbolon get prod/leaked --reveal");
+}
