@@ -94,9 +94,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 path,
                 "this rotation may have been removed, but has run since: symbolon rotation remove PATH",
             );
-        } else if rule_set_of_keys(path).is_some() && has_lost_fragments(client, path).await {
-            let advice = "its latest version has lost its fragments; put its last readable version, run symbolon data \
-                 rekey, destroy the version that you have put, and then run this again";
+        } else if let Some(advice) = advise_on_unreadable_keys(client, path).await {
             plan.advise(path, advice);
             continue;
         } else if is_value_lost {
@@ -196,9 +194,21 @@ fn rotated_paths(changes: &[Change]) -> BTreeSet<&str> {
         .collect()
 }
 
-async fn has_lost_fragments(client: &Client, path: &str) -> bool {
-    let result = client.get(path, None, "check before a destruction").await;
-    result.is_err_and(|error| error.are_fragments_lost())
+/// Returns advice if `path` has the keys of a rule set, and an earlier version may be the last one that can be read.
+async fn advise_on_unreadable_keys(client: &Client, path: &str) -> Option<String> {
+    rule_set_of_keys(path)?;
+    let error = client.get(path, None, "check before a destruction").await.err()?;
+    if error.are_fragments_lost() {
+        let advice = "its latest version has lost its fragments; put its last readable version, run symbolon data rekey, \
+                      destroy the version that you have put, and then run this again";
+        return Some(advice.to_owned());
+    }
+    (error.code != Code::NotFound).then(|| {
+        format!(
+            "no version is revoked again until you can read the latest one, so then run this again: {}",
+            error.message
+        )
+    })
 }
 
 fn written_versions(changes: &[&Change]) -> Vec<u64> {
