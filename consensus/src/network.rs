@@ -195,7 +195,10 @@ impl Peer {
             let records = frozen
                 .scan(after.as_deref(), CHUNK_RECORDS_MAX, CHUNK_BYTES_MAX)
                 .map_err(|fault| {
-                    openraft::StorageError::read_snapshot(None, openraft::errors::ErrorSource::from_error(&fault))
+                    // A storage error would stop this node, although the peer cannot serve in its place.
+                    tracing::error!(%fault, "the snapshot cannot be read, so a new one is taken; if this repeats, restart this node, so that another one leads");
+                    self.guard.request_snapshot();
+                    Unreachable::from_string("the snapshot cannot be read")
                 })?;
             let is_last = records.is_empty();
             after = records.last().map(|(key, _)| key.clone());

@@ -188,6 +188,9 @@ pub trait SnapshotGuard: Send + Sync + 'static {
     /// snapshot may replace this node's state. If that is not known yet, this method asks the other nodes, and must be
     /// called again later.
     fn may_replace_state(&self, applied: u64) -> bool;
+
+    /// Asks for a new snapshot, because the current one cannot be read.
+    fn request_snapshot(&self) {}
 }
 
 /// A [`SnapshotGuard`] with which no snapshot is ever accepted or sent, for a cluster that never purges its log.

@@ -241,6 +241,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
         }
         Command::SignGenesis { config, roster } => sign_genesis(&config, &roster)?,
         Command::Backup { config, to, into, keep } => {
+            create_private_files();
             let config = Config::read(&config)?;
             match (to, into) {
                 (Some(to), _) if to == Path::new("-") => eprint!("{}", backup::backup(&config, &to)?),
@@ -265,7 +266,14 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
+/// Replaces the user's umask, which may even keep this process from writing into its own directories.
+fn create_private_files() {
+    use nix::sys::stat::{Mode, umask};
+    umask(Mode::S_IRWXG | Mode::S_IRWXO);
+}
+
 fn restore(path: &Path, from: &Path, old_data: OldData<'_>) -> Result<(), Box<dyn std::error::Error>> {
+    create_private_files();
     let config = Config::read(path)?;
     let source = Source::open(from)?;
     if service::must_run_as_service(&config) {
@@ -284,6 +292,7 @@ fn restore(path: &Path, from: &Path, old_data: OldData<'_>) -> Result<(), Box<dy
 }
 
 fn drill(path: &Path, from: &Path, scratch: Option<&Path>) -> Result<(), Box<dyn std::error::Error>> {
+    create_private_files();
     let config = Config::read(path)?;
     let source = Source::open(from)?;
     if service::must_run_as_service(&config) {

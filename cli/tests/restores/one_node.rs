@@ -239,13 +239,14 @@ async fn a_restore_replaces_data_only_with_a_verified_backup_and_keeps_its_fragm
     world.wait_for_replication();
     let data = world.cluster.paths().data(3);
     let restore = world.node_line(3, "restore --from backups/node-3-*.tar");
-    let replace = format!("{restore} --replace");
+    let replace = format!("umask 277; {restore} --replace");
     world.expect_output(1, &replace, "this node is running");
     world.cluster.stop(3).await.unwrap();
     world.expect_output(1, &restore, "add --replace");
     world.expect_output(1, &replace.replace("node-3-*", "node-2-*"), "not a backup of node 3");
     assert!(data.join("db").exists() && !data.join("replaced-1").exists());
     world.expect_output(0, &replace, "with 1 fragments from its old disk");
+    assert!(!data.join("db").metadata().unwrap().permissions().readonly());
 
     // This is what an interruption leaves.
     std::fs::remove_dir_all(data.join("db")).unwrap();

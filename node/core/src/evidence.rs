@@ -215,9 +215,13 @@ impl SnapshotGuard for Guard {
             .iter()
             .filter(|signature| u64::from(signature.node) != to);
         if other_signatures.count() < usize::from(self.roster.threshold) {
-            self.snapshot_wanted.store(true, Ordering::Relaxed);
+            self.request_snapshot();
         }
         (evidence.signatures.len() >= usize::from(self.roster.threshold)).then(|| evidence.encode_to_vec().into())
+    }
+
+    fn request_snapshot(&self) {
+        self.snapshot_wanted.store(true, Ordering::Relaxed);
     }
 
     fn may_replace_state(&self, applied: u64) -> bool {

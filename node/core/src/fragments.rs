@@ -33,7 +33,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 pub const OWN_RECORD_KIND: u8 = 0x01;
 /// The first key byte of the local (unreplicated) records that hold unproven fragments. These are repaired fragments
 /// that could not be verified against their dealing.
-pub(crate) const UNPROVEN_RECORD_KIND: u8 = 0x0c;
+pub const UNPROVEN_RECORD_KIND: u8 = 0x0c;
 
 /// An event that affects this node's fragments.
 pub(crate) enum FragmentEvent {

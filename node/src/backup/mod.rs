@@ -138,8 +138,8 @@ pub(crate) enum BackupCommandError {
     },
     /// A disk has too little free space.
     #[error(
-        "{} has {free_mib} MiB free, but {needed_mib} MiB are needed{}; use a directory on another disk (--to for a \
-         backup, --scratch for a drill), or make room",
+        "{} has {free_mib} MiB free, but at least {needed_mib} MiB are needed{}; make room, or use another disk \
+         (--to for a backup, --scratch for a drill, --fragments-from for the old data of a restore)",
         path.display(),
         if *includes_reserve { ", including the node's reserve" } else { "" }
     )]

@@ -17,7 +17,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use symbolon_node_core::OWN_RECORD_KIND;
+use symbolon_node_core::{OWN_RECORD_KIND, UNPROVEN_RECORD_KIND};
 use symbolon_store::backup::{self, BackupError};
 
 /// The name of the temporary directory into which a backup is unpacked, inside the data directory.
@@ -72,7 +72,7 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: OldData<'_>) ->
     let mut fragment_count = None;
     let use_old_data = |backup: &Path| {
         if let Some(directory) = old_data.directory {
-            fragment_count = copy_old_disk_fragments(directory, backup)?;
+            fragment_count = Some(copy_old_disk_fragments(directory, backup)?);
         }
         if old_data.may_replace {
             *fragment_count.get_or_insert(0) += copy_replaced_fragments(data, backup)?;
@@ -112,8 +112,8 @@ pub(crate) fn replaced_data(data: &Path) -> impl Iterator<Item = PathBuf> {
     replaced.map(|entry| entry.path())
 }
 
-/// Adds the fragments in `directory` to an unpacked backup, as far as they are readable. Returns their number if all are.
-fn copy_old_disk_fragments(directory: &Path, backup: &Path) -> Result<Option<u64>, BackupCommandError> {
+/// Adds the fragments in `directory` to an unpacked backup, as far as they are readable. Returns their number.
+fn copy_old_disk_fragments(directory: &Path, backup: &Path) -> Result<u64, BackupCommandError> {
     require_same_node(directory, backup).map_err(|error| {
         let message = format!(
             "{error}; --fragments-from must name an old data directory that the node's user owns (chown -R). If that is \
@@ -122,19 +122,15 @@ fn copy_old_disk_fragments(directory: &Path, backup: &Path) -> Result<Option<u64
         file_error(directory)(io::Error::other(message))
     })?;
     copy_fragments(directory, backup)
-        .map(Some)
-        .or_else(|error| tolerate_damage(&error, directory, backup).map(|()| None))
 }
 
 /// Warns of damage in the old data in `directory`. That is the usual reason for a restore, and the other nodes can repair
 /// what is missing.
-fn tolerate_damage(error: &BackupCommandError, directory: &Path, backup: &Path) -> Result<(), BackupCommandError> {
-    backup::check(&backup.join(STORE_DIR))?;
+fn warn_of_damage(error: &dyn std::error::Error, directory: &Path) {
     eprintln!(
         "warning: not all fragments in {} can be kept: {error}",
         directory.display()
     );
-    Ok(())
 }
 
 /// Adds the fragments in `data` to an unpacked backup, and those that earlier restores, which may have been interrupted,
@@ -142,10 +138,10 @@ fn tolerate_damage(error: &BackupCommandError, directory: &Path, backup: &Path) 
 fn copy_replaced_fragments(data: &Path, backup: &Path) -> Result<u64, BackupCommandError> {
     let mut count = 0;
     for directory in [data.to_owned()].into_iter().chain(replaced_data(data)) {
-        match copy_fragments(&directory, backup) {
-            Ok(added) => count += added,
+        match require_same_node(&directory, backup) {
+            Ok(()) => count += copy_fragments(&directory, backup)?,
             Err(BackupCommandError::Store(BackupError::NoStore { .. })) => {}
-            Err(error) => tolerate_damage(&error, &directory, backup)?,
+            Err(error) => warn_of_damage(&error, &directory),
         }
     }
     Ok(count)
@@ -179,11 +175,14 @@ pub(crate) fn restore_data(config: &Config, source: Source, room: &Room) -> Resu
     restore_with(config, source, room, |_| Ok(()))
 }
 
-/// Adds the fragments in an old data directory to an unpacked backup. Returns how many the backup lacked.
+/// Adds the fragments in an old data directory of the same node to an unpacked backup. Returns how many the backup lacked.
 fn copy_fragments(old_data: &Path, backup: &Path) -> Result<u64, BackupCommandError> {
     let (old_store, store) = (old_data.join(STORE_DIR), backup.join(STORE_DIR));
-    require_same_node(old_data, backup)?;
-    Ok(backup::copy_local_records(&old_store, &store, &[OWN_RECORD_KIND])?)
+    let copied = backup::copy_local_records(&old_store, &store, &[OWN_RECORD_KIND, UNPROVEN_RECORD_KIND])?;
+    if let Some(damage) = copied.damage {
+        warn_of_damage(&damage, old_data);
+    }
+    Ok(copied.count)
 }
 
 /// Fails for another node's data, whose records could never be decrypted. Each node's wrapped epoch keys differ.

@@ -213,35 +213,52 @@ pub fn first_local_record(store: &Path, prefix: &[u8]) -> Result<Option<Box<[u8]
         .map(|(_, value)| value))
 }
 
-/// Adds the local records whose keys begin with `prefix` from the store in `from` to the one in `to`, unless that has
-/// them. They stay encrypted, so both stores must be one node's. Returns how many were added.
+/// The result of [`copy_local_records`].
+#[derive(Debug, Default)]
+pub struct CopiedRecords {
+    /// How many records were added.
+    pub count: u64,
+    /// Why others could not be read.
+    pub damage: Option<StoreFault>,
+}
+
+/// Adds the local records whose keys begin with one of `kinds` from the store in `from` to the one in `to`, unless that
+/// has them. They stay encrypted, so both stores must be one node's.
 ///
 /// # Errors
-/// Returns [`BackupError`] on failure, with [`StoreFault::Corrupt`] if a store is damaged.
-pub fn copy_local_records(from: &Path, to: &Path, prefix: &[u8]) -> Result<u64, BackupError> {
+/// Returns [`BackupError`] if a store cannot be opened, or `to` cannot be written.
+pub fn copy_local_records(from: &Path, to: &Path, kinds: &[u8]) -> Result<CopiedRecords, BackupError> {
     let error = crate::rocks::fault::rocksdb_error("copying records");
     let missing_family = || crate::rocks::fault::missing_family_error(Space::Local);
-    let (options, families) = (Options::default(), || family_descriptors(BLOCK_CACHE_BYTES));
+    let families = || family_descriptors(BLOCK_CACHE_BYTES);
+    // The default would silently drop everything after damage in the write-ahead log.
+    let mut options = Options::default();
+    options.set_wal_recovery_mode(rocksdb::DBRecoveryMode::SkipAnyCorruptedRecord);
     let source = DB::open_cf_descriptors_read_only(&options, existing_database(from)?, families(), false);
     let source = source.map_err(&error)?;
-    let target = DB::open_cf_descriptors(&options, existing_database(to)?, families()).map_err(&error)?;
+    let target = DB::open_cf_descriptors(&Options::default(), existing_database(to)?, families()).map_err(&error)?;
     let source_family = source.cf_handle(Space::Local.name()).ok_or_else(missing_family)?;
     let target_family = target.cf_handle(Space::Local.name()).ok_or_else(missing_family)?;
 
-    let prefix = crate::keys::local(prefix);
-    let mut added = 0;
-    for pair in source.iterator_cf(source_family, IteratorMode::From(&prefix, rocksdb::Direction::Forward)) {
-        let (key, value) = pair.map_err(&error)?;
-        if !key.starts_with(&prefix) {
-            break;
-        }
-        if target.get_pinned_cf(target_family, &key).map_err(&error)?.is_none() {
-            target.put_cf(target_family, key, value).map_err(&error)?;
-            added += 1;
+    let mut copied = CopiedRecords::default();
+    // A damaged block ends an iteration, so many small ranges lose less than one large one.
+    for prefix in kinds
+        .iter()
+        .flat_map(|kind| (0..=u8::MAX).map(|byte| crate::keys::local(&[*kind, byte])))
+    {
+        for pair in source.iterator_cf(source_family, IteratorMode::From(&prefix, rocksdb::Direction::Forward)) {
+            let pair = pair.map_err(|cause| copied.damage = Some(error(cause)));
+            let Some((key, value)) = pair.ok().filter(|(key, _)| key.starts_with(&prefix)) else {
+                break;
+            };
+            if target.get_pinned_cf(target_family, &key).map_err(&error)?.is_none() {
+                target.put_cf(target_family, key, value).map_err(&error)?;
+                copied.count += 1;
+            }
         }
     }
     target.flush_cf(target_family).map_err(&error)?;
-    Ok(added)
+    Ok(copied)
 }
 
 fn existing_database(store: &Path) -> Result<PathBuf, BackupError> {
@@ -291,5 +308,46 @@ fn file_error(path: &Path) -> impl Fn(std::io::Error) -> BackupError {
     move |source| BackupError::File {
         path: path.clone(),
         source,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_records_after_a_damaged_block_are_copied() {
+        let [from, to] = [256, 0].map(|count| {
+            let store = tempfile::tempdir().unwrap();
+            let mut options = Options::default();
+            options.create_if_missing(true);
+            options.create_missing_column_families(true);
+            let path = store.path().join(DATABASE_DIRECTORY);
+            let db = DB::open_cf_descriptors(&options, path, family_descriptors(BLOCK_CACHE_BYTES)).unwrap();
+            let family = db.cf_handle(Space::Local.name()).unwrap();
+            for byte in (0..=u8::MAX).take(count) {
+                db.put_cf(family, crate::keys::local(&[1, byte]), [byte; 2_000])
+                    .unwrap();
+            }
+            db.flush_cf(family).unwrap();
+            store
+        });
+        let mut files = from
+            .path()
+            .join(DATABASE_DIRECTORY)
+            .read_dir()
+            .unwrap()
+            .map(|entry| entry.unwrap().path());
+        let table = files
+            .find(|path| path.extension().is_some_and(|extension| extension == "sst"))
+            .unwrap();
+        let mut bytes = std::fs::read(&table).unwrap();
+        bytes[10] ^= 1;
+        std::fs::write(table, bytes).unwrap();
+        let copied = copy_local_records(from.path(), to.path(), &[1]).unwrap();
+        assert!(
+            copied.damage.is_some() && (200..256).contains(&copied.count),
+            "{copied:?}"
+        );
     }
 }
