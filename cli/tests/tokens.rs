@@ -422,7 +422,8 @@ async fn a_cluster_signs_nothing_until_its_last_released_node_is_upgraded() {
     let setup = format!("symbolon token setup {ISSUER}");
     world.expect_output(0, &format!("! {setup}"), "node 3 runs an earlier build");
     world.expect_output(0, "! symbolon ca setup", "node 3 runs an earlier build");
-    assert!(!world.expect_exit(0, "symbolon status").contains("token"));
+    let status = world.expect_exit(0, "symbolon status");
+    assert!(!status.contains("token"), "{status}");
 
     world.cluster.stop(3).await.unwrap();
     world.cluster.start(3).unwrap();

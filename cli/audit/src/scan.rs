@@ -121,10 +121,13 @@ fn read_archive_file(path: &Path, limit: usize) -> Result<Vec<Bytes>, Error> {
     let to_error = |error| file(path, &error);
     let mut reader = BufReader::new(File::open(path).map_err(to_error)?);
     let mut leaves = Vec::new();
-    while leaves.len() < limit
-        && let Some(leaf) = read_framed(&mut reader, LEAF_BYTES_MAX).map_err(to_error)?
-    {
-        leaves.push(leaf);
+    while leaves.len() < limit {
+        match read_framed(&mut reader, LEAF_BYTES_MAX) {
+            Ok(Some(leaf)) => leaves.push(leaf),
+            // The entries that a truncated file lacks are reported as unavailable.
+            Err(error) if error.kind() != std::io::ErrorKind::UnexpectedEof => return Err(to_error(error)),
+            _ => break,
+        }
     }
     Ok(leaves)
 }
@@ -161,8 +164,8 @@ pub async fn scan(
         if next > 0 && read_page(client, node, next - 1, 1, archives).await?.is_err() {
             // An archive that was put back from an older copy lacks entries in the middle.
             match read_page(client, node, 0, 1, archives).await? {
-                Ok(_) => next = 0,
-                Err(_) => counts.unavailable = next,
+                Err(_) if archives.0.is_empty() => counts.unavailable = next,
+                _ => next = 0,
             }
         }
     }
@@ -260,8 +263,15 @@ async fn read_page(
         return Ok(Ok(page.leaves));
     }
     let leaves = archives.entries(node, from, &page.archived)?;
+    let later_files = archives
+        .0
+        .iter()
+        .filter(|file| file.node == node && file.indices.start > from);
     Ok(match leaves.is_empty() {
-        true => Err(page.archived.len() as u64),
+        // A missing file must not hide the next one.
+        true => Err(later_files
+            .map(|file| file.indices.start - from)
+            .fold(page.archived.len() as u64, u64::min)),
         false => Ok(leaves),
     })
 }

@@ -313,6 +313,9 @@ pub(crate) async fn submit_or_save(
     Ok(DONE)
 }
 
+/// The cause that [`send`] adds to an error if the command has only failed to reach the log.
+pub(super) const WAIT_HAS_ENDED: &str = "a waiting node has accepted the command anyway, and continues";
+
 /// Submits a signed operator command to the replicated log.
 ///
 /// Restarted nodes may be unable to serve because they wait for a lost node. A command that ends this wait is first
@@ -328,7 +331,7 @@ pub(super) async fn send(client: &Client, message: v1::Command) -> Result<Submit
     }
     let result = client.submit_signed(message, Level::Committed).await;
     result.map_err(|error| match needs_wake {
-        true => error.because("a waiting node has accepted the command anyway, and continues"),
+        true => error.because(WAIT_HAS_ENDED),
         false => error,
     })
 }

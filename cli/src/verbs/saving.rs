@@ -10,12 +10,12 @@ use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::{Readers, new_file, replace_file};
 use symbolon_cli_common::times::{ms, now_ms, parse_duration};
-use symbolon_client::{Client, Options, Submitted};
+use symbolon_client::{Client, Level, Options, Submitted};
 use symbolon_wire::limits::{EXPIRY_AHEAD_MS_MAX, EXPIRY_AHEAD_SEVERAL_MS_MAX};
 use symbolon_wire::v1::command_body::Payload;
 use symbolon_wire::{Code, Message};
 
-use super::command::{COLLECT_SIGNATURES_HINT, send};
+use super::command::{COLLECT_SIGNATURES_HINT, WAIT_HAS_ENDED, send};
 
 /// The options for saving a change to a file for other operators to sign, instead of submitting it.
 #[derive(Debug, Clone, clap::Args)]
@@ -159,7 +159,17 @@ async fn sign_and_send(client: &Client, payload: Payload) -> Result<Submitted, E
         message = build();
     }
     client.sign_command(&mut message)?;
-    send(client, message).await
+    match send(client, message).await {
+        // The waiting nodes had the log time of their backups, which has jumped since.
+        Err(error) if error.code == Code::Expired && error.because.iter().any(|cause| cause == WAIT_HAS_ENDED) => {
+            client.ask_node_clocks().await;
+            let mut message = build();
+            client.sign_command(&mut message)?;
+            let result = client.submit_signed(message, Level::Committed).await;
+            result.map_err(|error| error.because(WAIT_HAS_ENDED))
+        }
+        result => result,
+    }
 }
 
 #[cfg(test)]

@@ -123,12 +123,22 @@ fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
                      While it waits for another node, it answers only the operators that it knew before"
                 )
             }
+            _ if is_reported_lost(*node, answers) => format!(
+                "node {node} gives no answer, and another node says that it was declared lost. If so, do not start it; \
+                 a restored node learns that after: symbolon operator override {node}"
+            ),
             _ => format!(
                 "node {node} gives no answer: start symbolon-node on its machine if it is not running. If its disk is lost, \
                  restore it with its token and {backup} (symbolon-node restore); without these: symbolon node replace {node}"
             ),
         })
         .collect()
+}
+
+/// Returns whether any node says that `node` was declared lost. Restored nodes may have forgotten that.
+fn is_reported_lost(node: u16, answers: &[Answer]) -> bool {
+    let mut statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    statuses.any(|status| status.lost.contains(&node.into()))
 }
 
 /// Returns warnings about nodes that answer but are not serving, or that lag behind.
@@ -181,6 +191,17 @@ fn recovery_advice(reason: &str, answers: &[Answer]) -> String {
     let needed = answers.len() / 2 + 1;
     if !unreachable.is_empty() && answers.len() - unreachable.len().min(answers.len()) < needed {
         return format!("\n  start node {}: {needed} nodes are needed", unreachable.join(" or "));
+    }
+    if !unreachable.is_empty()
+        && awaited
+            .iter()
+            .filter(is_unreachable)
+            .all(|node| is_reported_lost(*node, answers))
+    {
+        return format!(
+            "\n  to continue without a node that was declared lost: symbolon operator override {}",
+            unreachable.join(" ")
+        );
     }
     if !unreachable.is_empty() {
         let lost_commands = unreachable.iter().map(|node| format!("symbolon operator lost {node}"));
