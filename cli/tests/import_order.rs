@@ -6,7 +6,7 @@ use crate::import_guards::{IMPORT, old_and_new};
 use crate::on_a_cluster::World;
 
 /// Writes a policy file, and applies all of them.
-fn apply(world: &World, name: &str, text: &str) {
+pub(crate) fn apply(world: &World, name: &str, text: &str) {
     fs::write(world.path(&format!("policies/{name}.cedar")), text).unwrap();
     world.ok(&["policy", "apply", "policies"]);
 }

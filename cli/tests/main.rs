@@ -26,6 +26,7 @@ mod every_step;
 mod followed_messages;
 mod import_guards;
 mod import_order;
+mod import_reversals;
 mod imports;
 mod lease_crashes;
 mod leases;

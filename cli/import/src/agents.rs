@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use serde_json::json;
 use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, v1};
 use symbolon_crypto::enc::sha256;
@@ -12,9 +11,11 @@ use symbolon_recovery::revocation::{Revocation, active_suspensions, describe_sus
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1::command_body::Payload;
 
+use crate::agent_parts::{Part, change_command, names_of};
 use crate::comparison::{Comparison, revoked};
-use crate::last_import::Changed;
+use crate::last_import::{Changed, LastImport};
 use crate::permissions::AgentChange;
+use crate::recent_changes::undone_parts;
 
 /// How far apart two expiries may be if an operator has run the same renewal in both clusters.
 const SAME_RENEWAL_MS: u64 = 3_600_000;
@@ -29,47 +30,10 @@ struct AgentComparison<'a, 'b> {
     may_change: bool,
     /// The policy files of both clusters.
     policy_files: Vec<v1::PolicySource>,
+    /// The subjects of the parts in which this cluster may have taken back what the other one has, and the reverse.
+    undone_here: BTreeSet<String>,
+    undone_there: BTreeSet<String>,
     shared: &'a mut Comparison<'b>,
-}
-
-/// A part of an agent's registration that changes independently of the others.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Part {
-    Groups,
-    Expiry,
-    Description,
-    Keys,
-}
-
-impl Part {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Groups => "groups",
-            Self::Expiry => "expiry",
-            Self::Description => "description",
-            Self::Keys => "keys",
-        }
-    }
-
-    /// Returns the subject under which an import records this part.
-    fn subject(self, agent: &v1::Principal) -> String {
-        format!("agents/{}/{}", hex::encode(&agent.id), self.name())
-    }
-
-    /// Encodes this part, so that equal ones have the same bytes.
-    fn value(self, agent: &v1::Principal) -> Vec<u8> {
-        let value = match self {
-            Self::Groups => json!(BTreeSet::from_iter(&agent.groups)),
-            Self::Expiry => json!(agent.expires_ms),
-            Self::Description => json!([agent.owner, agent.purpose]),
-            Self::Keys => json!(agent.keys.iter().map(hex::encode).collect::<BTreeSet<_>>()),
-        };
-        value.to_string().into_bytes()
-    }
-}
-
-fn names_of(parts: &[Part]) -> String {
-    parts.iter().map(|part| part.name()).collect::<Vec<_>>().join(" and ")
 }
 
 /// The agents of the other cluster that this one lacks.
@@ -93,6 +57,20 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
             .unwrap_or_default(),
         may_change: operators.identity_signatures <= 1,
         policy_files: [old.policies().await?.sources, new.policies().await?.sources].concat(),
+        undone_here: undone_parts(
+            new,
+            [&agents, &originals],
+            &shared.last_import,
+            LastImport::own_revision,
+        )
+        .await,
+        undone_there: undone_parts(
+            old,
+            [&originals, &agents],
+            &shared.last_import,
+            LastImport::source_revision,
+        )
+        .await,
         shared,
     };
     let mut taken_names = BTreeSet::new();
@@ -156,6 +134,7 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
             for part in [Part::Groups, Part::Expiry, Part::Description, Part::Keys] {
                 shared.last_import.plan(&part.subject(&agent), &part.value(&agent));
                 shared.last_import.note_revision(&part.subject(&agent), agent.revision);
+                shared.last_import.note_own_revision(&part.subject(&agent), 1);
             }
             result.registrations.push(registration(agent, new));
         }
@@ -191,28 +170,6 @@ fn registration(agent: v1::Principal, new: &Client) -> v1::RegisterPrincipal {
         groups: agent.groups,
         keys: agent.keys,
     }
-}
-
-/// Returns the command that gives an agent these `parts` of `target`.
-fn change_command(target: v1::Principal, parts: &[Part]) -> v1::ChangePrincipal {
-    let mut change = v1::ChangePrincipal {
-        id: target.id,
-        previous: target.revision,
-        groups: parts
-            .contains(&Part::Groups)
-            .then_some(v1::Groups { names: target.groups }),
-        ..v1::ChangePrincipal::default()
-    };
-    if parts.contains(&Part::Expiry) {
-        change.expires_ms = target.expires_ms;
-    }
-    if parts.contains(&Part::Description) {
-        (change.owner, change.purpose) = (target.owner, target.purpose);
-    }
-    if parts.contains(&Part::Keys) {
-        change.keys = target.keys;
-    }
-    change
 }
 
 /// Returns the reason not to import an agent, if there is one. Registering an expired, suspended or merely invited
@@ -282,10 +239,16 @@ impl AgentComparison<'_, '_> {
             Changed::Unknown if last_import.exists => Changed::Both,
             changed => changed.refined_by(agent.revision, original.revision),
         };
-        // Both clusters may have granted the same, and only the other one has taken it back. Keys never return.
-        let may_be_undone = part != Part::Keys && last_import.may_have_changed_back(&subject, original.revision);
-        if changed == Changed::Here && may_be_undone && self.may_restrict(part, agent, original) {
+        // Both clusters may have granted the same, and only one has taken it back.
+        if changed == Changed::Here && self.undone_there.contains(&subject) && self.may_restrict(part, agent, original)
+            || changed == Changed::There
+                && self.undone_here.contains(&subject)
+                && self.may_restrict(part, original, agent)
+        {
             return Changed::Both;
+        }
+        if matches!(changed, Changed::Nowhere | Changed::There) {
+            self.shared.last_import.note_own_revision(&subject, agent.revision);
         }
         if matches!(changed, Changed::Nowhere | Changed::Here) {
             self.shared.last_import.note_revision(&subject, original.revision);
@@ -341,7 +304,7 @@ impl AgentComparison<'_, '_> {
         // Earlier builds show only the temporary one of two suspensions from everything.
         let mut needs_full_suspension = original.suspended && self.revoked_there.is_none();
         let mut parts = Vec::new();
-        for part in [Part::Groups, Part::Expiry, Part::Description] {
+        for part in Part::ATTRIBUTES {
             let text = format!("{name} differs in its {}", part.name());
             match self.compare_part(part, agent, original) {
                 Changed::Nowhere => {}

@@ -15,6 +15,7 @@ use symbolon_wire::Code;
 use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 
 use crate::differences::Differences;
+use crate::equal_values::describe_rollback;
 use crate::metadata::{self, renumber_leak_marks};
 use crate::origin::{self};
 use crate::restrictions::{self, defines_rule_set};
@@ -104,8 +105,13 @@ pub(super) async fn compare(
         {
             continue;
         }
-        let conflict = match candidate.stored.as_ref().filter(|_| change.writes_value()) {
-            Some(stored) => describe_revival(&item, (old, &candidate.source_path), stored, &candidate.origin).await?,
+        let conflict = match candidate.stored.as_ref().filter(|_| change.writes_value()).zip(client) {
+            Some((stored, client)) if candidate.origin.source_versions.is_empty() => {
+                describe_rollback(client, &item, stored).await
+            }
+            Some((stored, _)) => {
+                describe_revival(&item, (old, &candidate.source_path), stored, &candidate.origin).await?
+            }
             None => None,
         };
         if is_held_back || conflict.is_some() {

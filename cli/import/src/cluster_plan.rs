@@ -47,7 +47,7 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
     let own_position = Position::check(client, &own_statuses, record_file("own-position.json")).await?;
     match own_position.has_lost_changes() && !import.after_restore {
         true => plan.access_differences.permission_conflict(
-            "this cluster was restored since the last import, which could now bring back what was revoked only here; \
+            "this cluster was restored, so an import could now bring back what was revoked only here; \
              repeat in the other cluster each revocation that symbolon recover lists, and then add --after-restore",
         ),
         false => plan.own_position = Some(own_position),
@@ -78,7 +78,9 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
             planner.add_access(&mut plan, old_settings).await?;
         }
     }
-    planner.add_secrets(&mut plan, (folder, to), is_first).await?;
+    planner
+        .add_secrets(&mut plan, &mut position, (folder, to), is_first)
+        .await?;
     position.advance(&old).await;
     plan.source_position = Some(position);
     Ok(plan)
@@ -118,7 +120,8 @@ impl Planner<'_> {
             restored_ms,
             ..
         } = *self;
-        let mut last_import = LastImport::read(old, client, old_settings)?;
+        let now_ms = revocation::cluster_time_ms(client).await?;
+        let mut last_import = LastImport::read(old, client, old_settings, now_ms)?;
         // Even without --access, no new value may reach an imported agent that has been revoked since.
         let has_record = last_import.exists;
         let was_imported =
@@ -137,7 +140,7 @@ impl Planner<'_> {
             may_have_lost_rekeys: plan.own_position.is_none(),
             may_have_forgotten: restored_ms.is_some() && !has_record && !is_first,
             accepted: &import.accept,
-            now_ms: revocation::cluster_time_ms(client).await?,
+            now_ms,
             last_import,
             differences: std::mem::take(&mut plan.access_differences),
         })
@@ -150,6 +153,7 @@ impl Planner<'_> {
     async fn add_secrets(
         &self,
         plan: &mut Plan,
+        position: &mut Position,
         (folder, to): (&str, Option<&str>),
         is_first: bool,
     ) -> Result<(), Error> {
@@ -170,6 +174,7 @@ impl Planner<'_> {
                 _ => {}
             }
             let (folder, differences) = (to.unwrap_or(folder), &mut plan.secret_differences);
+            position.skip_revived_values(&mut source, differences);
             let tokenized = source
                 .secrets
                 .iter()

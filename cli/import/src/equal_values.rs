@@ -2,13 +2,14 @@
 //! revocation of that value must reach them too. No hash of a value is kept, because it would outlast a destruction, so
 //! what can no longer be compared is a conflict.
 
+use symbolon_cli_common::bulk_write::ImportItem;
 use symbolon_client::{Client, Code, Opened, v1};
 use symbolon_recovery::revocation::describe_versions;
 
 use crate::differences::Differences;
 use crate::origin::{self, CHECKED_KEY, Origin};
 use crate::source_cluster::SourceSecret;
-use crate::versions::{exceeds_limit, is_displaced};
+use crate::versions::{exceeds_limit, is_abandoned, is_displaced};
 
 const READ_PURPOSE: &str = "compare before an import";
 
@@ -51,7 +52,12 @@ pub(super) async fn add_to_origin(
         .metadata
         .settings
         .is_some_and(|settings| settings.max_versions != 0);
-    if *origin != before && (has_limit || !own.is_empty()) {
+    let is_abandoned = is_abandoned(secret, stored, origin);
+    origin.last_revoked = origin.last_revoked.max(is_abandoned.then_some(stored.latest));
+    if *origin != before && (has_limit || is_abandoned || !own.is_empty()) {
+        // This write must not count as an operator's.
+        stored.metadata_version += 1;
+        origin.own_revision = origin.own_revision.map(|revision| revision + 1);
         for entry in stored
             .custom
             .iter_mut()
@@ -150,4 +156,34 @@ async fn compare(
         }
     };
     origin.last_uncompared = origin.last_uncompared.max(is_uncertain.then_some(number));
+}
+
+/// Explains why `item` is skipped, if this cluster has had its value and replaced it, and nothing records an import. Earlier
+/// clients remove that record when they replace the metadata.
+pub(super) async fn describe_rollback(
+    client: &Client,
+    item: &ImportItem,
+    stored: &v1::MetadataReply,
+) -> Option<String> {
+    let (path, checked) = (item.path.as_str(), origin::checked_version(stored));
+    let readable = stored
+        .versions
+        .iter()
+        .rev()
+        .filter(|version| !version.deleted && version.version > checked);
+    for number in readable
+        .map(|version| version.version)
+        .take(origin::VERSIONS_RECORDED_MIN)
+    {
+        if client
+            .get(path, Some(number), READ_PURPOSE)
+            .await
+            .is_ok_and(|own| own.value.expose() == item.value.as_slice())
+        {
+            return (number != stored.latest).then(|| format!(
+                "{path} is skipped, because this cluster has replaced the same value, its version {number}; store the right one in both"
+            ));
+        }
+    }
+    None
 }

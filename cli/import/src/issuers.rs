@@ -9,6 +9,7 @@ use symbolon_wire::v1::command_body::Payload;
 
 use crate::comparison::{Comparison, ids_in_policies, revoked};
 use crate::last_import::Changed;
+use crate::recent_changes;
 
 /// Returns a cluster's issuers, each with its revision.
 pub(super) async fn issuers_of(client: &Client) -> Result<Vec<(v1::SetIssuer, u64)>, Error> {
@@ -58,6 +59,13 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
                     .note(format!("{name} is skipped because it was removed in this cluster"));
                 None
             }
+            None if was_namesake_removed(&name, comparison).await => {
+                comparison.differences.conflict(format!(
+                    "{name} is skipped, because this cluster may have removed an issuer of that name; if it is \
+                     wanted, add --accept {name}"
+                ));
+                None
+            }
             None => comparison.may_add(&name, &subject(&original)).then_some(0),
             Some((issuer, revision)) if issuer.id == original.id => {
                 should_follow((issuer, *revision), (&original, original_revision), comparison).then_some(*revision)
@@ -89,10 +97,29 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
             comparison
                 .last_import
                 .plan_revision(&subject(&original), original_revision);
+            comparison
+                .last_import
+                .note_own_revision(&subject(&original), previous + 1);
             to_write.push(v1::SetIssuer { previous, ..original });
         }
     }
     Ok(to_write)
+}
+
+/// Returns whether an operator may have added and removed an issuer of this name here. It had another id then.
+async fn was_namesake_removed(name: &str, comparison: &Comparison<'_>) -> bool {
+    if !comparison.may_add
+        || comparison.accepted.iter().any(|accepted| accepted == name)
+        || !comparison.last_import.exists
+    {
+        return false;
+    }
+    recent_changes::read(comparison.new, "removeIssuer", 0)
+        .await
+        .is_none_or(|removals| {
+            removals.iter().filter(|removal| removal.subject == name).count()
+                > comparison.last_import.issuer_removal_count(name)
+        })
 }
 
 /// Returns whether a cluster's policies have an id that belongs to no agent, and so may be a job's.
@@ -113,6 +140,7 @@ fn stays(issuer: &v1::SetIssuer, is_removed_there: Option<bool>, comparison: &mu
     let differences = &mut comparison.differences;
     match is_removed_there {
         Some(true) => {
+            comparison.last_import.note_issuer_removal(subject(issuer), &name);
             let payload = Payload::RemoveIssuer(v1::RemoveIssuer { id: issuer.id.clone() });
             differences
                 .revocations
@@ -135,6 +163,16 @@ fn stays(issuer: &v1::SetIssuer, is_removed_there: Option<bool>, comparison: &mu
     is_removed_there != Some(true)
 }
 
+fn only_removes_keys(before: &v1::SetIssuer, after: &v1::SetIssuer) -> bool {
+    let keys = before
+        .keys
+        .iter()
+        .filter(|key| after.keys.contains(key))
+        .cloned()
+        .collect();
+    *after == v1::SetIssuer { keys, ..before.clone() }
+}
+
 /// Returns whether `issuer` should get the settings of `original`, from which it was imported.
 fn should_follow(
     (issuer, revision): (&v1::SetIssuer, u64),
@@ -147,14 +185,19 @@ fn should_follow(
     let mut changed = last_import
         .allow_for_restore(&subject, changed)
         .refined_by(revision, original_revision);
-    // Both clusters may have made the same change, and only the other one has taken it back.
-    if changed == Changed::Here && last_import.may_have_changed_back(&subject, original_revision) {
+    // Both clusters may have made the same change, and only one has taken it back.
+    let has_changed_twice = |recorded: Option<u64>, revision| recorded.is_some_and(|recorded| revision >= recorded + 2);
+    if changed == Changed::Here && has_changed_twice(last_import.source_revision(&subject), original_revision)
+        || changed == Changed::There
+            && has_changed_twice(last_import.own_revision(&subject), revision)
+            && !only_removes_keys(issuer, original)
+    {
         changed = Changed::Both;
     } else if matches!(changed, Changed::Nowhere | Changed::Here) {
         last_import.note_revision(&subject, original_revision);
     }
     match changed {
-        Changed::Nowhere => {}
+        Changed::Nowhere => last_import.note_own_revision(&subject, revision),
         Changed::There => {
             // The jobs of an issuer keep their permissions if only its keys change, and the old keys may have leaked.
             let with_new_keys = v1::SetIssuer {
@@ -167,6 +210,7 @@ fn should_follow(
                 return true;
             }
             if with_new_keys != *issuer && may_replace_keys {
+                comparison.last_import.note_own_revision(&subject, revision + 1);
                 comparison.last_import.plan(&subject, &with_new_keys.encode_to_vec());
                 let payload = Payload::SetIssuer(v1::SetIssuer {
                     previous: revision,

@@ -62,6 +62,12 @@ struct Record {
     /// The revision of each subject's agent or issuer in the other cluster.
     #[serde(default)]
     revisions: BTreeMap<String, u64>,
+    /// The revision of each subject in this cluster when it last agreed with the other one or followed it, and that time.
+    #[serde(default)]
+    own_revisions: BTreeMap<String, (u64, u64)>,
+    /// The subjects of the issuers that imports have removed, with their names.
+    #[serde(default)]
+    removed_issuers: BTreeMap<String, String>,
     /// When the other cluster was last restored, in Unix milliseconds.
     #[serde(default)]
     restored_ms: u64,
@@ -75,6 +81,8 @@ struct Record {
 pub(super) struct LastImport {
     /// Whether an earlier import has left a record.
     pub(super) exists: bool,
+    /// When this import began, by this cluster's clocks.
+    now_ms: u64,
     file: RecordFile,
     record: Record,
     /// The values that an import which did not finish may have written.
@@ -91,12 +99,13 @@ fn hash(value: &[u8]) -> String {
 
 impl LastImport {
     /// Reads the record of the imports from `old` into `new`, which is empty before the first one.
-    pub(super) fn read(old: &Client, new: &Client, settings: &Settings) -> Result<Self, Error> {
+    pub(super) fn read(old: &Client, new: &Client, settings: &Settings, now_ms: u64) -> Result<Self, Error> {
         let file = RecordFile::of(old, new, settings, "json");
         let mut record: Record = file.read()?;
         Ok(Self {
             exists: !(record.shared.is_empty() && record.planned.is_empty()),
             unfinished: std::mem::take(&mut record.planned),
+            now_ms,
             record,
             file,
             ..Self::default()
@@ -138,16 +147,46 @@ impl LastImport {
         self.record.unchecked.remove(subject);
     }
 
-    /// Returns whether the other cluster has changed the agent or issuer of `subject` often enough since the last import
-    /// to have made a change and undone it.
-    pub(super) fn may_have_changed_back(&self, subject: &str, revision: u64) -> bool {
-        let recorded = self.record.revisions.get(subject);
-        recorded.is_some_and(|recorded| revision >= recorded + 2)
+    /// Returns what [`Self::note_revision`] has noted.
+    pub(super) fn source_revision(&self, subject: &str) -> Option<u64> {
+        self.record.revisions.get(subject).copied()
     }
 
     /// Notes the revision in the other cluster up to which the changes of `subject` are dealt with.
     pub(super) fn note_revision(&mut self, subject: &str, revision: u64) {
         self.record.revisions.insert(subject.to_owned(), revision);
+    }
+
+    /// Returns the revision that `subject` had in this cluster when it last agreed with the other one or followed it.
+    pub(super) fn own_revision(&self, subject: &str) -> Option<u64> {
+        self.record.own_revisions.get(subject).map(|(revision, _)| *revision)
+    }
+
+    /// Returns the time of [`Self::own_revision`], or 0.
+    pub(super) fn agreed_ms(&self, subject: &str) -> u64 {
+        self.record
+            .own_revisions
+            .get(subject)
+            .map_or(0, |(_, time_ms)| *time_ms)
+    }
+
+    pub(super) fn note_own_revision(&mut self, subject: &str, revision: u64) {
+        self.record
+            .own_revisions
+            .insert(subject.to_owned(), (revision, self.now_ms));
+    }
+
+    pub(super) fn note_issuer_removal(&mut self, subject: String, name: &str) {
+        self.record.removed_issuers.insert(subject, name.to_owned());
+    }
+
+    /// Returns how many issuers of this name imports have removed.
+    pub(super) fn issuer_removal_count(&self, name: &str) -> usize {
+        self.record
+            .removed_issuers
+            .values()
+            .filter(|other| *other == name)
+            .count()
     }
 
     /// Notes the revision that is dealt with if this import finishes.

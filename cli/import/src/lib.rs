@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod agent_parts;
 mod agents;
 mod authorities;
 pub mod batch;
@@ -27,6 +28,7 @@ mod permits;
 mod plan;
 mod policies;
 mod protection;
+mod recent_changes;
 mod record_file;
 mod removed_ids;
 mod restrictions;
@@ -86,7 +88,7 @@ pub struct Import {
     /// Also import its policies and agents; the agents keep their identities
     #[arg(long, requires = "from")]
     access: bool,
-    /// Import this agent or issuers/NAME, although a restore of that cluster may have undone its revocation (repeatable)
+    /// Import this agent or issuers/NAME, although it may have been revoked (repeatable)
     #[arg(long, requires = "access", value_name = "NAME")]
     accept: Vec<String>,
     /// Import again what this cluster has lost in a restore; first repeat its lost revocations in the other one

@@ -67,6 +67,9 @@ pub(super) fn merge(
     let (mut change, theirs) = (copy_of(source), comparable_entries(source));
     let imported_hash = origin.entries_hash.replace(hash(&theirs));
     let imported_revision = origin.revision.replace(source.metadata_version);
+    let own_revision = origin
+        .own_revision
+        .replace(stored.map_or(0, |stored| stored.metadata_version) + 1);
     let checked_restore = origin.restored_ms;
     origin.restored_ms = checked_restore.max(restored_ms);
     let Some(stored) = stored else {
@@ -120,17 +123,16 @@ pub(super) fn merge(
             _ => {}
         }
     }
-    let may_be_undone =
-        is_unchanged_there && imported_revision.is_some_and(|revision| source.metadata_version >= revision + 2);
-    if may_be_undone && has_more_hosts(&ours, &theirs) {
-        conflicts.push((
-            HOSTS_KEY,
-            "the other cluster may have added and withdrawn the same host",
-        ));
+    let has_changed_twice = |secret: &v1::MetadataReply, recorded: Option<u64>| {
+        recorded.is_some_and(|revision| secret.metadata_version >= revision + 2)
+    };
+    if is_unchanged_there && has_changed_twice(source, imported_revision) {
+        conflicts.extend(undone_there(source, stored));
+    } else if !is_unchanged_there && has_changed_twice(stored, own_revision) {
+        conflicts.extend(undone_here(&ours, &theirs));
     }
-    if may_be_undone && lacks_rule_set(source, Some(stored)) {
-        conflicts.push((RULE_SET_KEY, "the other cluster may have attached its rule set again"));
-    }
+    conflicts.sort_by_key(|(key, _)| *key);
+    conflicts.dedup_by_key(|(key, _)| *key);
     for key in &suspects {
         differences
             .unprotected_paths
@@ -159,13 +161,37 @@ pub(super) fn merge(
             hash(&entries)
         });
         (origin.entries_hash, origin.restored_ms) = (with_written.or(imported_hash), checked_restore);
-        origin.revision = imported_revision;
+        (origin.revision, origin.own_revision) = (imported_revision, own_revision);
     }
     let change = MetadataChange {
         set: change.set,
         ..MetadataChange::default()
     };
     Merged { change, has_conflict }
+}
+
+/// Returns the keys, with reasons, in which `stored` has a grant that `source` may have had and taken back.
+fn undone_there<'a>(
+    source: &v1::MetadataReply,
+    stored: &v1::MetadataReply,
+) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let hosts = has_more_hosts(&comparable_entries(stored), &comparable_entries(source)).then_some((
+        HOSTS_KEY,
+        "the other cluster may have added and withdrawn the same host",
+    ));
+    let rule_set = lacks_rule_set(source, Some(stored))
+        .then_some((RULE_SET_KEY, "the other cluster may have attached its rule set again"));
+    hosts.into_iter().chain(rule_set)
+}
+
+/// Returns the keys, with reasons, in which `theirs` has a grant that this cluster may have had and taken back.
+fn undone_here<'a>(ours: &Entries<'_>, theirs: &Entries<'_>) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let hosts =
+        has_more_hosts(theirs, ours).then_some((HOSTS_KEY, "this cluster may have added and withdrawn the same host"));
+    let is_switched = ours.contains_key(RULE_SET_KEY) && ours.get(RULE_SET_KEY) != theirs.get(RULE_SET_KEY);
+    hosts
+        .into_iter()
+        .chain(is_switched.then_some((RULE_SET_KEY, "this cluster may have gone back from that rule set")))
 }
 
 /// Returns the entries of the last import, which has recorded only their hash. Returns `None` if this cluster has changed

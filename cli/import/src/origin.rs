@@ -7,9 +7,9 @@ use symbolon_cli_common::marks::{IMPORTED_FROM_KEY, ImportedVersion};
 use symbolon_client::v1;
 use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
 
-/// The key of the metadata entry. Its text is the other secret's id, `cluster=ID`, `entries=HASH`, `revision=N`,
-/// `restored=TIME`, `revoked=N`, `seen=N`, `uncompared=N`, and pairs such as `7.CREATED=2`. A restored cluster reuses version
-/// numbers, so each one comes with its time of creation, in hexadecimal milliseconds.
+/// The key of the metadata entry. Its text is the other secret's id, the fields of [`Origin`], such as `revision=N`, and
+/// pairs such as `7.CREATED=2`. A restored cluster reuses version numbers, so each one comes with its time of creation,
+/// in hexadecimal milliseconds.
 pub(super) const METADATA_KEY: &str = IMPORTED_FROM_KEY;
 
 /// The key of the metadata entry with which an operator declares that, up to the version in its text, only the recorded
@@ -17,7 +17,7 @@ pub(super) const METADATA_KEY: &str = IMPORTED_FROM_KEY;
 pub(super) const CHECKED_KEY: &str = "import-checked";
 
 /// The number of versions that always fit into the metadata entry. One with as many may have lost older ones.
-pub(super) const VERSIONS_RECORDED_MIN: usize = 16;
+pub(super) const VERSIONS_RECORDED_MIN: usize = 15;
 
 /// The versions of a secret that were imported from one secret of another cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +29,8 @@ pub(super) struct Origin {
     pub(super) entries_hash: Option<String>,
     /// The version of the other secret's metadata at that time.
     pub(super) revision: Option<u64>,
+    /// The version of this secret's metadata afterwards.
+    pub(super) own_revision: Option<u64>,
     /// The time of the other cluster's last restore after which the entries were compared without a conflict.
     pub(super) restored_ms: Option<u64>,
     /// The last copy that an import has revoked, as opposed to somebody in this cluster.
@@ -118,6 +120,7 @@ impl Origin {
                 .collect(),
             entries_hash: field(pairs, "entries").map(str::to_owned),
             revision: field(pairs, "revision").and_then(|text| text.parse().ok()),
+            own_revision: field(pairs, "own").and_then(|text| text.parse().ok()),
             restored_ms: restore_time(pairs),
             last_revoked: field(pairs, "revoked").and_then(|text| text.parse().ok()),
             last_compared: field(pairs, "seen").and_then(|text| text.parse().ok()),
@@ -148,6 +151,7 @@ impl Origin {
         text.extend(self.cluster.iter().map(|cluster| format!(" cluster={cluster}")));
         text.extend(self.entries_hash.iter().map(|hash| format!(" entries={hash}")));
         text.extend(self.revision.map(|revision| format!(" revision={revision}")));
+        text.extend(self.own_revision.map(|revision| format!(" own={revision}")));
         text.extend(self.restored_ms.map(|time_ms| format!(" restored={time_ms:x}")));
         text.extend(self.last_revoked.map(|version| format!(" revoked={version}")));
         text.extend(self.last_compared.map(|version| format!(" seen={version}")));

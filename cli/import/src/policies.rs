@@ -34,6 +34,8 @@ fn files(sources: &[v1::PolicySource]) -> Files {
 #[derive(Default)]
 struct PolicyHistory {
     current: Files,
+    /// The number of the current version.
+    version: u64,
     /// The hashes of the files of each version, newest first.
     versions: Vec<BTreeMap<String, Hash>>,
     permits: PermitHistory,
@@ -45,6 +47,7 @@ impl PolicyHistory {
     async fn fetch(client: &Client, current: &v1::PoliciesReply) -> Result<Self, Error> {
         let mut history = Self {
             current: files(&current.sources),
+            version: current.version,
             ..Self::default()
         };
         history.add_earlier_version(&current.sources);
@@ -70,6 +73,16 @@ impl PolicyHistory {
         let mut texts: Vec<_> = texts.skip_while(Option::is_none).collect();
         texts.dedup();
         texts
+    }
+
+    /// Returns whether a file has changed and changed back since `version`.
+    fn has_changed_back(&self, name: &str, version: u64) -> bool {
+        let recent = self.versions.iter().zip(version..=self.version);
+        let mut texts: Vec<_> = recent.map(|(files, _)| files.get(name)).collect();
+        texts.dedup();
+        texts
+            .split_first()
+            .is_some_and(|(current, earlier)| earlier.contains(current))
     }
 
     fn shares_a_file_with(&self, other: &Self) -> bool {
@@ -99,9 +112,10 @@ pub(super) async fn compare(
     }
     let previous = new_policies.version;
     let (theirs, ours) = (files(&old_policies.sources), files(&new_policies.sources));
-    record_absent_files(&mut comparison.last_import, [&theirs, &ours]);
+    record_absent_files(&mut comparison.last_import, [&theirs, &ours], previous);
     let merged = if previous == 0 || theirs == ours {
         for (subject, value) in theirs.keys().map(|name| recorded(name, &theirs)) {
+            comparison.last_import.note_own_revision(&subject, previous);
             match previous {
                 0 => comparison.last_import.plan(&subject, &value),
                 _ => drop(comparison.last_import.compare(&subject, &value, &value)),
@@ -161,7 +175,7 @@ fn report_invalid(merged: &Files, differences: &mut Differences) {
 }
 
 /// Records that both clusters have removed a file, so that adding it again counts as a change.
-fn record_absent_files(last_import: &mut LastImport, clusters: [&Files; 2]) {
+fn record_absent_files(last_import: &mut LastImport, clusters: [&Files; 2], version: u64) {
     let is_absent = |subject: &&String| {
         let name = subject.strip_prefix(SUBJECT_PREFIX).unwrap_or(subject);
         clusters.iter().all(|files| !files.contains_key(name))
@@ -173,6 +187,7 @@ fn record_absent_files(last_import: &mut LastImport, clusters: [&Files; 2]) {
         .collect();
     for subject in absent {
         last_import.compare(&subject, b"", b"");
+        last_import.note_own_revision(&subject, version);
     }
 }
 
@@ -240,6 +255,11 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
         if !their_texts.is_empty() {
             changed = last_import.allow_for_restore(&subject, changed);
         }
+        // Both clusters may have made the same change, and only this one has taken it back.
+        let is_undone = changed == Changed::There
+            && last_import
+                .own_revision(&subject)
+                .is_some_and(|version| new.has_changed_back(name, version));
         // If imports have recorded other files, an operator has added this one, whatever its text.
         let is_own = has_record && changed == Changed::Unknown && !our_texts.is_empty();
         let is_only_here = their_texts.is_empty() && (!old.is_unknown || is_own);
@@ -249,11 +269,12 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
             changed.describe_conflict()
         );
         if changed == Changed::Nowhere {
-            continue;
-        } else if changed == Changed::MaybeRestored {
+            last_import.note_own_revision(&subject, new.version);
+        } else if changed == Changed::MaybeRestored || is_undone {
             differences.permission_conflict(conflict);
         } else if changed == Changed::There || may_be_imported && !has_had_theirs && !is_own {
             last_import.plan(&subject, &theirs);
+            last_import.note_own_revision(&subject, new.version);
             merged.remove(name);
             merged.extend(old.current.get(name).map(|text| (name.clone(), text.clone())));
         } else if is_only_here {
@@ -395,7 +416,7 @@ mod tests {
 
         // The same holds if it was imported once, and then removed in both clusters.
         last_import.compare("policies/a.cedar", b"text hold", b"text hold");
-        record_absent_files(&mut last_import, [&Files::new(); 2]);
+        record_absent_files(&mut last_import, [&Files::new(); 2], 0);
         let histories = [history(&["hold", ""]), history(&["hold", "", "hold"])];
         assert_eq!(merge(&histories, &mut last_import, &mut differences).len(), 1);
     }

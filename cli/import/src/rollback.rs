@@ -12,7 +12,9 @@ use symbolon_monitor::nodes::Answer;
 use symbolon_monitor::restore::ClusterRestore;
 use symbolon_recovery::revocation::cluster_time_ms;
 
+use crate::differences::Differences;
 use crate::record_file::RecordFile;
+use crate::source_cluster::Source;
 
 /// The last entry of one node's audit log.
 #[derive(Serialize, Deserialize)]
@@ -30,6 +32,16 @@ struct Record {
     /// When an import last noticed a rollback, in Unix milliseconds.
     rolled_back_ms: Option<u64>,
     /// When the whole cluster had last been restored, or 0. It is `None` before the first import.
+    restored_ms: Option<u64>,
+    /// The newest deleted or destroyed version of each secret, by its id. It may have no copy that would show it.
+    #[serde(default)]
+    revoked: BTreeMap<String, RevokedValue>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct RevokedValue {
+    created_ms: u64,
+    /// The last restore or rollback before an import saw the revocation.
     restored_ms: Option<u64>,
 }
 
@@ -66,12 +78,9 @@ impl Position {
             record.rolled_back_ms = Some(cluster_time_ms(client).await?);
             record.ends.clear();
         }
-        let restore = ClusterRestore::of(statuses);
-        let is_unconfirmed = restore.is_some_and(|restore| !restore.is_confirmed);
-        let restored_ms = restore.map_or(0, |restore| restore.time_ms);
-        let has_new_restore = record
-            .restored_ms
-            .map_or(is_unconfirmed, |known_ms| known_ms < restored_ms);
+        let restored_ms = ClusterRestore::of(statuses).map_or(0, |restore| restore.time_ms);
+        // The record may have been lost together with the cluster.
+        let has_new_restore = record.restored_ms.unwrap_or_default() < restored_ms;
         record.restored_ms = record.restored_ms.max(Some(restored_ms));
         Ok(Self {
             has_new_restore,
@@ -107,6 +116,48 @@ impl Position {
 
     pub(super) fn rolled_back_ms(&self) -> Option<u64> {
         self.record.rolled_back_ms
+    }
+
+    /// Notes the secrets whose value is revoked, and takes those values out of `source` that a restore has brought back.
+    pub(super) fn skip_revived_values(&mut self, source: &mut Source, differences: &mut Differences) {
+        // This cluster records each erasure itself.
+        let is_personal = |path: &str| {
+            matches!(
+                path.split('/').collect::<Vec<_>>()[..],
+                ["data", _, "people" | "values", ..]
+            )
+        };
+        for secret in source
+            .secrets
+            .iter_mut()
+            .filter(|secret| !is_personal(secret.path.as_str()))
+        {
+            let Some(latest) = secret.metadata.versions.last() else {
+                continue;
+            };
+            let (id, created_ms, restored_ms) = (
+                hex::encode(&secret.metadata.secret),
+                latest.created_ms,
+                source.restored_ms,
+            );
+            let is_undone =
+                |revoked: &RevokedValue| restored_ms > revoked.restored_ms && created_ms <= revoked.created_ms;
+            let newest_revoked = secret.metadata.versions.iter().rfind(|version| version.deleted);
+            if !self.record.revoked.get(&id).is_some_and(is_undone) {
+                self.record.revoked.remove(&id);
+                let revoked = newest_revoked.map(|version| RevokedValue {
+                    created_ms: version.created_ms,
+                    restored_ms,
+                });
+                self.record.revoked.extend(revoked.map(|revoked| (id, revoked)));
+            } else if secret.latest.take().is_some() {
+                differences.conflict(format!(
+                    "{} is skipped, because the other cluster has lost its deletion or destruction in a restore; repeat \
+                     that there, or store a good value",
+                    secret.path
+                ));
+            }
+        }
     }
 
     /// Notes where the logs of `client` end now. Call this after using it.

@@ -40,15 +40,8 @@ pub(super) fn carry_revocations(
             Some(source) if source.destroyed => to_destroy.push(version.version),
             Some(source) if source.deleted && !version.deleted => to_delete.push(version.version),
             None if is_displaced(*source_number, &secret.metadata) => to_destroy.push(version.version),
-            // The other cluster has replaced this value, and no longer serves any.
-            Some(_)
-                if secret.latest.is_none()
-                    && secret.read_error.is_none()
-                    && version.version == stored.latest
-                    && !version.deleted =>
-            {
-                let has_expired_too = *source_number == secret.metadata.latest;
-                to_delete.extend((!has_expired_too).then_some(version.version));
+            Some(_) if version.version == stored.latest && is_abandoned(secret, stored, origin) => {
+                to_delete.push(version.version)
             }
             _ => {}
         }
@@ -67,6 +60,16 @@ pub(super) fn carry_revocations(
     differences.revocations.extend(Revocation::delete(path, to_delete));
     report_possible_copies(secret, stored, (origin, &unknown), differences);
     is_latest_revoked
+}
+
+/// Returns whether the latest version is a readable copy of a value that the other cluster has replaced, and that cluster
+/// no longer serves any.
+pub(super) fn is_abandoned(secret: &SourceSecret, stored: &v1::MetadataReply, origin: &Origin) -> bool {
+    let latest = stored.versions.last().filter(|latest| !latest.deleted);
+    let original = latest.and_then(|latest| origin.source_versions.get(&latest.version));
+    secret.latest.is_none()
+        && secret.read_error.is_none()
+        && original.is_some_and(|original| (1..secret.metadata.latest).contains(original))
 }
 
 /// Returns whether `secret` has too many newer versions to keep `version`, so that nobody need have chosen to destroy it.
@@ -251,14 +254,11 @@ pub(super) async fn describe_revival(
     stored: &v1::MetadataReply,
     origin: &Origin,
 ) -> Result<Option<String>, Error> {
-    // An import may have deleted the rules that it has replaced.
-    let is_replaced_rule =
-        |copy: &v1::VersionInfo| holds_rules(item.path.as_str()) && !copy.destroyed && copy.version < stored.latest;
-    for copy in stored
-        .versions
-        .iter()
-        .filter(|copy| copy.deleted && !is_replaced_rule(copy))
-    {
+    let is_deleted_by_import = |copy: &v1::VersionInfo| {
+        let is_replaced_rule = holds_rules(item.path.as_str()) && copy.version < stored.latest;
+        !copy.destroyed && (is_replaced_rule || Some(copy.version) == origin.last_revoked)
+    };
+    for copy in stored.versions.iter().rev().filter(|copy| copy.deleted) {
         let Some(&original) = origin
             .source_versions
             .get(&copy.version)
@@ -268,6 +268,10 @@ pub(super) async fn describe_revival(
         };
         match old.get(source_path.as_str(), Some(original), READ_PURPOSE).await {
             Ok(original) if original.value.expose() == item.value.as_slice() => {
+                // The newest copy of this value decides.
+                if is_deleted_by_import(copy) {
+                    break;
+                }
                 return Ok(Some(format!(
                     "{} is skipped, because the other cluster has stored the value again that was deleted or destroyed here as \
                  version {}; replace it there, or if it is still good, store it here",
@@ -290,10 +294,8 @@ pub(super) async fn describe_revival(
 
 /// Returns whether the deleted `copy` is the latest version, and neither an import has revoked it nor an operator checked it.
 fn is_revoked_only_here(copy: &v1::VersionInfo, stored: &v1::MetadataReply, origin: &Origin) -> bool {
-    // An import deletes a copy whose successor has expired, without recording that.
-    let may_have_expired = copy.expires_ms != 0 && !copy.destroyed;
     let last_settled = origin::checked_version(stored).max(origin.last_revoked.unwrap_or_default());
-    copy.version == stored.latest && copy.version > last_settled && !may_have_expired
+    copy.version == stored.latest && copy.version > last_settled
 }
 
 /// Returns whether somebody has certainly chosen to delete or destroy a version.
