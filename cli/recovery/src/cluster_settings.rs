@@ -123,8 +123,33 @@ async fn advise_on_unknown_certificates(client: &Client, changes: &LostChanges, 
             ""
         };
         plan.advise(CERTS_FOLDER, format!("certificates from the lost time are unknown, and nothing revokes them{condition}: symbolon ca rekey --leaked"));
+        advise_on_ended_suspensions(&client.certificates(false).await?, changes, plan);
     }
     Ok(())
+}
+
+/// A suspension revokes certificates permanently, even if it is lifted or ends.
+fn advise_on_ended_suspensions(certificates: &[v1::CertificateRecord], changes: &LostChanges, plan: &mut Plan) {
+    for change in changes
+        .lost
+        .iter()
+        .filter(|change| matches!(change.effect(), Effect::AgentSuspended(_)))
+    {
+        let is_back = |certificate: &v1::CertificateRecord| {
+            certificate.holder_name == change.subject
+                && certificate.revoked_ms == 0
+                && certificate.start_s <= change.log_time_ms / 1000
+        };
+        let is_repeated = plan.revocations.iter().any(|revocation| {
+            revocation.subject == change.subject && ["suspend", "remove"].contains(&revocation.action.as_str())
+        });
+        if !is_repeated && certificates.iter().any(is_back) {
+            plan.report(
+                change,
+                "the certificates that it revoked are valid again: symbolon cert revoke",
+            );
+        }
+    }
 }
 
 fn is_same(first: &Change, second: &Change) -> bool {

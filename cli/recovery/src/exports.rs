@@ -36,6 +36,28 @@ pub(crate) struct Exports {
 }
 
 impl Exports {
+    /// Warns if t logs have gaps at the same time after the last confirmed restore.
+    fn warn_of_earlier_restore(&self, confirmed_ms: u64, threshold: usize) {
+        let gaps = self
+            .gaps
+            .iter()
+            .flat_map(|(_, gaps)| gaps)
+            .filter(|gap| gap.until_ms > confirmed_ms);
+        let is_shared = |time_ms: &u64| {
+            let overlapping = gaps
+                .clone()
+                .filter(|gap| (gap.from_ms..=gap.until_ms).contains(time_ms));
+            overlapping.map(|gap| gap.node).collect::<BTreeSet<_>>().len() >= threshold
+        };
+        if let Some(time_ms) = gaps.clone().map(|gap| gap.until_ms).filter(is_shared).min() {
+            say(&format!(
+                "warning: a log lacks what the restore of {} has lost; unless you had finished its steps, also pass the \
+                 last export from before it: --from",
+                format_timestamp(time_ms)
+            ));
+        }
+    }
+
     /// Adds the changes that may belong to another history, so that their indices say nothing about whether they have
     /// survived: those after the oldest restored backup, and those after a gap that the cluster does not know.
     pub(crate) async fn add_changes_of_other_histories(&mut self, client: &Client) -> Result<(), Error> {
@@ -62,6 +84,7 @@ impl Exports {
             .min();
         // A gap that was never recorded also covers the earlier restores, whose losses are settled.
         let confirmed_ms = median(&client.status().await, |status| status.restore_confirmed_ms);
+        self.warn_of_earlier_restore(confirmed_ms.unwrap_or_default(), client.roster().threshold.into());
         let backup_ms = backup_ms.map(|time_ms| time_ms.max(confirmed_ms.unwrap_or_default()));
         for ((directory, gaps), changes) in self.gaps.iter().zip(&mut self.changes_by_log) {
             let first_index = gaps.iter().filter(is_forgotten).map(|gap| gap.surviving_size).min();
@@ -107,7 +130,8 @@ pub(crate) fn read(
             let scanned = scan_export(&export, client.endpoint().genesis(), WHOLE_LOG, |entry| {
                 end_ms = end_ms.max(entry.leaf.log_time_ms);
                 local_end_ms = entry.leaf.local_time_ms;
-                has_secret_change = has_secret_change || Change::of(&entry.leaf).as_ref().is_some_and(is_about_secret);
+                has_secret_change = has_secret_change
+                    || Change::of(&entry.leaf).is_some_and(|change| is_about_secret(&change) && !is_wanted(&change));
                 unseal_generation = unseal_generation.max(unseal_generation_in(&entry.leaf).unwrap_or_default());
                 tally.add(&entry, &is_wanted);
                 changes.extend(Change::of(&entry.leaf).filter(&is_wanted));
@@ -132,8 +156,8 @@ pub(crate) fn read(
 
     if !has_secret_change && !ends.is_empty() {
         say(
-            "warning: these logs have no change of any secret, which earlier builds did not log; repeat deletions, \
-             destructions and erasures from your own records",
+            "warning: these logs have no change of any secret from before the loss, and earlier builds did not log those; if \
+             one ran during the lost time, repeat its deletions, destructions and erasures from your own records",
         );
     }
 
