@@ -572,6 +572,7 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
                 spare_boots -= 1;
                 let (boot, leaf) = next_boot(&resources.store, rosters.newest(), &token, resources.config.node).await?;
                 resources.endpoint.set_server_config(Some(server_config(&leaf)?));
+                server::refuse_pending(&resources.endpoint).await;
                 resources.leaf = leaf;
                 setup = MemberSetup {
                     rosters: *rosters,

@@ -92,6 +92,17 @@ pub(crate) fn limit_pending_connections(server: &mut quinn::ServerConfig) {
         .incoming_buffer_size_total(PENDING_BYTES_TOTAL);
 }
 
+/// Refuses the connections that wait to be accepted. They would get the certificate of the previous boot, so a peer would
+/// take that boot for alive, and reject the new one as a second process.
+pub(crate) async fn refuse_pending(endpoint: &Endpoint) {
+    for _ in 0..PENDING_CONNECTIONS_MAX {
+        let Ok(Some(incoming)) = tokio::time::timeout(Duration::ZERO, endpoint.accept()).await else {
+            return;
+        };
+        incoming.refuse();
+    }
+}
+
 /// Accepts connections until the endpoint closes.
 pub(crate) async fn serve(server: Arc<Server>, endpoint: Endpoint) {
     while let Some(incoming) = endpoint.accept().await {
