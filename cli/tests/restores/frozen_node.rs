@@ -230,3 +230,34 @@ async fn without_the_restored_node_the_loss_is_remembered_and_the_lost_history_c
     );
     world.expect_output(1, &world.node_line(1, "backup --into backups --keep 1"), "is frozen");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_history_that_came_from_a_snapshot_replaces_no_newer_one() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    super::NODES.into_iter().for_each(|node| world.back_up(node));
+    world.cluster.stop(1).await.unwrap();
+    world.write_until_purged(2, &["prod/lost"]).await;
+    world.cluster.start(1).unwrap();
+    world.wait_until_serving(&[1]).await;
+    world.cluster.kill(1).unwrap();
+    world.restore(2);
+    world.restore(3);
+    world.continue_without(1, &[2, 3]).await;
+    let (operator, restored_ms) = (
+        world.cluster.operator().await.unwrap(),
+        symbolon_cli_common::times::now_ms().unwrap(),
+    );
+    for node in [2, 3] {
+        eventually("log time has passed the lost history's", async || {
+            operator
+                .node_status(node)
+                .await
+                .is_ok_and(|status| status.log_time_ms > restored_ms)
+        })
+        .await;
+    }
+    world.cluster.start(1).unwrap();
+    expect_only_node_1_frozen(&world).await;
+}

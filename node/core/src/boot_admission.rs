@@ -136,8 +136,11 @@ async fn record_answer(
     node: u16,
     answer: &v1::AdmissionAnswer,
 ) -> Result<bool, StartError> {
-    if let Some(index) = histories::differing_index(member, &answer.chain)? {
+    if let Some(index) = histories::differing_index(member, answer).await? {
         admission.record_difference(node, (!histories::is_from_outvoted_node(answer)).then_some(index));
+        return Ok(false);
+    }
+    if histories::is_unproven(member, node, answer, member.published.load().applied) {
         return Ok(false);
     }
     // A new node has seen no boots, and must not take part with an old one.
@@ -163,9 +166,12 @@ async fn record_answer(
 /// Accepts Raft frames from `node` as soon as it shows the same history. It may return without a boot of its own.
 async fn wait_for_same_history(member: Arc<Member>, node: u16) {
     while !member.is_lost(node) && member.consensus.fault().is_none() {
-        let request = peer_request::Kind::Admission(admission_question(&member).await);
+        let question = admission_question(&member).await;
+        let (applied, request) = (question.applied, peer_request::Kind::Admission(question));
         if let Ok(peer_response::Result::Admission(answer)) = member.peers.ask(node, request, ANSWER_TIMEOUT).await
-            && matches!(histories::differing_index(&member, &answer.chain), Ok(None))
+            && !histories::is_from_outvoted_node(&answer)
+            && !histories::is_unproven(&member, node, &answer, applied)
+            && matches!(histories::differing_index(&member, &answer).await, Ok(None))
         {
             member.unmatched_nodes.lock().remove(&node);
             return;
@@ -354,6 +360,11 @@ async fn build_answer(
     };
     // No leader will ever have this log, so a node that is too far behind to see the difference must not wait for it.
     if histories::is_outvoted(member) {
+        // Without any chain value, this would look like a new node's answer.
+        let chain = match chain.is_empty() {
+            true => histories::chain_points(member, u64::MAX).map_err(|fault| fault.to_string())?,
+            false => chain,
+        };
         return Ok(v1::AdmissionAnswer {
             chain,
             ..sign(LogReport::default())?
@@ -365,8 +376,10 @@ async fn build_answer(
             member.node
         ));
     }
-    let position = member.consensus.term_and_log_end().await;
-    let TermAndLogEnd { term, last } = position.map_err(|stopped| stopped.to_string())?;
+    let progress = histories::Progress::of(member)
+        .await
+        .map_err(|stopped| stopped.to_string())?;
+    let TermAndLogEnd { term, last } = progress.position;
     let admitted = member
         .consensus
         .counts_for_admission(question.last.map(|last| (last.term, last.index)));
@@ -379,7 +392,8 @@ async fn build_answer(
     Ok(v1::AdmissionAnswer {
         fences,
         rejoining: member.is_rejoining(),
-        applied: member.published.load().applied,
+        applied: progress.applied,
+        log_time_ms: progress.log_time_ms,
         chain,
         ..sign(LogReport { term, last, admitted })?
     })

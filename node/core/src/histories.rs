@@ -2,10 +2,11 @@
 //! but a restore can give both to another entry. A node with the lost history could then win an election, and append its
 //! entries to the logs of the others.
 
+use crate::StartError;
 use crate::member::{Member, ServingState};
 use bytes::Bytes;
 use symbolon_consensus::limits::CHAIN_STRIDE;
-use symbolon_consensus::{Durability, StoreFault};
+use symbolon_consensus::{AdmitError, Durability, StoreFault, TermAndLogEnd};
 use symbolon_store::LocalOp;
 use symbolon_wire::v1;
 
@@ -26,8 +27,75 @@ pub(crate) fn chain_points(member: &Member, peer_applied: u64) -> Result<Vec<v1:
     Ok(points)
 }
 
+/// How far a node has come. A snapshot keeps all of this, but not the chain values that it has skipped.
+#[derive(Clone, Copy)]
+pub(crate) struct Progress {
+    pub(crate) applied: u64,
+    /// The log time at `applied`, or 0 if it is unknown.
+    pub(crate) log_time_ms: u64,
+    pub(crate) position: TermAndLogEnd,
+}
+
+impl Progress {
+    pub(crate) async fn of(member: &Member) -> Result<Self, AdmitError> {
+        // This is read first, so that the term is at least the one in which these entries were committed.
+        let published = member.published.load_full();
+        let position = member.consensus.term_and_log_end().await?;
+        Ok(Self {
+            applied: published.applied,
+            log_time_ms: published.log_time_ms,
+            position,
+        })
+    }
+
+    /// Returns whether this node is behind `other` in the log, but ahead in something that only grows with the log.
+    fn is_behind_but_later(self, other: Self) -> bool {
+        let has_later_time = self.applied < other.applied && (1..self.log_time_ms).contains(&other.log_time_ms);
+        // A leader has all entries that were committed up to its term, and appends its own after them.
+        let has_later_term =
+            self.position
+                .last
+                .zip(other.position.last)
+                .is_some_and(|((term, index), (other_term, other_index))| {
+                    // While a node installs a snapshot, its log ends before what it has applied.
+                    index < other.applied
+                        && other.applied <= other_index
+                        && term > other_term
+                        && term >= other.position.term
+                });
+        has_later_time || has_later_term
+    }
+}
+
+/// Returns an index by which another node's log contradicts this node's.
+pub(crate) async fn differing_index(member: &Member, answer: &v1::AdmissionAnswer) -> Result<Option<u64>, StartError> {
+    let ours = Progress::of(member).await?;
+    let theirs = Progress {
+        applied: answer.applied,
+        log_time_ms: answer.log_time_ms,
+        position: TermAndLogEnd {
+            term: answer.term,
+            last: answer.last.map(|last| (last.term, last.index)),
+        },
+    };
+    let common_index = ours.applied.min(theirs.applied);
+    let is_comparable = has_chain_point(answer, common_index) && member.consensus.chain_at(common_index)?.is_some();
+    let is_impossible = !is_comparable && (ours.is_behind_but_later(theirs) || theirs.is_behind_but_later(ours));
+    Ok(differing_chain_index(member, &answer.chain)?.or(is_impossible.then_some(common_index)))
+}
+
+/// Returns whether operators have skipped `node`, and it is ahead of `applied` without showing that it continues this log.
+/// Log time lags for a minute after a restore, so [`differing_index`] may not see a lost history yet.
+pub(crate) fn is_unproven(member: &Member, node: u16, answer: &v1::AdmissionAnswer, applied: u64) -> bool {
+    member.lost.borrow().contains(&node) && answer.applied > applied && !has_chain_point(answer, applied)
+}
+
+fn has_chain_point(answer: &v1::AdmissionAnswer, index: u64) -> bool {
+    answer.chain.iter().take(2).any(|point| point.index == index)
+}
+
 /// Returns an index at which another node's [`chain_points`] contradict this node's log.
-pub(crate) fn differing_index(member: &Member, points: &[v1::ChainPoint]) -> Result<Option<u64>, StoreFault> {
+fn differing_chain_index(member: &Member, points: &[v1::ChainPoint]) -> Result<Option<u64>, StoreFault> {
     let applied = member.published.load().applied;
     for point in points.iter().take(2).filter(|point| point.index <= applied) {
         if member
@@ -65,4 +133,32 @@ pub(crate) async fn store_outvoted(member: &Member, is_outvoted: bool) -> Result
         _ => return Ok(()),
     };
     member.local.write_from_reserve(vec![change], Durability::Synced).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_positions_that_no_single_history_has_differ() {
+        let progress = |applied, log_time_ms, term, last| Progress {
+            applied,
+            log_time_ms,
+            position: TermAndLogEnd { term, last: Some(last) },
+        };
+        let ahead = progress(300, 2_000, 5, (3, 300));
+        for (behind, differs) in [
+            (progress(50, 1_000, 9, (3, 50)), false),
+            // It has led term 4 without committing anything.
+            (progress(50, 1_000, 4, (4, 60)), false),
+            (progress(50, 1_000, 8, (8, 301)), false),
+            (progress(50, 1_000, 8, (8, 50)), true),
+            (progress(50, 3_000, 2, (2, 50)), true),
+        ] {
+            assert_eq!(
+                (behind.is_behind_but_later(ahead), ahead.is_behind_but_later(behind)),
+                (differs, false)
+            );
+        }
+    }
 }

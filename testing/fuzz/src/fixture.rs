@@ -279,6 +279,7 @@ pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
 fn peer_seeds(boot: &v1::BootKeys) -> Vec<(&'static str, Vec<u8>)> {
     let answers = [
         v1::peer_response::Result::Admission(v1::AdmissionAnswer {
+            log_time_ms: 1,
             boot: Some(boot.clone()),
             term: 7,
             last: Some(v1::LogPlace { term: 6, index: 40 }),
