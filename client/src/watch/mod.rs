@@ -325,17 +325,22 @@ impl Watch {
             self.disagreement = None;
             self.restart_requests();
         }
-        let wait = if self.answer_immediately {
-            Duration::ZERO
-        } else {
-            WATCH_WAIT
-        };
         let timeout = WATCH_WAIT + self.inner.net.options.request_timeout;
         for state in &mut self.nodes {
             let index = state.node.index;
             if state.has_pending_request || state.paused_until > now || self.tally.backlog(index) >= WATCH_BACKLOG_MAX {
                 continue;
             }
+            // If nodes restart in turn, no long request may ever complete, and an idle watch would seem to have stalled.
+            let was_away = state
+                .failure
+                .as_ref()
+                .is_some_and(|failure| failure.error().code != Code::Overloaded);
+            let wait = if self.answer_immediately || was_away {
+                Duration::ZERO
+            } else {
+                WATCH_WAIT
+            };
             state.has_pending_request = true;
             let node = state.node.clone();
             let after = self.tally.request_position(index);
