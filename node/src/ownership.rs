@@ -126,6 +126,31 @@ pub(crate) fn repair(config: &Config) -> Result<(), ForeignFile> {
     Ok(())
 }
 
+/// Returns a warning if the archive was put back with another owner than the node's data has.
+pub(crate) fn archive_warning(config: &Config) -> Option<String> {
+    let folder = &config.archive.as_ref()?.folder;
+    let owner = config
+        .data
+        .metadata()
+        .ok()
+        .map(|data| data.uid())
+        .filter(|owner| *owner != 0)?;
+    let is_entries = |path: &PathBuf| {
+        path.file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with("entries-"))
+    };
+    // If it cannot be listed, its own owner is the cause.
+    let files = list(folder).unwrap_or_default().into_iter().filter(is_entries);
+    let foreign = files
+        .chain([folder.clone()])
+        .find(|path| path.metadata().is_ok_and(|file| file.uid() != owner))?;
+    Some(format!(
+        "{} belongs to another user than the node: chown -R {owner} {}",
+        foreign.display(),
+        folder.display()
+    ))
+}
+
 fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     directory.read_dir()?.map(|entry| Ok(entry?.path())).collect()
 }
