@@ -77,3 +77,19 @@ async fn a_value_without_a_recorded_copy_does_not_return() {
     new.expect_exit(7, "symbolon get prod/leaked --reveal");
     assert_eq!(new.ok(&["get", "other/key"]), "current");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_who_was_erased_here_does_not_return_under_another_spelling() {
+    let (old, new) = old_and_new().await;
+    old.add_patient();
+    new.expect_exit(0, IMPORT);
+    old.expect_exit(
+        0,
+        "sed s/^1002/01002/ patients.csv >padded.csv; symbolon data hide clinic padded.csv >copy.csv",
+    );
+    let reveal = format!("symbolon data reveal clinic {:?} || true", old.path("copy.csv"));
+    old.expect_output(0, &reveal, "Second Patient");
+    new.ok(&["data", "erase", "clinic", "1002", "--yes"]);
+    new.expect_exit(0, IMPORT);
+    assert!(!new.expect_exit(0, &reveal).contains("Second Patient"));
+}

@@ -180,21 +180,27 @@ pub async fn hide_key(client: &Client, key_path: &str) -> Result<(), Error> {
 /// Destroys the person's key at `key_path` and their stored values, also for the other spellings of their id. It can be
 /// repeated if it is interrupted.
 pub async fn erase_key(client: &Client, key_path: &str) -> Result<(), Error> {
+    for path in keys_of_other_spellings(client, key_path).await?.iter().rev() {
+        erase_spelling(client, path).await?;
+    }
+    erase_spelling(client, key_path).await
+}
+
+/// Returns the paths of the keys that the person at `key_path` has under other spellings of their id.
+pub async fn keys_of_other_spellings(client: &Client, key_path: &str) -> Result<Vec<String>, Error> {
     let names = key_path
         .strip_prefix("data/")
         .and_then(|rest| rest.split_once("/people/"));
     let person = names.and_then(|(rule_set, letters)| rule_set.parse().ok().zip(format!("TKN-{letters}").parse().ok()));
-    if let Some((rule_set, person)) = person {
-        for spelling in with_stored_spellings(client, &rule_set, vec![person])
-            .await?
-            .iter()
-            .skip(1)
-            .rev()
-        {
-            erase_spelling(client, &rule_set.person_path(*spelling)).await?;
-        }
-    }
-    erase_spelling(client, key_path).await
+    let Some((rule_set, person)) = person else {
+        return Ok(Vec::new());
+    };
+    let spellings = with_stored_spellings(client, &rule_set, vec![person]).await?;
+    Ok(spellings
+        .iter()
+        .skip(1)
+        .map(|spelling| rule_set.person_path(*spelling))
+        .collect())
 }
 
 async fn erase_spelling(client: &Client, key_path: &str) -> Result<(), Error> {

@@ -204,6 +204,11 @@ impl AgentComparison<'_, '_> {
                 let text = format!("{name} was removed in the other cluster: symbolon agent remove {name} --save FILE");
                 self.shared.differences.conflict(text);
             }
+            _ if self.revoked_there.iter().any(|revoked| agent.keys.iter().any(|key| revoked.contains(&key_hash(key)))) => {
+                self.suspend(agent, &v1::Suspension::default());
+                let text = format!("{name} has a key that the other cluster has revoked: symbolon agent rekey, or remove");
+                self.shared.differences.conflict(text);
+            }
             // A restore of the other cluster may have lost both its registration and its removal.
             _ if self.shared.last_import.has_any(&Part::Keys.subject(agent)) => {
                 self.suspend(agent, &v1::Suspension::default());

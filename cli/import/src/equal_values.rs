@@ -9,7 +9,7 @@ use symbolon_recovery::revocation::describe_versions;
 use crate::differences::Differences;
 use crate::origin::{self, CHECKED_KEY, Origin};
 use crate::source_cluster::SourceSecret;
-use crate::versions::{exceeds_limit, is_abandoned, is_displaced};
+use crate::versions::{exceeds_limit, is_abandoned, is_cumulative, is_displaced};
 
 const READ_PURPOSE: &str = "compare before an import";
 
@@ -54,7 +54,7 @@ pub(super) async fn add_to_origin(
         .is_some_and(|settings| settings.max_versions != 0);
     let is_abandoned = is_abandoned(secret, stored, origin);
     origin.last_revoked = origin.last_revoked.max(is_abandoned.then_some(stored.latest));
-    if *origin != before && (has_limit || is_abandoned || !own.is_empty()) {
+    if *origin != before && (has_limit || is_cumulative(path) || is_abandoned || !own.is_empty()) {
         // This write must not count as an operator's.
         stored.metadata_version += 1;
         origin.own_revision = origin.own_revision.map(|revision| revision + 1);

@@ -46,6 +46,19 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
         originals.iter().any(|(original, _)| original.id == issuer.id) || stays(issuer, is_removed, comparison)
     });
 
+    for (issuer, _) in &issuers {
+        let name = format!("issuers/{}", issuer.name);
+        let is_gone = originals.iter().all(|(original, _)| original.name != issuer.name);
+        if is_gone
+            && comparison.last_import.has_had_counterpart(&subject(issuer))
+            && !comparison.accepted.contains(&name)
+        {
+            comparison.differences.permission_conflict(format!(
+                "both clusters had {name}, and the other one has removed it; do that here too, or add --accept {name}"
+            ));
+        }
+    }
+
     let mut to_write = Vec::new();
     for (original, original_revision) in originals {
         let name = format!("issuers/{}", original.name);
@@ -83,7 +96,8 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
                 comparison.differences.permission_conflict(format!("the jobs of this cluster's own {name} have other ids than those that the policies name: symbolon issuer remove {}", original.name));
                 None
             }
-            Some(_) => {
+            Some((issuer, _)) => {
+                comparison.last_import.note_counterpart(subject(issuer));
                 comparison
                     .differences
                     .note(format!("{name} has this cluster's own settings, and keeps them"));

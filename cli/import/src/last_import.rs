@@ -68,6 +68,9 @@ struct Record {
     /// The subjects of the issuers that imports have removed, with their names.
     #[serde(default)]
     removed_issuers: BTreeMap<String, String>,
+    /// The subjects of this cluster's own issuers whose names the other cluster has had too.
+    #[serde(default)]
+    counterparts: BTreeSet<String>,
     /// When the other cluster was last restored, in Unix milliseconds.
     #[serde(default)]
     restored_ms: u64,
@@ -174,6 +177,14 @@ impl LastImport {
         self.record
             .own_revisions
             .insert(subject.to_owned(), (revision, self.now_ms));
+    }
+
+    pub(super) fn note_counterpart(&mut self, subject: String) {
+        self.record.counterparts.insert(subject);
+    }
+
+    pub(super) fn has_had_counterpart(&self, subject: &str) -> bool {
+        self.record.counterparts.contains(subject)
     }
 
     pub(super) fn note_issuer_removal(&mut self, subject: String, name: &str) {

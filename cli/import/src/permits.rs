@@ -30,7 +30,21 @@ pub(super) fn permits_in(text: &str) -> BTreeSet<String> {
             }
         }
     }
+    // The same `symbolon allow` gives another expiry in each cluster.
+    let undated: Vec<String> = permits.iter().filter_map(|permit| without_expiry(permit)).collect();
+    permits.extend(undated);
     permits
+}
+
+fn without_expiry(permit: &str) -> Option<String> {
+    let (start, rest) = permit.split_once("context.logTime<")?;
+    Some(
+        [
+            start,
+            rest.trim_start_matches(|character: char| character.is_ascii_digit()),
+        ]
+        .concat(),
+    )
 }
 
 /// The permits that a cluster has had.
@@ -86,6 +100,18 @@ mod tests {
             }]);
         }
         history
+    }
+
+    #[test]
+    fn a_permit_with_another_expiry_is_a_copy() {
+        let [first, second] = [1_000, 1_001]
+            .map(|time| format!("permit(principal, action, resource) when {{ context.logTime < {time} }};"));
+        let (withdrawn, other) = (history(&["", &first]), history(&[&second]));
+        assert!(
+            permits_in(&second)
+                .iter()
+                .any(|permit| withdrawn.has_withdrawn(permit, &other, ""))
+        );
     }
 
     #[test]

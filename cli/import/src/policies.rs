@@ -111,11 +111,12 @@ pub(super) async fn compare(
         return Ok(None);
     }
     let previous = new_policies.version;
+    let versions = [old_policies.version, previous];
     let (theirs, ours) = (files(&old_policies.sources), files(&new_policies.sources));
-    record_absent_files(&mut comparison.last_import, [&theirs, &ours], previous);
+    record_absent_files(&mut comparison.last_import, [&theirs, &ours], versions);
     let merged = if previous == 0 || theirs == ours {
         for (subject, value) in theirs.keys().map(|name| recorded(name, &theirs)) {
-            comparison.last_import.note_own_revision(&subject, previous);
+            note_versions(&mut comparison.last_import, &subject, versions);
             match previous {
                 0 => comparison.last_import.plan(&subject, &value),
                 _ => drop(comparison.last_import.compare(&subject, &value, &value)),
@@ -174,8 +175,14 @@ fn report_invalid(merged: &Files, differences: &mut Differences) {
     }
 }
 
+/// Records the versions of the two clusters' policies up to which the changes of a file are dealt with.
+fn note_versions(last_import: &mut LastImport, subject: &str, [old, new]: [u64; 2]) {
+    last_import.note_revision(subject, old);
+    last_import.note_own_revision(subject, new);
+}
+
 /// Records that both clusters have removed a file, so that adding it again counts as a change.
-fn record_absent_files(last_import: &mut LastImport, clusters: [&Files; 2], version: u64) {
+fn record_absent_files(last_import: &mut LastImport, clusters: [&Files; 2], versions: [u64; 2]) {
     let is_absent = |subject: &&String| {
         let name = subject.strip_prefix(SUBJECT_PREFIX).unwrap_or(subject);
         clusters.iter().all(|files| !files.contains_key(name))
@@ -187,7 +194,7 @@ fn record_absent_files(last_import: &mut LastImport, clusters: [&Files; 2], vers
         .collect();
     for subject in absent {
         last_import.compare(&subject, b"", b"");
-        last_import.note_own_revision(&subject, version);
+        note_versions(last_import, &subject, versions);
     }
 }
 
@@ -255,11 +262,16 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
         if !their_texts.is_empty() {
             changed = last_import.allow_for_restore(&subject, changed);
         }
-        // Both clusters may have made the same change, and only this one has taken it back.
-        let is_undone = changed == Changed::There
-            && last_import
+        // Both clusters may have made the same change, and only one has taken it back.
+        let is_undone = match changed {
+            Changed::There => last_import
                 .own_revision(&subject)
-                .is_some_and(|version| new.has_changed_back(name, version));
+                .is_some_and(|version| new.has_changed_back(name, version)),
+            Changed::Here => last_import
+                .source_revision(&subject)
+                .is_some_and(|version| old.has_changed_back(name, version)),
+            _ => false,
+        };
         // If imports have recorded other files, an operator has added this one, whatever its text.
         let is_own = has_record && changed == Changed::Unknown && !our_texts.is_empty();
         let is_only_here = their_texts.is_empty() && (!old.is_unknown || is_own);
@@ -269,12 +281,12 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
             changed.describe_conflict()
         );
         if changed == Changed::Nowhere {
-            last_import.note_own_revision(&subject, new.version);
+            note_versions(last_import, &subject, [old.version, new.version]);
         } else if changed == Changed::MaybeRestored || is_undone {
             differences.permission_conflict(conflict);
         } else if changed == Changed::There || may_be_imported && !has_had_theirs && !is_own {
             last_import.plan(&subject, &theirs);
-            last_import.note_own_revision(&subject, new.version);
+            note_versions(last_import, &subject, [old.version, new.version]);
             merged.remove(name);
             merged.extend(old.current.get(name).map(|text| (name.clone(), text.clone())));
         } else if is_only_here {
@@ -416,7 +428,7 @@ mod tests {
 
         // The same holds if it was imported once, and then removed in both clusters.
         last_import.compare("policies/a.cedar", b"text hold", b"text hold");
-        record_absent_files(&mut last_import, [&Files::new(); 2], 0);
+        record_absent_files(&mut last_import, [&Files::new(); 2], [0; 2]);
         let histories = [history(&["hold", ""]), history(&["hold", "", "hold"])];
         assert_eq!(merge(&histories, &mut last_import, &mut differences).len(), 1);
     }

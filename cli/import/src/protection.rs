@@ -10,11 +10,12 @@ use symbolon_cli_common::output::say;
 use symbolon_client::{Client, Code};
 use symbolon_policy::{AccessChange, SecretScope};
 use symbolon_recovery::revocation::{self, Revocation};
+use symbolon_recovery::secrets::holds_rules;
 
 use crate::differences::Differences;
 use crate::execution::split_off_replaced;
 use crate::plan::Plan;
-use crate::restrictions::{defines_rule_set, holds_rules};
+use crate::restrictions::defines_rule_set;
 
 /// How the paths of all rule sets begin.
 const RULE_SETS: &str = "data/";

@@ -163,11 +163,6 @@ pub(super) fn defines_rule_set(path: &str) -> bool {
     matches!(path.split('/').collect::<Vec<_>>()[..], ["data", _, "rules" | "keys"])
 }
 
-/// Returns whether the secret at `path` holds the rules of a rule set.
-pub(super) fn holds_rules(path: &str) -> bool {
-    defines_rule_set(path) && path.ends_with("/rules")
-}
-
 /// Returns whether `source` names a rule set that `stored` is not known to have.
 pub(super) fn lacks_rule_set(source: &v1::MetadataReply, stored: Option<&v1::MetadataReply>) -> bool {
     let entry = source.custom.iter().find(|entry| entry.key == RULE_SET_KEY);

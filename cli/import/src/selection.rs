@@ -50,6 +50,8 @@ pub(super) struct Selection {
     pub(super) metadata_items: Vec<ImportItem>,
     /// The folders with the stored values of people who were erased only in this cluster.
     pub(super) erased_folders: BTreeSet<String>,
+    /// The paths in the other cluster of the keys that such people have under other spellings of their ids.
+    pub(super) erased_spellings: BTreeSet<String>,
     /// The secrets that have no readable value in the other cluster.
     pub(super) unreadable_paths: Vec<String>,
 }
@@ -208,6 +210,10 @@ impl Selection {
             return false;
         };
         match (is_erased(&secret.metadata), stored.is_some_and(is_erased)) {
+            (false, false) if self.erased_spellings.contains(secret.path.as_str()) => {
+                differences.revocations.push(Revocation::erase(path));
+                self.erased_folders.insert(values_folder);
+            }
             (false, false) if is_hidden(&secret.metadata) => match stored {
                 Some(stored) if is_hidden(stored) => {}
                 Some(_) => differences.revocations.push(Revocation::hide(path)),

@@ -6,14 +6,13 @@ use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, Code, Opened, v1};
 use symbolon_data::erase::values_folder_of_key;
 use symbolon_recovery::revocation::{Revocation, describe_versions};
-use symbolon_recovery::secrets::rule_set_of_keys;
+use symbolon_recovery::secrets::{holds_rules, is_rotation_record, rule_set_of_keys};
 use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::metadata;
 use crate::origin::{self, CHECKED_KEY, Origin};
-use crate::restrictions::holds_rules;
 use crate::source_cluster::{READ_PURPOSE, SourceSecret};
 
 /// How far the dates of a copy and its original may be off, because each cluster has its own log time.
@@ -266,6 +265,9 @@ pub(super) async fn describe_revival(
         else {
             continue;
         };
+        if is_cumulative(item.path.as_str()) && is_revoked_only_here(copy, stored, origin) {
+            return Ok(Some(describe_possible_revival(&item.path, copy.version)));
+        }
         match old.get(source_path.as_str(), Some(original), READ_PURPOSE).await {
             Ok(original) if original.value.expose() == item.value.as_slice() => {
                 // The newest copy of this value decides.
@@ -290,6 +292,11 @@ pub(super) async fn describe_revival(
         }
     }
     Ok(None)
+}
+
+/// Returns whether each version at `path` contains what the previous one had: the keys of a rule set, or a rotation.
+pub(super) fn is_cumulative(path: &str) -> bool {
+    rule_set_of_keys(path).is_some() || is_rotation_record(path)
 }
 
 /// Returns whether the deleted `copy` is the latest version, and neither an import has revoked it nor an operator checked it.

@@ -61,6 +61,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             plan.advise(path, format!("versions had been undeleted: {command}"));
         }
         let is_value_lost = newest_write(&lost).is_some_and(|(_, is_readable)| is_readable);
+        let read_error = try_reading_keys(client, path).await;
         // Every version of these keys also holds the key for people's tokens, which nothing can replace.
         if let Some(rule_set) = rule_set_of_keys(path).filter(|_| is_value_lost && !later.iter().any(is_write)) {
             if !lost.iter().any(|change| change.effect() == Effect::Written(1)) {
@@ -94,7 +95,9 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 path,
                 "this rotation may have been removed, but has run since: symbolon rotation remove PATH",
             );
-        } else if let Some(advice) = advise_on_unreadable_keys(client, path).await {
+        } else if read_error.as_ref().is_some_and(Error::are_fragments_lost) {
+            let advice = "its latest version has lost its fragments; put its last readable version, run symbolon data \
+                 rekey, destroy the version that you have put, and then run this again";
             plan.advise(path, advice);
             continue;
         } else if is_value_lost {
@@ -154,8 +157,15 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                     .extend((!is_wanted && !stored.as_ref().is_some_and(is_hidden)).then(|| Revocation::hide(path)));
             }
             _ => {
+                let lacks_rules = holds_rules(path) && is_value_lost && !later.iter().any(is_write);
+                let may_be_needed = lacks_rules || read_error.is_some();
+                if may_be_needed {
+                    let advice = "its versions are only deleted, because a repair of the rule set may need one (symbolon \
+                                  undelete); destroy them once the rule set works";
+                    plan.advise(path, advice);
+                }
                 let certainty = Certainty {
-                    of_changes: changes.is_certain,
+                    of_changes: changes.is_certain && !may_be_needed,
                     of_limit: !reconfigured.contains(path),
                     is_rotated: is_value_lost && rotated_paths.contains(path),
                 };
@@ -194,21 +204,16 @@ fn rotated_paths(changes: &[Change]) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Returns advice if `path` has the keys of a rule set, and an earlier version may be the last one that can be read.
-async fn advise_on_unreadable_keys(client: &Client, path: &str) -> Option<String> {
+/// Returns an error if `path` has the keys of a rule set, and an earlier version may be the last one that can be read.
+async fn try_reading_keys(client: &Client, path: &str) -> Option<Error> {
     rule_set_of_keys(path)?;
-    let error = client.get(path, None, "check before a destruction").await.err()?;
-    if error.are_fragments_lost() {
-        let advice = "its latest version has lost its fragments; put its last readable version, run symbolon data rekey, \
-                      destroy the version that you have put, and then run this again";
-        return Some(advice.to_owned());
-    }
-    (error.code != Code::NotFound).then(|| {
-        format!(
-            "no version is revoked again until you can read the latest one, so then run this again: {}",
-            error.message
-        )
-    })
+    let result = client.get(path, None, "check before a destruction").await;
+    result.err().filter(|error| error.code != Code::NotFound)
+}
+
+/// Returns whether the secret at `path` holds the rules of a rule set.
+pub fn holds_rules(path: &str) -> bool {
+    matches!(path.split('/').collect::<Vec<_>>()[..], ["data", _, "rules"])
 }
 
 fn written_versions(changes: &[&Change]) -> Vec<u64> {
@@ -360,7 +365,7 @@ fn fate_of(version: &v1::VersionInfo, limit: u64, lost: &[&Change], later: &[&Ch
 /// How much is known about the lost changes of one secret.
 #[derive(Clone, Copy)]
 struct Certainty {
-    /// Whether t logs have them.
+    /// Whether t logs have them, and no repair can need what they have destroyed.
     of_changes: bool,
     /// Whether the number of versions that the secret keeps has stayed the same.
     of_limit: bool,
