@@ -175,6 +175,17 @@ impl Change {
     }
 }
 
+/// Returns the indices of the changes that a node has not logged, if this entry records that it has installed a snapshot.
+#[must_use]
+pub fn skipped_indices(leaf: &AuditLeaf) -> Option<RangeInclusive<u64>> {
+    let range = leaf
+        .purpose
+        .strip_prefix("log entries ")
+        .filter(|_| leaf.action == "installSnapshot")?;
+    let (first, last) = range.split_once(" to ")?;
+    Some(first.parse().ok()?..=last.parse().ok()?)
+}
+
 /// Parses the `purpose` of a `suspendAgent` entry.
 #[must_use]
 pub fn parse_suspension(text: &str) -> Option<Suspension> {

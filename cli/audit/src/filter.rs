@@ -6,7 +6,8 @@ use symbolon_settings::errors::usage;
 use symbolon_wire::v1::AuditLeaf;
 
 /// The actions that appear in audit logs but are not policy actions.
-const OTHER_ACTIONS: [&str; 28] = [
+const OTHER_ACTIONS: [&str; 29] = [
+    "installSnapshot",
     "changeNodes",
     "refuse",
     "withdraw",

@@ -165,6 +165,14 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
     agents::plan(changes, &principals, context, &mut plan);
     cluster_settings::plan(client, changes, (operators, may_change), &mut plan).await?;
     secrets::plan(client, changes, &mut plan).await?;
+    for indices in &changes.skipped {
+        let advice = format!(
+            "the frozen node got them in a snapshot, so its log lacks their revocations; repeat those from an earlier export \
+             (--from) or your own records, and restore a backup that ends before entry {}",
+            indices.start()
+        );
+        plan.advise(&format!("log entries {} to {}", indices.start(), indices.end()), advice);
+    }
     for change in &changes.doubtful_grants {
         plan.report(change, "repeat it only if it was meant to undo the revocations above");
     }

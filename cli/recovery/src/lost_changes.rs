@@ -1,9 +1,10 @@
 //! Finds the changes that a cluster once applied and no longer has, by comparing audit logs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use symbolon_audit::changes::{AgentChange, Change, Effect, Tally};
+use symbolon_audit::changes::{AgentChange, Change, Effect, Tally, skipped_indices};
 use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanRange, find_exports, scan, scan_export};
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{format_count, say};
@@ -31,6 +32,8 @@ pub(crate) struct LostChanges {
     pub(crate) doubtful_grants: Vec<Change>,
     /// The changes that the cluster has applied since the loss.
     pub(crate) later: Vec<Change>,
+    /// The indices of the changes that a frozen node has not logged, and that may be lost too.
+    pub(crate) skipped: Vec<RangeInclusive<u64>>,
     /// The newest generation of unseal keys before the loss, or 0 if none is known.
     pub(crate) unseal_generation: u64,
 }
@@ -148,19 +151,41 @@ fn leave_out_earlier_loss(exported: &mut Vec<(Change, BTreeSet<u16>)>, last_surv
     }
 }
 
+/// What one node's log lacks.
+#[derive(Default)]
+struct Omissions {
+    gaps: Vec<AuditGap>,
+    /// The indices that it has skipped with snapshots.
+    skipped: Vec<RangeInclusive<u64>>,
+}
+
+impl Omissions {
+    fn has_gap_at(&self, change: &Change) -> bool {
+        self.gaps
+            .iter()
+            .any(|gap| gap.overlaps(change.log_time_ms, change.log_time_ms))
+    }
+
+    fn may_include(&self, change: &Change) -> bool {
+        self.has_gap_at(change) || self.skipped.iter().any(|indices| indices.contains(&change.log_index))
+    }
+}
+
 /// Reads the changes in the cluster's logs from `since_ms` on, and returns them with the gaps of each node's log. At least t
 /// logs must be readable.
 async fn read_logs(
     client: &Client,
     since_ms: u64,
     is_wanted: impl Fn(&Change) -> bool,
-) -> Result<(Tally, BTreeMap<u16, Vec<AuditGap>>), Error> {
+) -> Result<(Tally, BTreeMap<u16, Omissions>), Error> {
     let (mut tally, mut gaps) = (Tally::default(), BTreeMap::new());
     let archives = Archives::default();
     for node in client.roster().indices() {
         // The time from which the readable entries are consecutive.
         let (mut complete_from_ms, mut next_index) = (u64::MAX, None);
+        let mut skipped = Vec::new();
         let scanning = scan(client, node, from_time(since_ms), &archives, |entry| {
+            skipped.extend(skipped_indices(&entry.leaf));
             if next_index.replace(entry.index + 1) != Some(entry.index) {
                 complete_from_ms = entry.leaf.log_time_ms.max(entry.leaf.local_time_ms);
             }
@@ -178,7 +203,13 @@ async fn read_logs(
                         ..AuditGap::default()
                     });
                 }
-                gaps.insert(node, counts.gaps);
+                gaps.insert(
+                    node,
+                    Omissions {
+                        gaps: counts.gaps,
+                        skipped,
+                    },
+                );
             }
             Err(error) if matches!(error.code, Code::Denied | Code::UnknownKey) => return Err(error),
             Err(error) => say(&format!(
@@ -209,9 +240,10 @@ pub(crate) async fn from_frozen_node(
                 .next("while the node is frozen: symbolon audit export --node NODE --to DIRECTORY"),
         );
     }
-    let mut exported = Tally::default();
+    let (mut exported, mut skipped) = (Tally::default(), Vec::new());
     let (frozen, counts) = scan_export(export, client.endpoint().genesis(), WHOLE_LOG, |entry| {
         exported.add(&entry, |_| true);
+        skipped.extend(skipped_indices(&entry.leaf));
         Ok(())
     })?;
     warn_of_missing_entries(&export.display().to_string(), &counts);
@@ -252,27 +284,31 @@ pub(crate) async fn from_frozen_node(
     }
     for (node, status) in statuses {
         let unrecorded_gap = status.ok().and_then(|status| status.unrecorded_gap);
-        gaps.entry(node).or_default().extend(unrecorded_gap);
+        gaps.entry(node).or_default().gaps.extend(unrecorded_gap);
     }
     gaps.remove(&frozen);
     let is_lacking = |change: &Change, holders: &BTreeSet<u16>| {
-        let is_excused = |gap: &AuditGap| gap.overlaps(change.log_time_ms, change.log_time_ms);
         let mut others = gaps.iter().filter(|(node, _)| !holders.contains(node));
-        others.any(|(_, gaps)| !gaps.iter().any(is_excused))
+        others.any(|(_, omissions)| !omissions.may_include(change))
     };
     let compared = holders.into_iter().map(|(change, holders)| ComparedChange {
         is_exported: exported.contains(&change),
         is_only_missing_in_gaps: !is_lacking(&change, &holders),
-        is_in_a_gap: gaps
-            .values()
-            .flatten()
-            .any(|gap| gap.overlaps(change.log_time_ms, change.log_time_ms)),
+        is_in_a_gap: gaps.values().any(|omissions| omissions.has_gap_at(&change)),
         holder_count: holders.len(),
         change,
     });
     let compared: Vec<_> = compared.collect();
     warn_of_excused_changes(&compared, threshold);
-    Ok(sort_out(compared, threshold))
+    let common = compared
+        .iter()
+        .filter(|compared| compared.is_exported && compared.holder_count >= threshold);
+    let last_common = common.map(|compared| compared.change.log_index).max();
+    skipped.retain(|indices| Some(*indices.end()) > last_common);
+    Ok(LostChanges {
+        skipped,
+        ..sort_out(compared, threshold)
+    })
 }
 
 /// Names the changes that do not count as lost only because of a gap, which a malicious node can claim.
@@ -284,7 +320,7 @@ fn warn_of_excused_changes(compared: &[ComparedChange], threshold: usize) {
     if let Some(first) = excused.first() {
         say(&format!(
             "warning: from log entry {} on, a gap in another node's log may hide the loss of {}; make sure that this \
-             node was really restored: symbolon audit gap list",
+             node was really restored, or had to catch up: symbolon audit gap list; symbolon audit search --action installSnapshot",
             first.change.log_index,
             format_count(excused.len(), "change", "changes")
         ));
@@ -298,7 +334,7 @@ struct ComparedChange {
     is_exported: bool,
     /// The number of the cluster's logs that have it.
     holder_count: usize,
-    /// Whether each of the other logs that lacks it has a gap at that time.
+    /// Whether each of the other logs that lacks it has a gap at that time, or has skipped it.
     is_only_missing_in_gaps: bool,
     /// Whether any other log has a gap at that time.
     is_in_a_gap: bool,

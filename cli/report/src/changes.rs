@@ -34,6 +34,8 @@ pub(crate) struct Change {
     subject: String,
     details: String,
     pub(crate) signers: Vec<String>,
+    /// The hashes that the logs give for the resulting policies. Earlier builds give none, so logs need not agree on them.
+    policy_hashes: Vec<Vec<u8>>,
 }
 
 impl Change {
@@ -85,6 +87,7 @@ impl Changes {
                 subject: leaf.resource.clone(),
                 details: leaf.purpose.clone(),
                 signers: signers.map(str::to_owned).collect(),
+                policy_hashes: Vec::new(),
             };
             let time_ms = latest_time_ms(leaf);
             let first = || {
@@ -98,6 +101,9 @@ impl Changes {
             };
             let (applied, entries) = self.0.entry(change.clone()).or_insert_with(first);
             applied.time_ms = applied.time_ms.min(time_ms);
+            applied
+                .policy_hashes
+                .extend((!leaf.policy_hash.is_empty()).then(|| leaf.policy_hash.to_vec()));
             // A node that restarts may record a change twice.
             entries.entry(entry.node).or_insert(entry.index);
         }
@@ -149,6 +155,17 @@ impl PolicyHistory<'_> {
         self.0.partition_point(|(change, _)| change.state_index <= state_index)
     }
 
+    /// Returns whether a request was decided by other policies than the first `length` changes have left, because all logs
+    /// lack a change.
+    pub(crate) fn lacks_change_to(&self, policy_hash: &[u8], length: usize) -> bool {
+        let last = length.checked_sub(1).and_then(|position| self.0.get(position));
+        !policy_hash.is_empty()
+            && last.is_some_and(|(change, is_certain)| {
+                let hashes = &change.policy_hashes;
+                *is_certain && !hashes.is_empty() && hashes.iter().all(|hash| hash != policy_hash)
+            })
+    }
+
     /// Describes who has signed a policy file, as it was after the first `length` changes. Restored nodes may lack a change,
     /// and a single node can invent one, so this names the last change and the last certain one.
     pub(crate) fn describe_signers(&self, file: &str, length: usize, period: Period) -> String {
@@ -192,8 +209,10 @@ mod tests {
             subject: "policies".to_owned(),
             details: "changed a.cedar".to_owned(),
             signers: vec![signer.to_owned()],
+            policy_hashes: vec![signer.into()],
         });
         let history = PolicyHistory(vec![(&first, true), (&second, true), (&third, false)]);
+        assert!(history.lacks_change_to(b"op-1", 2) && !history.lacks_change_to(b"op-2", 2));
         let text = history.describe_signers(
             "a.cedar",
             3,

@@ -134,6 +134,9 @@ impl UseTable<'_> {
                 .or_insert_with(|| self.policy_history.describe_signers(file, history_length, self.period));
             signed_by.extend((!text.is_empty() && !signed_by.contains(text)).then(|| text.clone()));
         }
+        if !signed_by.is_empty() && self.policy_history.lacks_change_to(&leaf.policy_hash, history_length) {
+            signed_by = vec!["unknown, because the logs lack a change of policies".to_owned()];
+        }
         let approvers: Vec<&str> = leaf
             .policies
             .iter()

@@ -204,6 +204,13 @@ async fn a_node_catches_up_from_a_snapshot_although_the_third_one_is_lost() {
         world.run(&["get", "prod/key", "--reveal"]).status.success()
     })
     .await;
+    eventually("node 2 has logged what it has skipped", async || {
+        world
+            .records(&["audit", "search", "--action", "installSnapshot"])
+            .iter()
+            .any(|entry| entry["purpose"].as_str().unwrap().starts_with("log entries "))
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

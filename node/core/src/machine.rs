@@ -117,6 +117,8 @@ pub struct NodeMachine {
     changes_until: Option<u64>,
     /// The changes to secrets from the batch of log entries that is being applied.
     batch_changes: Vec<v1::Change>,
+    /// Whether the stored state was loaded, so that any further one comes from a snapshot.
+    is_loaded: bool,
 }
 
 impl NodeMachine {
@@ -139,6 +141,7 @@ impl NodeMachine {
             pending_effects: Vec::new(),
             changes: Arc::default(),
             changes_until: None,
+            is_loaded: false,
             batch_changes: Vec::new(),
         }
     }
@@ -173,17 +176,21 @@ impl NodeMachine {
         }
     }
 
+    fn change_stamp(&self, index: u64, host: &dyn Host) -> operator_actions::ChangeStamp {
+        operator_actions::ChangeStamp {
+            index,
+            log_time_ms: self.next.log_time_ms,
+            local_time_ms: self.change_time_ms(host),
+        }
+    }
+
     /// Queues an audit entry for the change that `entry` made, if operators signed it.
     fn queue_audit_entry(&self, view: &impl View, entry: &Entry, machine: &Machine) -> Result<(), Fault> {
         let Some(((audit_sender, host), operators)) = self.audit_sender.as_ref().zip(self.next.operators.as_ref())
         else {
             return Ok(());
         };
-        let stamp = operator_actions::ChangeStamp {
-            index: entry.index,
-            log_time_ms: self.next.log_time_ms,
-            local_time_ms: self.change_time_ms(host.as_ref()),
-        };
+        let stamp = self.change_stamp(entry.index, host.as_ref());
         let leaf = if entry.kind == Kind::Successor.number() {
             let next = machine.successor();
             next.map(|next| operator_actions::next_roster_entry(next, operators, stamp))
@@ -194,7 +201,10 @@ impl NodeMachine {
             let command = ParsedCommand::parse(entry.payload.clone()).map_err(|_| fault)?;
             operator_actions::change_entry(&command, (operators, &self.next.policies), view, stamp)?
         };
-        if let Some(leaf) = leaf {
+        if let Some(mut leaf) = leaf {
+            if leaf.action == "applyPolicies" {
+                leaf.policy_hash = Bytes::copy_from_slice(&machine.policies().hash());
+            }
             // The recorder runs until the node stops.
             let _ = audit_sender.send(leaf);
         }
@@ -359,6 +369,7 @@ impl StateMachine for NodeMachine {
             view: records,
             fault: RefCell::new(None),
         };
+        let first_skipped = self.next.applied + 1;
         self.next = PublishedState::empty();
         self.machine = None;
         let clock_record = symbolon_state::View::get(&view, &symbolon_state::keys::clock());
@@ -374,6 +385,13 @@ impl StateMachine for NodeMachine {
             self.machine = Some(machine);
         }
         self.next.applied = index;
+        if std::mem::replace(&mut self.is_loaded, true)
+            && let Some((audit_sender, host)) = &self.audit_sender
+        {
+            let stamp = self.change_stamp(index, host.as_ref());
+            // The recorder runs until the node stops.
+            let _ = audit_sender.send(operator_actions::snapshot_entry(first_skipped, stamp));
+        }
         self.next.decision_revision = self.published.load().decision_revision + 1;
         self.batch_changes.clear();
         // The entries that led to this state, and what each of them changed, are not known.

@@ -83,6 +83,20 @@ pub(crate) async fn work(member: Arc<Member>, PendingAuditEntries(queue): Pendin
     }
 }
 
+/// Returns the entry that says that this log lacks the changes from `first_index` on, because a snapshot had their result.
+pub(crate) fn snapshot_entry(first_index: u64, stamp: ChangeStamp) -> v1::AuditLeaf {
+    v1::AuditLeaf {
+        state_index: stamp.index,
+        log_time_ms: stamp.log_time_ms,
+        local_time_ms: stamp.local_time_ms,
+        action: "installSnapshot".to_owned(),
+        purpose: format!("log entries {first_index} to {}", stamp.index),
+        allowed: true,
+        outcome: "allowed".to_owned(),
+        ..v1::AuditLeaf::default()
+    }
+}
+
 /// Appends the entries in `batch` to this node's audit log, and retries until that succeeds. For example, a node whose
 /// disk is nearly full still applies changes, and records them once there is room.
 async fn append_with_retry(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) {
