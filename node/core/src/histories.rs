@@ -87,7 +87,9 @@ pub(crate) async fn differing_index(member: &Member, answer: &v1::AdmissionAnswe
 /// Returns whether operators have skipped `node`, and it is ahead of `applied` without showing that it continues this log.
 /// Log time lags for a minute after a restore, so [`differing_index`] may not see a lost history yet.
 pub(crate) fn is_unproven(member: &Member, node: u16, answer: &v1::AdmissionAnswer, applied: u64) -> bool {
-    member.lost.borrow().contains(&node) && answer.applied > applied && !has_chain_point(answer, applied)
+    // A lost history has no quorum, so its log time stands still.
+    let may_be_lost = member.lost.borrow().contains(&node) && answer.log_time_ms < member.restore.started_ms;
+    may_be_lost && answer.applied > applied && !has_chain_point(answer, applied)
 }
 
 fn has_chain_point(answer: &v1::AdmissionAnswer, index: u64) -> bool {
