@@ -19,10 +19,18 @@ async fn a_grant_that_only_this_cluster_has_withdrawn_is_a_conflict() {
     for world in [&old, &new] {
         std::fs::write(world.path("keys.json"), key.key_set_json()).unwrap();
         apply(world, "pay", "// lifted");
-        world.expect_exit(0, "symbolon agent change bot --join hr; symbolon metadata set prod/key hosts=b.example; symbolon issuer add oidc --name vendor --url https://vendor.example --keys keys.json");
+        world.expect_exit(
+            0,
+            "symbolon agent change bot --join hr; symbolon metadata set prod/key hosts=b.example; \
+             symbolon issuer add oidc --name vendor --url https://vendor.example --keys keys.json",
+        );
     }
     apply(&new, "pay", forbid);
-    new.expect_exit(0, "symbolon agent change bot --leave hr; symbolon metadata set prod/key --remove hosts; symbolon issuer remove vendor");
+    new.expect_exit(
+        0,
+        "symbolon agent change bot --leave hr; symbolon metadata set prod/key --remove hosts; \
+         symbolon issuer remove vendor",
+    );
     for _ in 0..2 {
         let output = new.expect_exit(8, IMPORT);
         for conflict in [

@@ -251,7 +251,8 @@ pub async fn rekey(rule_set: &RuleSet, client: &Client) -> Result<(), Error> {
     ));
     say(&format!(
         "  next     tokenize existing copies again, so that they join with new ones\n           \
-         symbolon destroy {} --versions {}   (afterwards, nobody can undo the numbers in old copies)",
+         symbolon destroy {} --versions {}   (first back up every node, or a restore can lose all keys; \
+         afterwards, nobody can undo the numbers in old copies)",
         rule_set.path("keys"),
         (1..=keys.version)
             .map(|version| version.to_string())

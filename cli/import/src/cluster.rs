@@ -8,7 +8,7 @@ use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, v1};
-use symbolon_data::erase::{is_erased, keys_of_other_spellings, values_folder_of_key};
+use symbolon_data::erase::{is_erased, values_folder_of_key};
 use symbolon_recovery::revocation::Revocation;
 use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::Code;
@@ -48,9 +48,11 @@ pub(super) async fn compare(
         cluster,
         restored_ms,
         is_held_back,
-        erased_spellings: erased_spellings(old, &secrets, &stored).await?,
         ..Selection::default()
     };
+    selection
+        .find_erased_spellings(old, (&secrets, &stored), differences)
+        .await;
     let mut paths_with_rules = BTreeSet::new();
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
     for (secret, stored) in secrets.into_iter().zip(stored) {
@@ -139,21 +141,6 @@ pub(super) async fn compare(
         ));
     }
     Ok(writes)
-}
-
-/// Returns the keys that `old` has for other spellings of the ids that only this cluster has erased.
-async fn erased_spellings(
-    old: &Client,
-    secrets: &[SourceSecret],
-    stored: &[Result<Option<v1::MetadataReply>, Error>],
-) -> Result<BTreeSet<String>, Error> {
-    let mut paths = BTreeSet::new();
-    for (secret, stored) in secrets.iter().zip(stored) {
-        if matches!(stored, Ok(Some(key)) if is_erased(key)) && !is_erased(&secret.metadata) {
-            paths.extend(keys_of_other_spellings(old, secret.path.as_str()).await?);
-        }
-    }
-    Ok(paths)
 }
 
 /// Handles a secret whose metadata the user may not see in this cluster.

@@ -181,7 +181,8 @@ pub(super) async fn describe_rollback(
             .is_ok_and(|own| own.value.expose() == item.value.as_slice())
         {
             return (number != stored.latest).then(|| format!(
-                "{path} is skipped, because this cluster has replaced the same value, its version {number}; store the right one in both"
+                "{path} is skipped, because this cluster has replaced the same value, its version {number}; store the \
+                 right one in both"
             ));
         }
     }

@@ -121,7 +121,8 @@ async fn grant(
             Ok(()) => permissions.write_grants(client, &access.issuers).await,
             Err(error) => {
                 let rest = permissions.hold_back_grants(client, &access.issuers).await;
-                let cause = "the changes that let agents read more wait for this; if it needs one of them, make that one here yourself";
+                let cause = "the changes that let agents read more wait for this; if it needs one of them, \
+                             make that one here yourself";
                 first_error(Err(error.because(cause)), rest.map(|lost| outdated = lost))
             }
         };

@@ -47,15 +47,8 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
     });
 
     for (issuer, _) in &issuers {
-        let name = format!("issuers/{}", issuer.name);
-        let is_gone = originals.iter().all(|(original, _)| original.name != issuer.name);
-        if is_gone
-            && comparison.last_import.has_had_counterpart(&subject(issuer))
-            && !comparison.accepted.contains(&name)
-        {
-            comparison.differences.permission_conflict(format!(
-                "both clusters had {name}, and the other one has removed it; do that here too, or add --accept {name}"
-            ));
+        if originals.iter().all(|(original, _)| original.name != issuer.name) {
+            report_removed_counterpart(issuer, comparison);
         }
     }
 
@@ -118,6 +111,18 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
         }
     }
     Ok(to_write)
+}
+
+/// Handles an issuer whose name the other cluster lacks. If both had added it, their ids differ.
+fn report_removed_counterpart(issuer: &v1::SetIssuer, comparison: &mut Comparison<'_>) {
+    let name = format!("issuers/{}", issuer.name);
+    if comparison.accepted.contains(&name) {
+        comparison.last_import.accept(&subject(issuer));
+    } else if comparison.last_import.has_had_counterpart(&subject(issuer)) {
+        comparison.differences.permission_conflict(format!(
+            "both clusters had {name}, and the other one has removed it; do that here too, or add --accept {name}"
+        ));
+    }
 }
 
 /// Returns whether an operator may have added and removed an issuer of this name here. It had another id then.

@@ -145,8 +145,9 @@ impl LastImport {
         self.record.unchecked.contains(subject)
     }
 
-    /// Notes that the operator wants `subject` as the other cluster has it.
+    /// Notes that the operator wants `subject` although it may have been revoked.
     pub(super) fn accept(&mut self, subject: &str) {
+        self.record.counterparts.remove(subject);
         self.record.unchecked.remove(subject);
     }
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use symbolon_cli_common::bulk_write::ImportItem;
+use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, MetadataChange, Opened, v1};
-use symbolon_data::erase::{is_erased, is_hidden, values_folder_of_key};
+use symbolon_data::erase::{is_erased, is_hidden, keys_of_other_spellings, values_folder_of_key};
 use symbolon_recovery::revocation::Revocation;
 use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::path::Path;
@@ -57,6 +58,32 @@ pub(super) struct Selection {
 }
 
 impl Selection {
+    /// Notes the keys that `old` has for other spellings of the ids that only this cluster has erased.
+    pub(super) async fn find_erased_spellings(
+        &mut self,
+        old: &Client,
+        (secrets, stored): (&[SourceSecret], &[Result<Option<v1::MetadataReply>, Error>]),
+        differences: &mut Differences,
+    ) {
+        for (secret, stored) in secrets.iter().zip(stored) {
+            if !matches!(stored, Ok(Some(key)) if is_erased(key)) || is_erased(&secret.metadata) {
+                continue;
+            }
+            match keys_of_other_spellings(old, secret.path.as_str()).await {
+                Ok(paths) => self.erased_spellings.extend(paths),
+                // This must not keep other secrets from being revoked.
+                Err(error) => {
+                    let path = secret.target.as_str();
+                    self.skipped_rule_sets
+                        .extend(path.rsplit_once("people/").map(|(folder, _)| folder.to_owned()));
+                    let text =
+                        format!("the rule set of {path} is skipped, because that person's other ids are unknown");
+                    differences.restriction_conflict(path, format!("{text}: {}", error.message));
+                }
+            }
+        }
+    }
+
     pub(super) async fn add(
         &mut self,
         client: Option<&Client>,

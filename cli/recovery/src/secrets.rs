@@ -159,8 +159,12 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             _ => {
                 let lacks_rules = holds_rules(path) && is_value_lost && !later.iter().any(is_write);
                 let may_be_needed = lacks_rules || read_error.is_some();
-                if may_be_needed {
-                    let advice = "its versions are only deleted, because a repair of the rule set may need one (symbolon \
+                if may_be_needed
+                    && lost
+                        .iter()
+                        .any(|change| matches!(change.effect(), Effect::Destroyed(_)))
+                {
+                    let advice = "its destroyed versions are only deleted, because a repair of the rule set may need one (symbolon \
                                   undelete); destroy them once the rule set works";
                     plan.advise(path, advice);
                 }
