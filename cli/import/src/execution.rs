@@ -1,4 +1,4 @@
-//! Carries out an import in an order that is safe wherever it fails or is interrupted:
+//! Carries out an import in an order that keeps secrets from the wrong readers if it stops early:
 //!
 //! 1. Access is taken away, so that a stolen key meets neither new policies nor new values.
 //! 2. The secrets to which somebody gains access are restricted.

@@ -10,8 +10,8 @@ use symbolon_client::{Client, v1};
 use crate::agent_parts::Part;
 use crate::last_import::LastImport;
 
-/// Returns the changes with this action from `since_ms` on, or `None` if fewer than t logs are readable and complete. One
-/// node's word is enough, because it can only cause a conflict.
+/// Returns the changes with this action from `since_ms` on, or `None` if fewer than t logs are readable and complete. The
+/// result includes changes that only one node has logged.
 pub(super) async fn read(client: &Client, action: &str, since_ms: u64) -> Option<Vec<Change>> {
     let range = ScanRange {
         since_ms: since_ms.saturating_sub(CLOCK_SKEW_MAX_MS),
