@@ -266,6 +266,14 @@ impl Inner {
         loop {
             match round.next().await {
                 Event::Response(node, Ok(submitted)) => {
+                    // Such a refusal is final only if no other node has got the command applied first.
+                    while submitted.may_hide_earlier_copy() && !result.may_be_proposed && round.pending_count() > 0 {
+                        result.may_be_proposed = match round.next().await {
+                            Event::Response(_, Ok(answer)) => !submitted.is_same_refusal(&answer),
+                            Event::Response(_, Err(failure)) => may_have_been_proposed(&failure),
+                            Event::Slow | Event::Idle => false,
+                        };
+                    }
                     // Other nodes that were offered the command may have proposed it before.
                     result.may_be_proposed |= round.pending_count() > 0;
                     result.answer = Some((node, submitted));
@@ -346,6 +354,7 @@ impl Inner {
                 Event::Slow => {
                     round.ask(send);
                 }
+                Event::Idle if claimed_refusal.is_confirmed_by_rejections(&failures, needed) => break,
                 Event::Idle => return RefusalCheck::TooFewAnswers(failures),
             }
         }
@@ -389,12 +398,10 @@ fn final_outcome(
     recorded: ReportedOutcome,
     may_be_proposed: bool,
 ) -> Result<CommandOutcome, Error> {
+    let is_unknown = may_be_proposed && recorded.may_hide_earlier_copy();
     match recorded {
         ReportedOutcome::Applied(submitted) => Ok(CommandOutcome::Applied(submitted)),
-        // Nodes check for these errors before they look up the nonce, so an earlier copy may still have been applied.
-        ReportedOutcome::Refused { error, index }
-            if may_be_proposed && matches!(error.code, Code::Expired | Code::UnknownKey | Code::BadSignature) =>
-        {
+        ReportedOutcome::Refused { error, index } if is_unknown => {
             let failure = Failure::Refused {
                 error,
                 state_index: index,
@@ -480,6 +487,27 @@ impl ReportedOutcome {
             }
             _ => false,
         }
+    }
+
+    /// Returns whether an earlier copy of the command may have been applied, because nodes check for this error before
+    /// they look up the nonce.
+    fn may_hide_earlier_copy(&self) -> bool {
+        matches!(self, Self::Refused { error, .. } if matches!(error.code, Code::Expired | Code::UnknownKey | Code::BadSignature))
+    }
+
+    /// Returns whether `needed` nodes have rejected the command for the same reason without proposing it, and no node may
+    /// have proposed it. That happens if the signer's key is replaced meanwhile. If so, it drops unconfirmed advice.
+    fn is_confirmed_by_rejections(&mut self, failures: &[(u16, Failure)], needed: usize) -> bool {
+        let Self::Refused { error, .. } = self else {
+            return false;
+        };
+        let failures = failures.iter().map(|(_, failure)| failure);
+        let is_same = |failure: &&Failure| as_request_rejection(failure).is_some_and(|(code, _)| code == error.code);
+        let rejections: Vec<&Failure> = failures.clone().filter(is_same).collect();
+        error
+            .next
+            .take_if(|next| rejections.iter().any(|other| other.error().next.as_ref() != Some(next)));
+        rejections.len() >= needed && !failures.clone().any(may_have_been_proposed)
     }
 
     /// Removes the suggested next step from this refusal, unless `other` suggests the same. People follow such advice,

@@ -17,7 +17,7 @@ use symbolon_custody::gate::describe_clock_skew;
 use symbolon_state::entry::Kind;
 use symbolon_state::{levels, query};
 use symbolon_wire::Code;
-use symbolon_wire::command::ParsedCommand;
+use symbolon_wire::command::{ParsedCommand, may_leave_no_record};
 use symbolon_wire::ids::SecretId;
 use symbolon_wire::limits::{COMMAND_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use symbolon_wire::v1::{self, command_body::Payload, peer_request, peer_response};
@@ -47,12 +47,13 @@ async fn propose_via_leader(
     kind: Kind,
     payload: Bytes,
 ) -> Result<(u16, v1::Submitted), v1::Error> {
+    let mut is_resent = false;
     for _ in 0..LEADER_ATTEMPTS {
         let leader = member.leader();
         match leader {
             Some(leader) if leader == member.node => match propose_here(member, kind.number(), payload.clone()).await {
                 Err(refusal) if refusal.code == Code::NoQuorum as u32 => {}
-                result => return result.map(|submitted| (leader, submitted)),
+                result => return Ok((leader, final_answer(result, is_resent)?)),
             },
             Some(leader) => {
                 let propose = v1::Propose {
@@ -66,13 +67,20 @@ async fn propose_via_leader(
                     biased;
                     response = request => response,
                     // A killed leader never answers. Resending is safe: a command's nonce counts once.
-                    () = member.consensus.wait_for_leader_change(member.seat(leader)), if kind == Kind::Command => continue,
+                    () = member.consensus.wait_for_leader_change(member.seat(leader)), if kind == Kind::Command => {
+                        is_resent = true;
+                        continue;
+                    }
                 };
                 match response {
-                    Ok(peer_response::Result::Submitted(submitted)) => return Ok((leader, submitted)),
+                    Ok(peer_response::Result::Submitted(submitted)) => {
+                        return Ok((leader, final_answer(Ok(submitted), is_resent)?));
+                    }
                     // The node is no longer the leader, so look up the leader again.
                     Ok(peer_response::Result::Error(refusal)) if refusal.code == Code::NoQuorum as u32 => {}
-                    Ok(peer_response::Result::Error(refusal)) => return Err(refusal),
+                    Ok(peer_response::Result::Error(refusal)) => {
+                        return Ok((leader, final_answer(Err(refusal), is_resent)?));
+                    }
                     Ok(_) | Err(PeerError::NoAnswer(_)) => return Err(outcome_unknown_error()),
                     Err(PeerError::Unreachable(_)) => {}
                 }
@@ -86,6 +94,18 @@ async fn propose_via_leader(
         "the cluster has no leader that this node can reach",
         "see: symbolon status",
     ))
+}
+
+/// Returns a leader's answer, unless it is a refusal that says nothing about the copy which an earlier leader has got.
+fn final_answer(answer: Result<v1::Submitted, v1::Error>, is_resent: bool) -> Result<v1::Submitted, v1::Error> {
+    let code = match &answer {
+        Ok(submitted) => submitted.outcome.as_ref().map_or(0, |outcome| outcome.code),
+        Err(refusal) => refusal.code,
+    };
+    match is_resent && Code::from_number(code).is_some_and(may_leave_no_record) {
+        true => Err(outcome_unknown_error()),
+        false => answer,
+    }
 }
 
 /// Returns the error for a command that may or may not have been committed.
@@ -449,5 +469,13 @@ mod tests {
         let response = submit_response(&applied_proposal(), outcome(false), |_| Some([4; 32]));
         assert!(!response.repeated);
         assert_eq!((response.index, response.chain.as_ref()), (90, [9; 32].as_slice()));
+    }
+
+    #[test]
+    fn a_resent_command_may_have_been_applied_before_its_key_was_replaced() {
+        let code_of = |code, is_resent| final_answer(Err(error(code, "", "")), is_resent).unwrap_err().code;
+        assert_eq!(code_of(Code::UnknownKey, true), Code::OutcomeUnknown as u32);
+        assert_eq!(code_of(Code::UnknownKey, false), Code::UnknownKey as u32);
+        assert_eq!(code_of(Code::Conflict, true), Code::Conflict as u32);
     }
 }
