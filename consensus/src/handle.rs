@@ -317,6 +317,13 @@ impl Consensus {
         Ok(TermAndLogEnd::of(term, self.inner.log.last()))
     }
 
+    /// Returns the term and index of the last entry that this member has seen committed and applied.
+    #[must_use]
+    pub fn last_committed(&self) -> Option<(u64, u64)> {
+        let applied = self.inner.raft.metrics().borrow_watched().last_applied;
+        TermAndLogEnd::of(0, applied).last
+    }
+
     /// Returns the highest term that this member accepts as plausible for another member.
     ///
     /// # Errors

@@ -232,6 +232,7 @@ async fn without_the_restored_node_the_loss_is_remembered_and_the_lost_history_c
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_lost_history_that_came_from_a_snapshot_replaces_no_newer_one() {
     let mut world = World::with_frequent_snapshots().await;
     world.put("prod/key", b"value");
@@ -257,6 +258,28 @@ async fn a_lost_history_that_came_from_a_snapshot_replaces_no_newer_one() {
                 .is_ok_and(|status| status.log_time_ms > restored_ms)
         })
         .await;
+    }
+    world.cluster.start(1).unwrap();
+    expect_only_node_1_frozen(&world).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_lost_history_freezes_although_the_others_have_skipped_its_entries() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.add_bots(&["bot"]);
+    world.wait_for_replication();
+    super::NODES.into_iter().for_each(|node| world.back_up(node));
+    world.ok(&["agent", "suspend", "bot"]);
+    world.wait_until_anchored(1).await;
+    world.cluster.kill(1).unwrap();
+    world.restore(2);
+    world.restore(3);
+    world.continue_without(1, &[2, 3]).await;
+    world.write_until_purged(3, &["prod/first"]).await;
+    for node in [2, 3] {
+        world.restore(node);
+        world.continue_without(1, &[node]).await;
     }
     world.cluster.start(1).unwrap();
     expect_only_node_1_frozen(&world).await;

@@ -136,7 +136,7 @@ async fn record_answer(
     node: u16,
     answer: &v1::AdmissionAnswer,
 ) -> Result<bool, StartError> {
-    if let Some(index) = histories::differing_index(member, answer).await? {
+    if let Some(index) = histories::differing_index(member, answer)? {
         admission.record_difference(node, (!histories::is_from_outvoted_node(answer)).then_some(index));
         return Ok(false);
     }
@@ -171,7 +171,7 @@ async fn wait_for_same_history(member: Arc<Member>, node: u16) {
         if let Ok(peer_response::Result::Admission(answer)) = member.peers.ask(node, request, ANSWER_TIMEOUT).await
             && !histories::is_from_outvoted_node(&answer)
             && !histories::is_unproven(&member, node, &answer, applied)
-            && matches!(histories::differing_index(&member, &answer).await, Ok(None))
+            && matches!(histories::differing_index(&member, &answer), Ok(None))
         {
             member.unmatched_nodes.lock().remove(&node);
             return;
@@ -376,10 +376,9 @@ async fn build_answer(
             member.node
         ));
     }
-    let progress = histories::Progress::of(member)
-        .await
-        .map_err(|stopped| stopped.to_string())?;
-    let TermAndLogEnd { term, last } = progress.position;
+    let position = member.consensus.term_and_log_end().await;
+    let TermAndLogEnd { term, last } = position.map_err(|stopped| stopped.to_string())?;
+    let progress = histories::Progress::of(member);
     let admitted = member
         .consensus
         .counts_for_admission(question.last.map(|last| (last.term, last.index)));
@@ -389,14 +388,12 @@ async fn build_answer(
         true => Vec::new(),
         false => fences,
     };
-    Ok(v1::AdmissionAnswer {
+    Ok(progress.add_to(v1::AdmissionAnswer {
         fences,
         rejoining: member.is_rejoining(),
-        applied: progress.applied,
-        log_time_ms: progress.log_time_ms,
         chain,
         ..sign(LogReport { term, last, admitted })?
-    })
+    }))
 }
 
 /// Encodes the response that tells a node why all of its boots are rejected.

@@ -2,11 +2,11 @@
 //! but a restore can give both to another entry. A node with the lost history could then win an election, and append its
 //! entries to the logs of the others.
 
-use crate::StartError;
 use crate::member::{Member, ServingState};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use symbolon_consensus::limits::CHAIN_STRIDE;
-use symbolon_consensus::{AdmitError, Durability, StoreFault, TermAndLogEnd};
+use symbolon_consensus::{Durability, StoreFault};
 use symbolon_store::LocalOp;
 use symbolon_wire::v1;
 
@@ -28,59 +28,76 @@ pub(crate) fn chain_points(member: &Member, peer_applied: u64) -> Result<Vec<v1:
 }
 
 /// How far a node has come. A snapshot keeps all of this, but not the chain values that it has skipped.
-#[derive(Clone, Copy)]
 pub(crate) struct Progress {
-    pub(crate) applied: u64,
+    applied: u64,
     /// The log time at `applied`, or 0 if it is unknown.
-    pub(crate) log_time_ms: u64,
-    pub(crate) position: TermAndLogEnd,
+    log_time_ms: u64,
+    /// The term and index of a committed entry. An uncommitted one proves nothing, because any node can send one.
+    committed: Option<(u64, u64)>,
+    /// The boot counter and sequence number of each node's last clock reading at `applied`. Those that a node has taken in a
+    /// lost history never reach the new one.
+    readings: BTreeMap<u32, (u64, u64)>,
 }
 
 impl Progress {
-    pub(crate) async fn of(member: &Member) -> Result<Self, AdmitError> {
-        // This is read first, so that the term is at least the one in which these entries were committed.
-        let published = member.published.load_full();
-        let position = member.consensus.term_and_log_end().await?;
-        Ok(Self {
+    pub(crate) fn of(member: &Member) -> Self {
+        let published = member.published.load();
+        Self {
             applied: published.applied,
             log_time_ms: published.log_time_ms,
-            position,
-        })
+            committed: member.consensus.last_committed(),
+            readings: BTreeMap::clone(&published.readings),
+        }
+    }
+
+    fn in_answer(answer: &v1::AdmissionAnswer) -> Self {
+        let readings = answer.readings.iter();
+        Self {
+            applied: answer.applied,
+            log_time_ms: answer.log_time_ms,
+            committed: answer.committed.map(|entry| (entry.term, entry.index)),
+            readings: readings
+                .map(|tick| (tick.node, (tick.boot_counter, tick.sequence)))
+                .collect(),
+        }
+    }
+
+    pub(crate) fn add_to(self, answer: v1::AdmissionAnswer) -> v1::AdmissionAnswer {
+        let to_tick = |(node, (boot_counter, sequence))| v1::Tick {
+            node,
+            boot_counter,
+            sequence,
+            ..v1::Tick::default()
+        };
+        v1::AdmissionAnswer {
+            applied: self.applied,
+            log_time_ms: self.log_time_ms,
+            committed: self.committed.map(|(term, index)| v1::LogPlace { term, index }),
+            readings: self.readings.into_iter().map(to_tick).collect(),
+            ..answer
+        }
     }
 
     /// Returns whether this node is behind `other` in the log, but ahead in something that only grows with the log.
-    fn is_behind_but_later(self, other: Self) -> bool {
-        let has_later_time = self.applied < other.applied && (1..self.log_time_ms).contains(&other.log_time_ms);
-        // A leader has all entries that were committed up to its term, and appends its own after them.
-        let has_later_term =
-            self.position
-                .last
-                .zip(other.position.last)
-                .is_some_and(|((term, index), (other_term, other_index))| {
-                    // While a node installs a snapshot, its log ends before what it has applied.
-                    index < other.applied
-                        && other.applied <= other_index
-                        && term > other_term
-                        && term >= other.position.term
-                });
-        has_later_time || has_later_term
+    fn is_behind_but_later(&self, other: &Self) -> bool {
+        let has_later_time = (1..self.log_time_ms).contains(&other.log_time_ms);
+        let has_later_reading = other
+            .readings
+            .iter()
+            .any(|(node, reading)| self.readings.get(node) > Some(reading));
+        let entries = self.committed.zip(other.committed);
+        self.applied <= other.applied && (has_later_time || has_later_reading)
+            || entries
+                .is_some_and(|((term, index), (other_term, other_index))| index <= other_index && term > other_term)
     }
 }
 
 /// Returns an index by which another node's log contradicts this node's.
-pub(crate) async fn differing_index(member: &Member, answer: &v1::AdmissionAnswer) -> Result<Option<u64>, StartError> {
-    let ours = Progress::of(member).await?;
-    let theirs = Progress {
-        applied: answer.applied,
-        log_time_ms: answer.log_time_ms,
-        position: TermAndLogEnd {
-            term: answer.term,
-            last: answer.last.map(|last| (last.term, last.index)),
-        },
-    };
+pub(crate) fn differing_index(member: &Member, answer: &v1::AdmissionAnswer) -> Result<Option<u64>, StoreFault> {
+    let (ours, theirs) = (Progress::of(member), Progress::in_answer(answer));
     let common_index = ours.applied.min(theirs.applied);
     let is_comparable = has_chain_point(answer, common_index) && member.consensus.chain_at(common_index)?.is_some();
-    let is_impossible = !is_comparable && (ours.is_behind_but_later(theirs) || theirs.is_behind_but_later(ours));
+    let is_impossible = !is_comparable && (ours.is_behind_but_later(&theirs) || theirs.is_behind_but_later(&ours));
     Ok(differing_chain_index(member, &answer.chain)?.or(is_impossible.then_some(common_index)))
 }
 
@@ -143,22 +160,30 @@ mod tests {
 
     #[test]
     fn only_positions_that_no_single_history_has_differ() {
-        let progress = |applied, log_time_ms, term, last| Progress {
+        let progress = |applied, log_time_ms, term: Option<u64>| Progress {
             applied,
             log_time_ms,
-            position: TermAndLogEnd { term, last: Some(last) },
+            committed: term.map(|term| (term, applied)),
+            readings: [(1, (1, 20)), (2, (1, applied))].into(),
         };
-        let ahead = progress(300, 2_000, 5, (3, 300));
+        let with_reading = |node| Progress {
+            readings: [(node, (1, 21))].into(),
+            ..progress(50, 1_000, Some(3))
+        };
+        let ahead = progress(300, 2_000, Some(3));
         for (behind, differs) in [
-            (progress(50, 1_000, 9, (3, 50)), false),
-            // It has led term 4 without committing anything.
-            (progress(50, 1_000, 4, (4, 60)), false),
-            (progress(50, 1_000, 8, (8, 301)), false),
-            (progress(50, 1_000, 8, (8, 50)), true),
-            (progress(50, 3_000, 2, (2, 50)), true),
+            (progress(50, 1_000, Some(3)), false),
+            // An earlier build sends neither a time nor a term.
+            (progress(50, 0, None), false),
+            (progress(50, 1_000, Some(4)), true),
+            (progress(300, 2_000, Some(4)), true),
+            (progress(50, 3_000, Some(2)), true),
+            (with_reading(1), true),
+            // This node has been replaced since.
+            (with_reading(3), false),
         ] {
             assert_eq!(
-                (behind.is_behind_but_later(ahead), ahead.is_behind_but_later(behind)),
+                (behind.is_behind_but_later(&ahead), ahead.is_behind_but_later(&behind)),
                 (differs, false)
             );
         }

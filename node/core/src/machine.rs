@@ -35,6 +35,8 @@ pub struct PublishedState {
     /// The time that the clocks of t nodes agree on, according to the newest readings in the log. It equals log time
     /// until this process has applied some readings.
     pub clocks_ms: u64,
+    /// The boot counter and sequence number of each node's last applied clock reading.
+    pub readings: Arc<BTreeMap<u32, (u64, u64)>>,
     /// The current operators, or `None` before the first entry.
     pub operators: Option<Arc<Operators>>,
     /// The current policies.
@@ -57,11 +59,22 @@ pub struct PublishedState {
 }
 
 impl PublishedState {
+    fn set_clock(&mut self, clock: &Clock) {
+        let readings = clock.readings().iter();
+        self.readings = Arc::new(
+            readings
+                .map(|last| (last.node, (last.boot_counter, last.sequence)))
+                .collect(),
+        );
+        self.log_time_ms = clock.log_time_ms();
+    }
+
     fn empty() -> Self {
         Self {
             applied: 0,
             log_time_ms: 0,
             clocks_ms: 0,
+            readings: Arc::default(),
             operators: None,
             policies: Arc::new(PolicySet::empty()),
             policy_version: 0,
@@ -282,9 +295,8 @@ impl StateMachine for NodeMachine {
             .apply(&mut adapter, &entry)
             .map_err(|fault| adapter.fatal(fault))?;
         if matches!(Kind::from_number(entry.kind), Some(Kind::Ticks)) || self.next.log_time_ms == 0 {
-            self.next.log_time_ms = Clock::read(&adapter)
-                .map_err(|fault| adapter.fatal(fault))?
-                .log_time_ms();
+            self.next
+                .set_clock(&Clock::read(&adapter).map_err(|fault| adapter.fatal(fault))?);
             self.next.clocks_ms = machine.clocks_ms().unwrap_or(self.next.log_time_ms);
         }
 
@@ -374,13 +386,14 @@ impl StateMachine for NodeMachine {
         self.machine = None;
         let clock_record = symbolon_state::View::get(&view, &symbolon_state::keys::clock());
         if clock_record.map_err(|fault| view.fatal(fault))?.is_some() {
-            let load = || -> Result<(Machine, u64, u32), Fault> {
+            let load = || -> Result<(Machine, Clock, u32), Fault> {
                 let machine = Machine::load(&view, Arc::clone(&self.epochs), Arc::clone(&self.provider))?;
-                Ok((machine, Clock::read(&view)?.log_time_ms(), query::feature_level(&view)?))
+                Ok((machine, Clock::read(&view)?, query::feature_level(&view)?))
             };
-            let (machine, log_time_ms, feature_level) = load().map_err(|fault| view.fatal(fault))?;
+            let (machine, clock, feature_level) = load().map_err(|fault| view.fatal(fault))?;
             self.refresh(&machine);
-            (self.next.log_time_ms, self.next.clocks_ms) = (log_time_ms, log_time_ms);
+            self.next.set_clock(&clock);
+            self.next.clocks_ms = clock.log_time_ms();
             self.next.feature_level = feature_level;
             self.machine = Some(machine);
         }
