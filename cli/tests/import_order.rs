@@ -2,6 +2,9 @@
 
 use std::fs;
 
+use symbolon_crypto::sign::SigningKey;
+use symbolon_logins::testing::IssuerSigningKey;
+
 use crate::import_guards::{IMPORT, old_and_new};
 use crate::on_a_cluster::World;
 
@@ -9,6 +12,14 @@ use crate::on_a_cluster::World;
 pub(crate) fn apply(world: &World, name: &str, text: &str) {
     fs::write(world.path(&format!("policies/{name}.cedar")), text).unwrap();
     world.ok(&["policy", "apply", "policies"]);
+}
+
+/// Adds or changes the issuer `vendor`, with a new key.
+pub(crate) fn add_issuer(world: &World, options: &str) {
+    let key = IssuerSigningKey::new("k", SigningKey::generate(&mut rand::rng()));
+    fs::write(world.path("keys.json"), key.key_set_json()).unwrap();
+    let command = "symbolon issuer add oidc --name vendor --url https://vendor.example --keys keys.json";
+    world.expect_exit(0, &format!("{command} {options}"));
 }
 
 fn permit(agent: &str, folder: &str) -> String {
@@ -105,4 +116,23 @@ async fn grants_wait_for_a_revocation_that_fails_but_restrictions_do_not() {
     new.expect_exit(0, IMPORT);
     assert_eq!(readers(), [true, true, false, false]);
     new.expect_exit(7, "symbolon get prod/leaked --reveal");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_issuer_waits_until_its_jobs_have_lost_their_old_permits() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"value");
+    add_issuer(&old, "");
+    old.expect_exit(0, "symbolon allow vendor:deploy --read first/ --expires 1d");
+    new.expect_exit(0, IMPORT);
+    old.expect_exit(
+        0,
+        "rm policies/vendor*; symbolon policy apply policies; symbolon allow vendor:other --read second/ --expires 1d",
+    );
+    add_issuer(&old, "--inner");
+    new.expect_output(8, IMPORT, "its jobs both gain and lose access");
+    let policies = new.ok(&["policy", "show"]);
+    assert!(!policies.contains("vendor:"), "{policies}");
+    new.expect_exit(0, IMPORT);
+    new.expect_output(0, "symbolon policy show", "vendor:other");
 }

@@ -1,11 +1,10 @@
 //! Tests imports after changes that were taken back, by an operator or by a restore.
 
-use symbolon_crypto::sign::SigningKey;
 use symbolon_devcluster::limits::READY_TIMEOUT;
-use symbolon_logins::testing::IssuerSigningKey;
 
 use crate::import_guards::{IMPORT, old_and_new};
-use crate::import_order::apply;
+use crate::import_order::{add_issuer, apply};
+use crate::live::eventually;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_that_only_this_cluster_has_withdrawn_is_a_conflict() {
@@ -15,14 +14,12 @@ async fn a_grant_that_only_this_cluster_has_withdrawn_is_a_conflict() {
     old.put("prod/key", b"value");
     apply(&old, "pay", forbid);
     new.expect_exit(0, IMPORT);
-    let key = IssuerSigningKey::new("k", SigningKey::generate(&mut rand::rng()));
     for world in [&old, &new] {
-        std::fs::write(world.path("keys.json"), key.key_set_json()).unwrap();
+        add_issuer(world, "");
         apply(world, "pay", "// lifted");
         world.expect_exit(
             0,
-            "symbolon agent change bot --join hr; symbolon metadata set prod/key hosts=b.example; \
-             symbolon issuer add oidc --name vendor --url https://vendor.example --keys keys.json",
+            "symbolon agent change bot --join hr; symbolon metadata set prod/key hosts=b.example",
         );
     }
     apply(&new, "pay", forbid);
@@ -100,4 +97,112 @@ async fn a_person_who_was_erased_here_does_not_return_under_another_spelling() {
     new.ok(&["data", "erase", "clinic", "1002", "--yes"]);
     new.expect_exit(0, IMPORT);
     assert!(!new.expect_exit(0, &reveal).contains("Second Patient"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secret_that_has_lost_its_origin_keeps_this_cluster_s_changes() {
+    let (old, new) = old_and_new().await;
+    for path in ["prod/hosts", "prod/value", "prod/expired"] {
+        old.put(path, b"first");
+    }
+    old.ok(&["metadata", "set", "prod/hosts", "hosts=a.example,b.example"]);
+    new.expect_exit(0, IMPORT);
+    new.put("prod/value", b"ours");
+    new.put("prod/expired", b"first");
+    old.put("prod/value", b"theirs");
+    old.expect_exit(0, "printf first | symbolon put prod/expired - --ttl 5s");
+    new.expect_exit(
+        0,
+        "symbolon metadata set prod/hosts hosts=a.example --remove imported-from; \
+         symbolon metadata set prod/value --remove imported-from; symbolon destroy prod/value --versions 1 --yes; \
+         symbolon metadata set prod/value import-checked=1",
+    );
+    eventually("the value expires", async || {
+        old.run(&["get", "prod/expired"]).status.code() == Some(7)
+    })
+    .await;
+    for _ in 0..2 {
+        let output = new.expect_exit(8, IMPORT);
+        for conflict in [
+            "hosts of prod/hosts differs",
+            "prod/value has a new value in each",
+            "prod/expired has expired",
+        ] {
+            assert!(output.contains(conflict), "{conflict} in {output}");
+        }
+    }
+    assert!(!new.ok(&["metadata", "get", "prod/hosts"]).contains("b.example"));
+    assert_eq!(new.ok(&["get", "prod/value"]), "ours");
+    old.put("prod/value", b"ours");
+    old.ok(&["metadata", "set", "prod/hosts", "hosts=a.example"]);
+    new.expect_exit(
+        0,
+        &format!("symbolon metadata set prod/expired import-checked=2; {IMPORT}"),
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn the_same_allow_in_both_clusters_is_a_conflict_once_either_withdraws_it() {
+    for is_withdrawn_here in [true, false] {
+        let (old, new) = old_and_new().await;
+        old.add_bots(&["bot"]);
+        old.put("team/key", b"first");
+        new.expect_exit(0, IMPORT);
+        let allow = "symbolon allow bot --read team/ --expires 1d";
+        new.expect_exit(
+            0,
+            &format!("cp -r {:?} copied; {allow} --policies copied", old.path("policies")),
+        );
+        old.expect_exit(0, allow);
+        let (world, directory) = if is_withdrawn_here {
+            (&new, "copied")
+        } else {
+            (&old, "policies")
+        };
+        world.expect_exit(0, &format!("rm {directory}/bot-*; symbolon policy apply {directory}"));
+        old.put("team/key", b"second");
+        new.expect_exit(8, IMPORT);
+        assert_eq!(new.ok(&["get", "team/key"]), "first");
+        assert_eq!(new.can_read(&old.path("bot"), "team/key"), !is_withdrawn_here);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_newer_version_brings_back_neither_a_rule_set_nor_a_rotation() {
+    let (old, new) = old_and_new().await;
+    old.add_patient();
+    old.put("prod/door", b"first");
+    old.expect_exit(
+        0,
+        r"printf '#!/bin/sh\ncat >/dev/null\n' >program; install -D program .config/symbolon/rotation/door
+          symbolon rotation add prod/door --program door --every 30d",
+    );
+    new.expect_exit(0, IMPORT);
+    old.expect_exit(0, "symbolon data rekey clinic; symbolon rotation run prod/door");
+    new.expect_exit(
+        0,
+        "symbolon destroy data/clinic/keys --all --yes; symbolon rotation remove prod/door",
+    );
+    new.expect_exit(8, IMPORT);
+    new.expect_exit(7, "symbolon get data/clinic/keys --reveal");
+    assert!(!new.ok(&["rotation", "list"]).contains("prod/door"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_issuer_that_both_have_added_is_a_conflict_once_the_other_cluster_removes_it() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"first");
+    new.expect_exit(0, IMPORT);
+    for world in [&old, &new] {
+        add_issuer(world, "");
+    }
+    new.expect_exit(0, IMPORT);
+    old.ok(&["issuer", "remove", "vendor"]);
+    old.put("prod/key", b"second");
+    new.expect_output(8, IMPORT, "the other one has removed it");
+    assert_eq!(new.ok(&["get", "prod/key"]), "first");
+    new.expect_exit(0, &format!("{IMPORT} --accept issuers/vendor; {IMPORT}"));
 }

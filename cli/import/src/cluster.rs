@@ -17,8 +17,8 @@ use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use crate::differences::Differences;
 use crate::equal_values::describe_rollback;
 use crate::metadata::{self, renumber_leak_marks};
-use crate::origin::{self};
-use crate::restrictions::{self, defines_rule_set};
+use crate::origin::{self, KnownCopy};
+use crate::restrictions::{self, defines_rule_set, is_personal};
 use crate::selection::{Candidate, Selection};
 use crate::source_cluster::{Source, SourceSecret};
 use crate::versions::{describe_harm, describe_revival};
@@ -280,4 +280,12 @@ fn record_origin((item, change): (&mut ImportItem, &mut Change), candidate: Cand
         *change = Change::Metadata;
     }
     metadata.set.insert(origin::METADATA_KEY.to_owned(), origin.to_text());
+    if !is_personal(item.path.as_str()) {
+        let copy = differences.known_copies.entry(origin.copy_key(item.path.as_str()));
+        let metadata_version = stored.metadata_version + 1;
+        copy.or_insert(KnownCopy {
+            version,
+            metadata_version,
+        });
+    }
 }

@@ -174,6 +174,7 @@ impl Planner<'_> {
                 _ => {}
             }
             let (folder, differences) = (to.unwrap_or(folder), &mut plan.secret_differences);
+            differences.known_copies = position.known_copies().clone();
             position.skip_revived_values(&mut source, differences);
             let tokenized = source
                 .secrets

@@ -1,6 +1,6 @@
 //! What a repeated import finds besides new data: revocations to carry over, and differences that it leaves alone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{Record, format_count, printable, say};
@@ -8,6 +8,7 @@ use symbolon_client::MetadataChange;
 use symbolon_recovery::revocation::Revocation;
 use symbolon_wire::Code;
 
+use crate::origin::KnownCopy;
 use crate::permissions::AgentChange;
 
 /// The differences between two clusters that writing new data does not remove.
@@ -21,6 +22,8 @@ pub(super) struct Differences {
     pub(super) metadata_restrictions: Vec<(String, MetadataChange)>,
     /// The records of origin that must be written before the revocations, by path.
     pub(super) origins: Vec<(String, String)>,
+    /// The copies that this machine has imported or is about to.
+    pub(super) known_copies: BTreeMap<String, KnownCopy>,
     /// The paths of the rule sets and of the keys that name one. An import of one folder does not know them.
     pub(super) tokenized_paths: Option<Vec<String>>,
     /// The rules and keys of existing rule sets that have changed, and the API keys that only their whole write restricts.
@@ -35,6 +38,8 @@ pub(super) struct Differences {
     conflicts: Vec<String>,
     /// Whether a conflict may leave somebody a permission that the other cluster has taken away.
     pub(super) has_outdated_permissions: bool,
+    /// Whether an issuer may change neither before the policies nor after them.
+    pub(super) has_unordered_issuer: bool,
     /// Whether a conflict may let an agent see personal data that the other cluster hides.
     pub(super) has_outdated_rules: bool,
     /// Whether the secret that is being compared holds rules or lacks its rule set, so that a conflict sets

@@ -136,7 +136,7 @@ async fn was_namesake_removed(name: &str, comparison: &Comparison<'_>) -> bool {
     recent_changes::read(comparison.new, "removeIssuer", 0)
         .await
         .is_none_or(|removals| {
-            removals.iter().filter(|removal| removal.subject == name).count()
+            removals.iter().filter(|removal| removal.change.subject == name).count()
                 > comparison.last_import.issuer_removal_count(name)
         })
 }
@@ -226,6 +226,12 @@ fn should_follow(
             let may_replace_keys = issuer.url == original.url && !comparison.may_have_lost_rekeys;
             if with_new_keys == *original && may_replace_keys || comparison.may_grant(&format!("the change of {name}"))
             {
+                // Only the keys are written if grants have to wait.
+                if with_new_keys != *issuer {
+                    comparison
+                        .last_import
+                        .plan_part(&subject, &with_new_keys.encode_to_vec());
+                }
                 return true;
             }
             if with_new_keys != *issuer && may_replace_keys {

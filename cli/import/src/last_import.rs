@@ -59,6 +59,9 @@ struct Record {
     shared: BTreeMap<String, Vec<String>>,
     /// The values that an import is about to write.
     planned: BTreeMap<String, String>,
+    /// The values that it writes instead if it must hold the rest back.
+    #[serde(default)]
+    planned_parts: BTreeMap<String, String>,
     /// The revision of each subject's agent or issuer in the other cluster.
     #[serde(default)]
     revisions: BTreeMap<String, u64>,
@@ -220,7 +223,8 @@ impl LastImport {
     /// Compares this cluster's value, `ours`, and the other one's with the record.
     pub(super) fn compare(&mut self, subject: &str, ours: &[u8], theirs: &[u8]) -> Changed {
         let (ours, theirs) = (hash(ours), hash(theirs));
-        if ours == theirs || self.unfinished.get(subject) == Some(&ours) {
+        let part = self.record.planned_parts.remove(subject);
+        if ours == theirs || [self.unfinished.get(subject), part.as_ref()].contains(&Some(&ours)) {
             self.note_shared(subject, ours.clone());
         }
         if ours == theirs {
@@ -248,6 +252,11 @@ impl LastImport {
         self.record.planned.insert(subject.to_owned(), hash(value));
     }
 
+    /// Notes that this import may write `value` instead of the planned one.
+    pub(super) fn plan_part(&mut self, subject: &str, value: &[u8]) {
+        self.record.planned_parts.insert(subject.to_owned(), hash(value));
+    }
+
     /// Notes that this import will not write the subjects that begin with `prefix` after all.
     pub(super) fn cancel(&mut self, prefix: &str) {
         self.record.planned.retain(|subject, _| !subject.starts_with(prefix));
@@ -263,6 +272,7 @@ impl LastImport {
         for (subject, hash) in std::mem::take(&mut self.record.planned) {
             self.note_shared(&subject, hash);
         }
+        self.record.planned_parts.clear();
         self.record.revisions.append(&mut self.planned_revisions);
         self.save();
     }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use symbolon_cli_common::marks::{IMPORTED_FROM_KEY, ImportedVersion};
 use symbolon_client::v1;
 use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
@@ -18,6 +19,16 @@ pub(super) const CHECKED_KEY: &str = "import-checked";
 
 /// The number of versions that always fit into the metadata entry. One with as many may have lost older ones.
 pub(super) const VERSIONS_RECORDED_MIN: usize = 15;
+
+/// What the importing machine remembers of a copy. Earlier clients remove the metadata entry when they replace all entries,
+/// and the next import must not take itself for the first one then.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct KnownCopy {
+    /// The newest version that is known to be imported.
+    pub(super) version: u64,
+    /// A version of the metadata that has the entry.
+    pub(super) metadata_version: u64,
+}
 
 /// The versions of a secret that were imported from one secret of another cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +50,8 @@ pub(super) struct Origin {
     pub(super) last_compared: Option<u64>,
     /// The last version that was stored in this cluster, and could not be compared with a revoked copy.
     pub(super) last_uncompared: Option<u64>,
+    /// The version of the [`KnownCopy`], if the entry has been removed since. It is not part of the entry.
+    pub(super) forgotten_copy: Option<u64>,
     /// The version in the other cluster, by the version in this one.
     pub(super) source_versions: BTreeMap<u64, u64>,
     /// The time at which each version was created in the other cluster, by its number there.
@@ -126,8 +139,35 @@ impl Origin {
             last_compared: field(pairs, "seen").and_then(|text| text.parse().ok()),
             last_uncompared: field(pairs, "uncompared").and_then(|text| text.parse().ok()),
             cluster: field(pairs, "cluster").map(str::to_owned),
+            forgotten_copy: None,
             created_ms,
             secret_id,
+        }
+    }
+
+    /// Returns the key of the [`KnownCopy`] at `path`.
+    pub(super) fn copy_key(&self, path: &str) -> String {
+        format!("{} {path}", self.secret_id)
+    }
+
+    /// Updates the known copy. If `stored` has lost its entry instead, every difference counts as a change of both clusters.
+    pub(super) fn compare_with_known(
+        &mut self,
+        (path, stored): (&str, &v1::MetadataReply),
+        copies: &mut BTreeMap<String, KnownCopy>,
+    ) {
+        let (key, metadata_version) = (self.copy_key(path), stored.metadata_version);
+        if let Some(&version) = self.source_versions.keys().next_back() {
+            copies.insert(
+                key,
+                KnownCopy {
+                    version,
+                    metadata_version,
+                },
+            );
+        } else if let Some(copy) = copies.get(&key).filter(|copy| copy.metadata_version < metadata_version) {
+            self.forgotten_copy = Some(copy.version);
+            self.entries_hash.get_or_insert_with(|| "unknown".to_owned());
         }
     }
 

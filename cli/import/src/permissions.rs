@@ -129,16 +129,23 @@ impl PermissionChanges {
         // Without policies, nobody has stored a secret.
         changes.are_policies_first =
             current.version == 0 || policy_effect.gained.is_empty() && changes.effect.gained.is_empty();
+        let mut reconfigured = Vec::new();
         for (issuer, previous) in issuers_of(comparison.new).await? {
-            changes.plan_issuer(&v1::SetIssuer { previous, ..issuer });
+            let current = v1::SetIssuer { previous, ..issuer };
+            reconfigured.extend(changes.plan_issuer(&current).then_some(current.name));
         }
-        let is_for_jobs = |group: &str| {
-            changes
-                .issuers
-                .iter()
-                .any(|issuer| group.split(':').next() == Some(&issuer.name))
-        };
-        changes.are_issuers_last = before.access_change_for(&after, is_for_jobs).gained.is_empty();
+        let is_for_jobs = |group: &str| reconfigured.iter().any(|name| group.split(':').next() == Some(name));
+        let job_effect = before.access_change_for(&after, is_for_jobs);
+        changes.are_issuers_last = job_effect.gained.is_empty();
+        if !job_effect.gained.is_empty() && !job_effect.lost.is_empty() {
+            for name in reconfigured {
+                comparison.differences.has_unordered_issuer = true;
+                comparison.differences.conflict(format!(
+                    "issuers/{name} has changed, and its jobs both gain and lose access, so either order would let one read \
+                     too much; import again, and if this repeats, take the grant back there for one import"
+                ));
+            }
+        }
         changes.principal_effect = changes.effect.clone();
         if !changes.are_policies_first {
             changes.effect.extend(policy_effect);
@@ -173,20 +180,23 @@ impl PermissionChanges {
         self.agents.push((change, stage));
     }
 
-    fn plan_issuer(&mut self, current: &v1::SetIssuer) {
+    /// Returns whether more than the keys of `current` change.
+    fn plan_issuer(&mut self, current: &v1::SetIssuer) -> bool {
         let Some(target) = self.issuers.iter().find(|issuer| issuer.id == current.id) else {
-            return;
+            return false;
         };
         let with_new_keys = v1::SetIssuer {
             keys: target.keys.clone(),
             ..current.clone()
         };
-        if with_new_keys != *target {
+        let is_reconfigured = with_new_keys != *target;
+        if is_reconfigured {
             (self.effect.gained, self.effect.lost) = (SecretScope::everything(), SecretScope::everything());
         }
         if with_new_keys != *current && current.url == target.url {
             self.issuers_with_new_keys.push(with_new_keys);
         }
+        is_reconfigured
     }
 
     /// Writes the changes that let nobody read more. The imported policies may name `new_issuers`, which are added later.

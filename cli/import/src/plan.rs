@@ -101,6 +101,10 @@ pub(super) async fn run(mut plan: Plan, client: &Client, import: &Import, settin
     let position = plan.own_position.take();
     confirm(&plan, import.yes)?;
     position.iter().for_each(Position::save);
+    if let Some(source) = &mut plan.source_position {
+        source.known_copies().append(&mut plan.secret_differences.known_copies);
+        source.save();
+    }
     let result = execute(plan, client).await;
     if let Some(mut position) = position {
         position.advance(client).await;

@@ -71,6 +71,8 @@ pub(super) fn find_obstacle(plan: &Plan, scope: &SecretScope) -> Option<String> 
         || plan.secrets_error.is_some() && !differences.changed_rules.is_empty();
     if !differences.is_complete && !scope.is_empty() {
         Some("all secrets can be compared".to_owned())
+    } else if plan.access_differences.has_unordered_issuer {
+        Some("the jobs of the changed issuer have lost their former access".to_owned())
     } else if lacks_rules && is_covered(RULE_SETS) {
         Some("every key has its rule set, with the current rules".to_owned())
     } else {

@@ -10,9 +10,15 @@ use symbolon_client::{Client, v1};
 use crate::agent_parts::Part;
 use crate::last_import::LastImport;
 
-/// Returns the changes with this action from `since_ms` on, or `None` if fewer than t logs are readable and complete. The
-/// result includes changes that only one node has logged.
-pub(super) async fn read(client: &Client, action: &str, since_ms: u64) -> Option<Vec<Change>> {
+/// A change in at least one log. The others may have lost it in a crash.
+pub(super) struct LoggedChange {
+    pub(super) change: Change,
+    /// Whether t logs have it. Otherwise, a node may have made it up.
+    is_confirmed: bool,
+}
+
+/// Returns the changes with this action from `since_ms` on, or `None` if fewer than t logs are readable and complete.
+pub(super) async fn read(client: &Client, action: &str, since_ms: u64) -> Option<Vec<LoggedChange>> {
     let range = ScanRange {
         since_ms: since_ms.saturating_sub(CLOCK_SKEW_MAX_MS),
         until_ms: u64::MAX,
@@ -26,9 +32,28 @@ pub(super) async fn read(client: &Client, action: &str, since_ms: u64) -> Option
         let is_complete = scanning
             .await
             .is_ok_and(|counts| counts.unavailable == 0 && counts.gaps.is_empty());
-        complete_logs += u16::from(is_complete);
+        complete_logs += usize::from(is_complete);
     }
-    (complete_logs >= client.roster().threshold).then(|| tally.into_changes().map(|(change, _)| change).collect())
+    let threshold = usize::from(client.roster().threshold);
+    let to_logged = |(change, nodes): (Change, BTreeSet<u16>)| LoggedChange {
+        change,
+        is_confirmed: nodes.len() >= threshold,
+    };
+    (complete_logs >= threshold).then(|| tally.into_changes().map(to_logged).collect())
+}
+
+/// Returns the changes of `subject`, newest first, up to the `count`th confirmed one.
+fn newest<'a>(changes: &'a [LoggedChange], subject: &'a str, mut count: u64) -> impl Iterator<Item = &'a Change> {
+    let changes = changes
+        .iter()
+        .rev()
+        .filter(move |logged| logged.change.subject == subject);
+    changes.map_while(move |logged| {
+        (count > 0).then(|| {
+            count -= u64::from(logged.is_confirmed);
+            &logged.change
+        })
+    })
 }
 
 /// Returns the subjects of the parts in which the `agents` of `client` may have lost something that their counterparts in
@@ -58,14 +83,32 @@ pub(super) async fn undone_parts(
     {
         suspects.retain(|(part, agent, other)| {
             // Each change has raised the revision, so this leaves out those that an import has already seen.
-            let changes = changes.iter().rev().filter(|change| change.subject == agent.name);
-            changes
-                .zip(0..change_count(part, agent))
-                .any(|(change, _)| part.was_shared_by(change, agent, other))
+            newest(&changes, &agent.name, change_count(part, agent))
+                .any(|change| part.was_shared_by(change, agent, other))
         });
     }
     suspects
         .into_iter()
         .map(|(part, agent, _)| part.subject(agent))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_that_one_node_makes_up_displace_no_real_one() {
+        let leaf = v1::AuditLeaf {
+            action: "changeAgent".to_owned(),
+            allowed: true,
+            request_hash: Bytes::from_static(&[1; 32]),
+            ..v1::AuditLeaf::default()
+        };
+        let changes = [true, false, true, true, false, false].map(|is_confirmed| LoggedChange {
+            change: Change::of(&leaf).unwrap(),
+            is_confirmed,
+        });
+        assert_eq!(newest(&changes, "", 2).count(), 4);
+    }
 }

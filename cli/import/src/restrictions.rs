@@ -168,3 +168,11 @@ pub(super) fn lacks_rule_set(source: &v1::MetadataReply, stored: Option<&v1::Met
     let entry = source.custom.iter().find(|entry| entry.key == RULE_SET_KEY);
     entry.is_some_and(|entry| stored.is_none_or(|stored| !stored.custom.contains(entry)))
 }
+
+/// Returns whether the secret at `path` holds the key or a value of a tokenized person.
+pub(super) fn is_personal(path: &str) -> bool {
+    matches!(
+        path.split('/').collect::<Vec<_>>()[..],
+        ["data", _, "people" | "values", ..]
+    )
+}

@@ -13,7 +13,9 @@ use symbolon_monitor::restore::ClusterRestore;
 use symbolon_recovery::revocation::cluster_time_ms;
 
 use crate::differences::Differences;
+use crate::origin::KnownCopy;
 use crate::record_file::RecordFile;
+use crate::restrictions::is_personal;
 use crate::source_cluster::Source;
 
 /// The last entry of one node's audit log.
@@ -36,6 +38,8 @@ struct Record {
     /// The newest deleted or destroyed version of each secret, by its id. It may have no copy that would show it.
     #[serde(default)]
     revoked: BTreeMap<String, RevokedValue>,
+    #[serde(default)]
+    copies: BTreeMap<String, KnownCopy>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -118,15 +122,14 @@ impl Position {
         self.record.rolled_back_ms
     }
 
+    /// Returns the copies that imports have made of this cluster's secrets.
+    pub(super) fn known_copies(&mut self) -> &mut BTreeMap<String, KnownCopy> {
+        &mut self.record.copies
+    }
+
     /// Notes the secrets whose value is revoked, and takes those values out of `source` that a restore has brought back.
     pub(super) fn skip_revived_values(&mut self, source: &mut Source, differences: &mut Differences) {
         // This cluster records each erasure itself.
-        let is_personal = |path: &str| {
-            matches!(
-                path.split('/').collect::<Vec<_>>()[..],
-                ["data", _, "people" | "values", ..]
-            )
-        };
         for secret in source
             .secrets
             .iter_mut()

@@ -103,6 +103,9 @@ impl Selection {
         let mut origin = Origin::of(stored.as_ref(), &secret.metadata);
         origin.cluster = Some(self.cluster.clone());
         if let Some((client, stored)) = client.zip(stored.as_mut()) {
+            if !restrictions::is_personal(path) {
+                origin.compare_with_known((path, stored), &mut differences.known_copies);
+            }
             equal_values::add_to_origin(client, (secret, stored), &mut origin, differences).await;
         }
         let is_changed = origin

@@ -58,7 +58,33 @@ pub(super) fn carry_revocations(
     differences.revocations.extend(Revocation::destroy(path, to_destroy));
     differences.revocations.extend(Revocation::delete(path, to_delete));
     report_possible_copies(secret, stored, (origin, &unknown), differences);
+    if unknown.contains(&stored.latest) && !origin.source_versions.is_empty() {
+        report_missing_expiry(secret, (stored, &unknown), differences);
+    }
     is_latest_revoked
+}
+
+/// Reports that this cluster's own latest version never expires, if the other cluster's has. They may have the same value.
+fn report_missing_expiry(
+    secret: &SourceSecret,
+    (stored, own): (&v1::MetadataReply, &[u64]),
+    differences: &mut Differences,
+) {
+    let has_expiry = |secret: &v1::MetadataReply| {
+        secret
+            .versions
+            .last()
+            .is_some_and(|latest| !latest.deleted && latest.expires_ms != 0)
+    };
+    if secret.latest.is_none() && secret.read_error.is_none() && has_expiry(&secret.metadata) && !has_expiry(stored) {
+        let (path, version) = (secret.target.as_str(), stored.latest);
+        let versions = describe_versions(own).unwrap_or_default();
+        let text = format!(
+            "{path} has expired only in the other cluster; check this one's own {versions}, and delete any with a value from \
+             there: symbolon delete {path} --versions N; if there is none: symbolon metadata set {path} {CHECKED_KEY}={version}"
+        );
+        differences.restriction_conflict(path, text);
+    }
 }
 
 /// Returns whether the latest version is a readable copy of a value that the other cluster has replaced, and that cluster
@@ -361,7 +387,9 @@ pub(super) fn describe_harm(
         .versions
         .last()
         .filter(|latest| !origin.source_versions.contains_key(&latest.version));
-    if let Some(own) = own_latest.filter(|own| !own.deleted && !origin.source_versions.is_empty()) {
+    let follows_import =
+        !origin.source_versions.is_empty() || origin.forgotten_copy.is_some_and(|copy| copy < stored.latest);
+    if let Some(own) = own_latest.filter(|own| !own.deleted && follows_import) {
         return Some(format!(
             "{path} has a new value in each cluster, and this one keeps its own. Store the right one in both; or to take \
              the other's: symbolon delete {path} --versions {0}; symbolon metadata set {path} {CHECKED_KEY}={0}",
