@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use symbolon_client::audit::verify_dir;
-use symbolon_client::{AuditRange, Client, Error};
+use symbolon_client::{AuditPage, AuditRange, Client, Error};
 use symbolon_crypto::Hash;
 use symbolon_crypto::merkle::leaf_hash;
 use symbolon_crypto::provider::AwsLc;
@@ -29,6 +29,15 @@ pub const CLOCK_SKEW_MAX_MS: u64 = 60_000;
 /// time has caught up, so log time alone would date those entries before the outage.
 pub fn latest_time_ms(leaf: &AuditLeaf) -> u64 {
     leaf.local_time_ms.max(leaf.log_time_ms)
+}
+
+/// Returns whether log time was ahead of the node's clock at the entry in `page`, because clocks have been set back. Entries
+/// with any date may then follow those with a later one.
+pub fn is_log_time_ahead(node: u16, page: &AuditPage) -> Result<bool, Error> {
+    let leaf = page.leaves.first().map(|leaf| decode(node, page.from, leaf.clone()));
+    Ok(leaf
+        .transpose()?
+        .is_some_and(|leaf| leaf.log_time_ms > leaf.local_time_ms.saturating_add(CLOCK_SKEW_MAX_MS)))
 }
 
 /// The time range of the audit entries to scan.
@@ -155,6 +164,10 @@ pub async fn scan(
     // Fix the end now: nodes log each page that an auditor who is not an operator reads, so the log grows meanwhile.
     let newest = client.audit_entries(node, AuditRange::Tail { limit: 1 }).await?;
     let end = newest.from + (newest.leaves.len() + newest.archived.len()) as u64;
+    let stop_ms = match is_log_time_ahead(node, &newest)? {
+        true => u64::MAX,
+        false => span.until_ms.saturating_add(CLOCK_SKEW_MAX_MS),
+    };
     counts.gaps = newest.gaps;
     counts.gaps.retain(|gap| gap.overlaps(span.since_ms, span.until_ms));
     let mut next = 0;
@@ -183,7 +196,7 @@ pub async fn scan(
         }
         for leaf in leaves {
             let leaf = decode(node, next, leaf)?;
-            if leaf.log_time_ms > span.until_ms.saturating_add(CLOCK_SKEW_MAX_MS) {
+            if leaf.log_time_ms.min(leaf.local_time_ms) > stop_ms {
                 return Ok(counts);
             }
             counts.entries += 1;

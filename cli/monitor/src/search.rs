@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use symbolon_audit::gap::describe_loss;
-use symbolon_audit::scan::CLOCK_SKEW_MAX_MS;
+use symbolon_audit::scan::{CLOCK_SKEW_MAX_MS, is_log_time_ahead};
 use symbolon_client::{AuditRange, Error};
 
 pub use symbolon_audit::filter::{Filter, action_names};
@@ -244,7 +244,13 @@ async fn open_log(cluster: &ReadOnly, node: u16, size: u64, until_ms: Option<u64
     };
     // The binary search allows for clock differences by starting early, so aim later by twice as much.
     let after_ms = until_ms.saturating_add(2 * CLOCK_SKEW_MAX_MS);
-    match cluster.first_index_since(node, size, after_ms).await {
+    let find_end = async {
+        match is_log_time_ahead(node, &cluster.audit(node, AuditRange::Tail { limit: 1 }).await?)? {
+            true => Ok(size),
+            false => cluster.first_index_since(node, size, after_ms).await,
+        }
+    };
+    match find_end.await {
         Ok(end) => LogCursor::new(node, 0..end),
         Err(error) => LogCursor::failed(node, error),
     }
