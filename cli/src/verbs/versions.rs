@@ -1,7 +1,7 @@
 //! Versions of a secret: `delete` hides them, `undelete` restores them, and `destroy` erases them permanently.
 
 use symbolon_cli_common::failure::{DONE, local, usage};
-use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, secret_path};
 use symbolon_cli_common::settings::Settings;
@@ -9,8 +9,13 @@ use symbolon_cli_common::settings::Settings;
 use crate::verbs::secrets::with_not_found_hint;
 use clap::{ArgGroup, Args};
 use std::io::{BufRead, IsTerminal, Write};
-use symbolon_client::{Error, Submitted};
+use symbolon_client::{Client, Error, Submitted};
+use symbolon_monitor::nodes::median;
+use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::path::Path;
+
+/// How much later than its date a version may have been stored, because log time advances in steps.
+const LOG_TIME_LAG_MS: u64 = 10_000;
 
 /// The arguments that select a secret and some or all of its versions.
 #[derive(Debug, Args)]
@@ -107,6 +112,9 @@ pub(crate) async fn undelete(undelete: &Undelete, settings: &Settings) -> Result
 /// Runs `symbolon destroy`, which destroys versions of a secret permanently. Returns the exit code.
 pub(crate) async fn destroy(destroy: &Destroy, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&destroy.which.path)?;
+    if rule_set_of_keys(path.as_str()).is_some() && !destroy.which.all {
+        warn_of_outdated_backups(&connect(settings).await?, &path, &destroy.which).await;
+    }
     if !destroy.yes {
         confirm_destroy(&path, &destroy.which)?;
     }
@@ -122,6 +130,34 @@ pub(crate) async fn destroy(destroy: &Destroy, settings: &Settings) -> Result<u8
         "destroyed: no node releases a fragment of it again",
         settings,
     )
+}
+
+/// Warns if the backups have none of the keys that a rule set keeps. Each version also holds the key for people's tokens,
+/// which nothing can replace.
+async fn warn_of_outdated_backups(client: &Client, path: &Path, selection: &VersionSelection) {
+    let versions = match client.metadata(path.as_str()).await {
+        Ok(metadata) => metadata.versions,
+        Err(error) => {
+            return say(&format!(
+                "warning: cannot check whether the backups have the remaining keys: {}",
+                printable(&error.message)
+            ));
+        }
+    };
+    let oldest_kept = versions
+        .iter()
+        .find(|info| !info.destroyed && !selection.versions.contains(&info.version));
+    let backup_ms = median(&client.status().await, |status| status.backed_up_ms);
+    if oldest_kept
+        .zip(backup_ms)
+        .is_some_and(|(kept, backup_ms)| backup_ms < kept.created_ms + LOG_TIME_LAG_MS)
+    {
+        say(&format!(
+            "warning: the backups may have none of the versions that remain, so back up every node now; until then, \
+             symbolon delete {path} {} is safer",
+            selection.to_options()
+        ));
+    }
 }
 
 /// Prints `message` and the log index if the change succeeded, and returns its error otherwise.

@@ -7,6 +7,7 @@ use crate::live::eventually;
 use crate::on_a_cluster::{World, text};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn lost_keys_names_and_rotation_records_can_be_repaired() {
     let mut world = World::with_frequent_snapshots().await;
     world.add_patient();
@@ -54,7 +55,6 @@ async fn lost_keys_names_and_rotation_records_can_be_repaired() {
         "symbolon data hide clinic new.csv | symbolon data reveal clinic -",
         "New Name",
     );
-    let output = text(&world.run(&["rotation", "run"]).stderr);
-    assert!(output.contains("rotation add prod/a again"), "{output}");
+    world.expect_output(1, "symbolon rotation run", "rotation add prod/a again");
     assert_ne!(world.ok(&["get", "prod/b"]), "first");
 }

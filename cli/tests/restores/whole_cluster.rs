@@ -190,9 +190,10 @@ async fn a_second_restore_hides_no_loss_and_recover_keeps_the_keys_of_a_rule_set
     world.add_bots(&["removed"]);
     world.add_patient();
     NODES.into_iter().for_each(|node| world.back_up(node));
-    world.expect_exit(
+    world.expect_output(
         0,
         "symbolon data rekey clinic; symbolon destroy data/clinic/keys --versions 1 --yes; symbolon agent remove removed",
+        "the backups may have none of the versions that remain",
     );
     world.export_after("removeAgent", "export").await;
     NODES.into_iter().for_each(|node| world.restore(node));
@@ -255,6 +256,7 @@ async fn a_restore_beside_a_stale_disk_and_a_lost_one_counts_as_a_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_person_whose_key_has_too_few_fragments_gets_a_new_one_and_can_still_be_erased() {
     let mut world = World::with_frequent_snapshots().await;
     world.add_patient();
@@ -307,6 +309,7 @@ async fn an_outdated_position_is_rejected_and_many_groups_do_not_pass_for_a_reke
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_fragment_from_an_abandoned_history_is_repaired() {
     let mut world = World::with_frequent_snapshots().await;
     world.put("prod/key", b"value");

@@ -4,6 +4,7 @@ pub(crate) mod databases;
 mod install;
 
 use std::path::{Path as FilePath, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
@@ -363,11 +364,19 @@ async fn record_leak(cluster: &ClusterRecords, path: &Path) -> Result<(), Error>
 /// Runs all rotations that are due, and writes the metrics file if one is given.
 async fn run_due(metrics: Option<&FilePath>, settings: &Settings) -> Result<u8, Error> {
     let client = connect_without_deadline(settings).await?;
+    let has_lost_record = AtomicBool::new(false);
+    let on_progress = |progress: Result<String, Error>| {
+        has_lost_record.fetch_or(
+            progress.as_ref().is_err_and(Error::are_fragments_lost),
+            Ordering::Relaxed,
+        );
+        print_outcome(progress);
+    };
     let all_rotations = rotations::run_due(
         &client,
         &program_directories(settings),
         RotationScope::All,
-        &print_outcome,
+        &on_progress,
     )
     .await?;
     if let Some(file) = metrics {
@@ -378,9 +387,10 @@ async fn run_due(metrics: Option<&FilePath>, settings: &Settings) -> Result<u8, 
         )?;
     }
     Ok(
-        match all_rotations
-            .iter()
-            .any(|(_, rotation)| !rotation.paused && rotation.held_up.is_some())
+        match has_lost_record.into_inner()
+            || all_rotations
+                .iter()
+                .any(|(_, rotation)| !rotation.paused && rotation.held_up.is_some())
         {
             true => Exit::Failure as u8,
             false => DONE,
