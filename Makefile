@@ -1,5 +1,5 @@
 # Two commands for a fresh machine: `make demo` and `make test`. Each installs what it lacks.
-.PHONY: sdk demo-sdk bench-sdk bench-data bench-console bench-anomalies bench-report demo demo-agent demo-ceremony demo-regions demo-members bench-proxy test test-all test-clients test-servers test-siem test-verifiers test-recovery soak recording package check bench build sabotaged setup setup-build fuzz constant-time
+.PHONY: sdk demo-sdk bench-sdk bench-data bench-console bench-anomalies bench-report demo demo-agent demo-ceremony demo-regions demo-members bench-proxy test test-all test-clients test-servers test-siem test-verifiers test-recovery test-restores soak recording package check bench build sabotaged setup setup-build fuzz constant-time
 
 # Build tools, a PKCS#11 token in software, and gcore for the demo's core dumps.
 setup-build:
@@ -68,7 +68,7 @@ test: sabotaged
 
 # Every suite, including those that are too long for CI. It continues after a failure, and names the suites that failed.
 test-all:
-	$(MAKE) --keep-going test test-clients test-servers test-siem test-verifiers test-recovery soak
+	$(MAKE) --keep-going test test-clients test-servers test-siem test-verifiers test-recovery test-restores soak
 
 # Clients through the proxy of `symbolon run`, against APIs on loopback: those of this machine, then libraries and an agent
 # from PyPI and npm. Then cloud libraries and verifiers with our JWTs and certificates, .env files under real tools and loaders, ten MCP servers whose keys are taken out of a client's settings, and MCP's conformance suite, with and without symbolon between client and server.
@@ -112,6 +112,10 @@ test-verifiers: setup build
 # Every long-running command and both libraries, after a suspension, a new key, a full disk, an outage and other events.
 test-recovery: sabotaged
 	testing/third-party/recovery/run target/sabotaged/debug
+
+# The restores that first fill a node's log until it is purged, and rare sequences of imports.
+test-restores: sabotaged
+	SYMBOLON_BIN=$(CURDIR)/target/sabotaged/debug cargo test --workspace --test all -- --ignored restores:: import_
 
 # Regenerates the terminal recording in the README.
 recording: build

@@ -430,6 +430,7 @@ async fn a_cluster_signs_nothing_until_its_last_released_node_is_upgraded() {
     // Log time is as old as the archive. A command that is under way when it jumps to the present expires.
     world.wait_until_log_time_catches_up().await;
     eventually(&setup, async || world.line(&setup).output().unwrap().status.success()).await;
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     world.expect_exit(0, "symbolon token add crm; symbolon token publish site");
     let old_cli = old_node.with_file_name("symbolon");
     let old_commands = format!(

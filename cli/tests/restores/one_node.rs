@@ -355,6 +355,7 @@ async fn neither_a_wrong_clock_nor_a_rollback_before_its_recording_shortens_a_ga
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn the_only_other_node_passes_on_a_snapshot_that_it_has_received_itself() {
     let mut world = World::with_frequent_snapshots().await;
     world.cluster.stop(1).await.unwrap();
@@ -413,6 +414,7 @@ async fn entries_of_a_boot_that_reuses_a_counter_do_not_count_as_surviving() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_snapshot_counts_although_its_signer_has_used_that_boot_counter_again() {
     let mut world = World::with_frequent_snapshots().await;
     world.back_up(3);
