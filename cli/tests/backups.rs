@@ -108,6 +108,17 @@ async fn commands_that_root_runs_leave_the_files_with_the_node_s_user() {
     world.expect_exit(0, &world.node_line(3, "drill --from backups/node-3-*.tar"));
     world.expect_exit(0, &world.node_line(3, "check-config"));
     assert_eq!(world.files_of_root(&data), "");
+
+    let (config_path, archive) = (world.cluster.paths().config(3), world.path("archive-of-root"));
+    let config = fs::read_to_string(&config_path).unwrap();
+    fs::create_dir(&archive).unwrap();
+    fs::write(
+        &config_path,
+        format!("{config}\n[archive]\nfolder = {archive:?}\nkeep = \"30d\"\n"),
+    )
+    .unwrap();
+    world.expect_output(0, &world.node_line(3, "check-config"), &format!("chown -R {NOBODY}"));
+    fs::write(&config_path, config).unwrap();
     world.restore(3);
     assert_eq!(world.files_of_root(&data), "");
 

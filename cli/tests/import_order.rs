@@ -132,7 +132,7 @@ async fn a_changed_issuer_waits_until_its_jobs_have_lost_their_old_permits() {
     add_issuer(&old, "--inner");
     new.expect_output(8, IMPORT, "its jobs both gain and lose access");
     let policies = new.ok(&["policy", "show"]);
-    assert!(!policies.contains("vendor:"), "{policies}");
+    assert!(!policies.contains("vendor-"), "{policies}");
     new.expect_exit(0, IMPORT);
-    new.expect_output(0, "symbolon policy show", "vendor:other");
+    new.expect_output(0, "symbolon policy show", "vendor-other");
 }

@@ -126,7 +126,7 @@ async fn a_secret_that_has_lost_its_origin_keeps_this_cluster_s_changes() {
         for conflict in [
             "hosts of prod/hosts differs",
             "prod/value has a new value in each",
-            "prod/expired has expired",
+            "prod/expired has expired only",
         ] {
             assert!(output.contains(conflict), "{conflict} in {output}");
         }
@@ -205,4 +205,21 @@ async fn an_issuer_that_both_have_added_is_a_conflict_once_the_other_cluster_rem
     new.expect_output(8, IMPORT, "the other one has removed it");
     assert_eq!(new.ok(&["get", "prod/key"]), "first");
     new.expect_exit(0, &format!("{IMPORT} --accept issuers/vendor; {IMPORT}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_forbid_that_both_have_lifted_is_a_conflict_once_the_other_cluster_restores_it() {
+    let (old, new) = old_and_new().await;
+    let forbid = r#"forbid(principal in Group::"bots", action, resource in Folder::"prod");"#;
+    old.put("prod/key", b"first");
+    apply(&old, "pay", forbid);
+    new.expect_exit(0, IMPORT);
+    for world in [&old, &new] {
+        apply(world, "pay", "// lifted");
+    }
+    apply(&old, "pay", forbid);
+    old.put("prod/key", b"second");
+    new.expect_output(8, IMPORT, "pay.cedar");
+    assert_eq!(new.ok(&["get", "prod/key"]), "first");
 }

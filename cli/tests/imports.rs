@@ -498,7 +498,7 @@ async fn neither_swapped_contexts_nor_removed_metadata_nor_a_failed_erasure_brin
     new.expect_exit(
         0,
         "symbolon metadata set prod/replaced a=b --replace; symbolon destroy prod/here --all --yes; \
-         symbolon metadata set prod/here --remove imported-from",
+         symbolon metadata set prod/here --remove imported-from --remove class",
     );
     new.expect_output(8, import, "prod/here is skipped");
     new.expect_exit(7, "symbolon get prod/here --reveal");

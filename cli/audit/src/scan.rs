@@ -33,8 +33,11 @@ pub fn latest_time_ms(leaf: &AuditLeaf) -> u64 {
 
 /// Returns whether log time was ahead of the node's clock at the entry in `page`, because clocks have been set back. Entries
 /// with any date may then follow those with a later one.
-pub fn is_log_time_ahead(node: u16, page: &AuditPage) -> Result<bool, Error> {
-    let leaf = page.leaves.first().map(|leaf| decode(node, page.from, leaf.clone()));
+pub fn is_log_time_ahead(page: &AuditPage) -> Result<bool, Error> {
+    let leaf = page
+        .leaves
+        .first()
+        .map(|leaf| decode(page.node, page.from, leaf.clone()));
     Ok(leaf
         .transpose()?
         .is_some_and(|leaf| leaf.log_time_ms > leaf.local_time_ms.saturating_add(CLOCK_SKEW_MAX_MS)))
@@ -164,7 +167,7 @@ pub async fn scan(
     // Fix the end now: nodes log each page that an auditor who is not an operator reads, so the log grows meanwhile.
     let newest = client.audit_entries(node, AuditRange::Tail { limit: 1 }).await?;
     let end = newest.from + (newest.leaves.len() + newest.archived.len()) as u64;
-    let stop_ms = match is_log_time_ahead(node, &newest)? {
+    let stop_ms = match is_log_time_ahead(&newest)? {
         true => u64::MAX,
         false => span.until_ms.saturating_add(CLOCK_SKEW_MAX_MS),
     };

@@ -138,10 +138,8 @@ pub(super) fn merge(
             .unprotected_paths
             .extend((*key == HOSTS_KEY).then(|| path.to_string()));
         differences.conflict(format!(
-            "the other cluster may have removed the metadata key {key} of {path}; remove it here, or to keep it: symbolon \
-             metadata set {path} {}={}",
-            origin::CHECKED_KEY,
-            stored.latest
+            "the other cluster may have removed the metadata key {key} of {path}; remove it here, or set it there too: \
+             symbolon metadata set"
         ));
     }
     for (key, reason) in &conflicts {

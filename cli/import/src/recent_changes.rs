@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn changes_that_one_node_makes_up_displace_no_real_one() {
         let leaf = v1::AuditLeaf {
-            action: "changeAgent".to_owned(),
+            action: "destroy".to_owned(),
             allowed: true,
             request_hash: Bytes::from_static(&[1; 32]),
             ..v1::AuditLeaf::default()

@@ -245,7 +245,7 @@ async fn open_log(cluster: &ReadOnly, node: u16, size: u64, until_ms: Option<u64
     // The binary search allows for clock differences by starting early, so aim later by twice as much.
     let after_ms = until_ms.saturating_add(2 * CLOCK_SKEW_MAX_MS);
     let find_end = async {
-        match is_log_time_ahead(node, &cluster.audit(node, AuditRange::Tail { limit: 1 }).await?)? {
+        match is_log_time_ahead(&cluster.audit(node, AuditRange::Tail { limit: 1 }).await?)? {
             true => Ok(size),
             false => cluster.first_index_since(node, size, after_ms).await,
         }

@@ -268,6 +268,7 @@ async fn a_lost_history_that_came_from_a_snapshot_replaces_no_newer_one() {
 async fn a_lost_history_freezes_although_the_others_have_skipped_its_entries() {
     let mut world = World::with_frequent_snapshots().await;
     world.add_bots(&["bot"]);
+    world.put("prod/key", b"value");
     world.wait_for_replication();
     super::NODES.into_iter().for_each(|node| world.back_up(node));
     world.ok(&["agent", "suspend", "bot"]);

@@ -192,3 +192,33 @@ async fn nodes_that_replay_the_log_open_the_fragments_of_expired_sealing_session
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn recover_only_deletes_the_last_rules_and_revokes_keys_that_it_may_not_read() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.add_patient();
+    let forbid = r#"forbid(principal, action == Action::"read", resource == Secret::"data/clinic/keys");"#;
+    crate::import_order::apply(&world, "keys", forbid);
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.expect_exit(
+        0,
+        "symbolon get data/clinic/rules | symbolon put data/clinic/rules -; \
+         for name in rules keys; do symbolon destroy data/clinic/$name --versions 1 --yes; done",
+    );
+    world.add_bots(&["last"]);
+    world.export_after("registerAgent", "export").await;
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+
+    world.ok(&["recover", "--from", "export", "--yes"]);
+    crate::import_order::apply(&world, "keys", "// lifted");
+    world.expect_exit(7, "symbolon get data/clinic/keys");
+    world.expect_exit(7, "symbolon get data/clinic/rules");
+    world.expect_exit(
+        0,
+        "symbolon undelete data/clinic/rules --versions 1; symbolon get data/clinic/rules",
+    );
+}
