@@ -194,7 +194,12 @@ pub fn parse_suspension(text: &str) -> Option<Suspension> {
     }
     let (scope, until) = text.strip_prefix("from ")?.split_once(", until ")?;
     Some(Suspension {
-        path: if scope == "everything" { "" } else { scope }.to_owned(),
+        path: if scope == "everything" {
+            ""
+        } else {
+            scope.trim_end_matches('/')
+        }
+        .to_owned(),
         until_ms: match until.split("; ").next()? {
             "it is resumed" => 0,
             time => parse_time(time)?,

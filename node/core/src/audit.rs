@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use symbolon_consensus::WriteKind;
 use symbolon_crypto::Hash;
 use symbolon_crypto::checkpoint::{BadCheckpoint, Checkpoint};
 use symbolon_crypto::witness::TreeHead;
@@ -203,7 +204,12 @@ impl NodeAudit {
     }
 
     /// Appends encoded entries to the audit log, and returns the index of the first.
-    pub(crate) async fn append_leaves(&self, leaves: &[Bytes], urgency: Urgency) -> Result<u64, AuditFailed> {
+    pub(crate) async fn append_leaves(
+        &self,
+        leaves: &[Bytes],
+        urgency: Urgency,
+        kind: WriteKind,
+    ) -> Result<u64, AuditFailed> {
         let audit_error = |fault: StoreFault| AuditFailed {
             reason: fault.to_string(),
         };
@@ -212,11 +218,12 @@ impl NodeAudit {
             return Ok(self.log.size());
         }
         let leaves: Vec<Vec<u8>> = leaves.iter().map(|leaf| leaf.to_vec()).collect();
+        let log = self.log.with_write_kind(kind);
         match self.mode {
             AuditMode::Durable => {
                 let appended = match urgency {
-                    Urgency::Now => self.log.append(&leaves),
-                    Urgency::Soon => self.log.append_soon(&leaves),
+                    Urgency::Now => log.append(&leaves),
+                    Urgency::Soon => log.append_soon(&leaves),
                 };
                 let appended = appended.map_err(audit_error)?;
                 let first = appended.first;
@@ -224,7 +231,7 @@ impl NodeAudit {
                 Ok(first)
             }
             AuditMode::Buffered => {
-                let first = self.log.write(&leaves).map_err(audit_error)?;
+                let first = log.write(&leaves).map_err(audit_error)?;
                 self.sync_soon();
                 Ok(first)
             }
@@ -279,6 +286,6 @@ fn hashes_to_bytes(proof: &[Hash]) -> Vec<Bytes> {
 
 impl AuditLog for NodeAudit {
     async fn append(&self, leaves: Vec<Bytes>) -> Result<u64, AuditFailed> {
-        self.append_leaves(&leaves, Urgency::Now).await
+        self.append_leaves(&leaves, Urgency::Now, WriteKind::New).await
     }
 }

@@ -97,8 +97,7 @@ pub(crate) fn snapshot_entry(first_index: u64, stamp: ChangeStamp) -> v1::AuditL
     }
 }
 
-/// Appends the entries in `batch` to this node's audit log, and retries until that succeeds. For example, a node whose
-/// disk is nearly full still applies changes, and records them once there is room.
+/// Appends the entries in `batch` to this node's audit log, and retries until that succeeds.
 async fn append_with_retry(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) {
     let mut is_reported = false;
     while let Err(reason) = append(member, batch, urgency).await {
@@ -134,7 +133,11 @@ async fn append(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) -> R
         })
     };
     let leaves: Vec<Bytes> = batch.iter().zip(salts.chunks(SALT_BYTES)).map(encode).collect();
-    let appended = member.audit.append_leaves(&leaves, urgency).await;
+    // A node whose disk is nearly full still applies changes, and a restart must not lose their entries.
+    let appended = member
+        .audit
+        .append_leaves(&leaves, urgency, symbolon_consensus::WriteKind::Replicated)
+        .await;
     appended.map(|_| ()).map_err(|failure| failure.reason)
 }
 
@@ -195,7 +198,12 @@ pub(crate) fn change_entry(
             (
                 "suspendAgent",
                 name(&request.id)?,
-                format!("from {}, until {until}", limit.scope()),
+                // A folder of that name must not be read as a full suspension.
+                format!(
+                    "from {}{}, until {until}",
+                    limit.scope(),
+                    if limit.path == "everything" { "/" } else { "" }
+                ),
             )
         }
         Payload::SuspendByPolicy(suspension) => {

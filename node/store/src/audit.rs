@@ -110,6 +110,7 @@ pub struct SavedCheckpoint {
 #[derive(Clone)]
 pub struct AuditLog {
     shared: Arc<Shared>,
+    write_kind: WriteKind,
 }
 
 /// The state that all clones of an [`AuditLog`] share.
@@ -220,6 +221,7 @@ impl AuditLog {
         };
         let log = Self {
             shared: Arc::new(shared),
+            write_kind: WriteKind::New,
         };
         log.recover(size)?;
         Ok(log)
@@ -324,6 +326,15 @@ impl AuditLog {
         }
     }
 
+    /// Returns a clone whose appends may use as much of the disk's reserve as `write_kind` allows.
+    #[must_use]
+    pub fn with_write_kind(&self, write_kind: WriteKind) -> Self {
+        Self {
+            write_kind,
+            ..self.clone()
+        }
+    }
+
     /// Appends entries (leaves) to the audit log, in order and as one group. They count as part of the log only after
     /// [`Appended::durable`] has succeeded.
     ///
@@ -405,7 +416,7 @@ impl AuditLog {
     }
 
     fn check_appendable(&self, leaves: &[Vec<u8>]) -> Result<(), StoreFault> {
-        self.shared.store.check_free_space(WriteKind::New)?;
+        self.shared.store.check_free_space(self.write_kind)?;
         match leaves.iter().find(|leaf| leaf.len() > LEAF_BYTES_MAX) {
             Some(large) => Err(StoreFault::TooLarge {
                 what: "audit leaf",

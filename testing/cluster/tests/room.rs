@@ -34,6 +34,13 @@ async fn writes_go_on_when_one_node_alone_has_room_to_lead() {
     })
     .await;
     assert_eq!(run.cluster.leader(&run.operator).await.unwrap(), 3);
+
+    let audit_size = async || run.operator.node_status(1).await.map_or(0, |status| status.audit_size);
+    let size_before = run.operator.node_status(1).await.unwrap().audit_size;
+    wait_until("node 1 records a write", READY_TIMEOUT, async || {
+        writer.put("prod/room", b"value", PutOptions::default()).await.is_ok() && audit_size().await > size_before
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
