@@ -427,3 +427,31 @@ async fn a_snapshot_counts_although_its_signer_has_used_that_boot_counter_again(
     [3, 1].into_iter().for_each(|node| world.cluster.start(node).unwrap());
     world.wait_until_serving(&NODES).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn the_original_disk_that_replaces_a_restored_one_has_a_gap_too() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(3);
+    world.put("prod/later", b"value");
+    world.wait_until_anchored(3).await;
+    world.copy_disk(3).await;
+    world.restore_and_start(3).await;
+    world.put_old_disk_back(3);
+    eventually("the node serves", async || {
+        if world.status().contains("superseded") {
+            world.cluster.kill(3).unwrap();
+        }
+        if !world.cluster.is_running(3).unwrap() {
+            world.cluster.start(3).unwrap();
+        }
+        world.cluster.is_ready(3).await.unwrap_or(false)
+    })
+    .await;
+    world.wait_for_warning("audit gap record 3").await;
+    world.ok(&["audit", "gap", "record", "3"]);
+    eventually("the logs verify", async || {
+        world.run(&["audit", "verify"]).status.success()
+    })
+    .await;
+}

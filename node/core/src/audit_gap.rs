@@ -40,7 +40,7 @@ pub(crate) fn recorded(member: &Member) -> Result<Vec<v1::AuditGap>, Fault> {
 /// Returns the gap that operators have not recorded yet, if this node's disk was restored or rolled back.
 ///
 /// A restored log has a gap even if nothing contradicts it. Its last entries may not have been anchored, and after a
-/// restore of the whole cluster, no node remembers the later anchors.
+/// restore of the whole cluster, no node remembers the later anchors. The same holds for an earlier disk that was put back.
 pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundError> {
     // A node that has not caught up knows neither its last anchor nor its last gap.
     if member.serving_state() != ServingState::Serving {
@@ -52,8 +52,9 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
     let is_unrecorded =
         |restored_ms: &u64| *restored_ms != 0 && recorded.iter().all(|gap| gap.until_ms != *restored_ms);
     let restored_ms = Some(member.restore.time_ms()).filter(is_unrecorded);
+    let reused_boot = reused_boot(member, &recorded)?;
     let rolled_back_boot = match contradiction.map(|contradiction| contradiction.rollback) {
-        None if restored_ms.is_some() => None,
+        None if restored_ms.is_some() || reused_boot.is_some() => None,
         Some(Some(rollback)) => Some(rollback.boot_counter),
         // No gap excuses a fork.
         None | Some(None) => return Ok(None),
@@ -63,7 +64,6 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
     let size = member.audit.durable_size();
     let surviving_entries = restored_ms.and(member.restore.surviving_entries(&recorded));
     let estimate_from_ms = restored_ms.filter(|_| surviving_entries.is_none());
-    let reused_boot = reused_boot(member, &recorded)?;
     // An earlier loss that was never recorded belongs to this gap too.
     let mut surviving_size = first_index_where(member, surviving_entries.unwrap_or(size), |leaf| {
         estimate_from_ms.is_some_and(|restored_ms| leaf.local_time_ms >= restored_ms)

@@ -398,7 +398,10 @@ pub(crate) async fn announce_boot_keys(member: Arc<Member>) {
             member.set_serving_state(ServingState::Serving);
             return;
         }
-        if let Err(rejection) = submit::propose(&member, Kind::BootKeys, statement.clone()).await {
+        // The log would refuse each attempt, and grow with it.
+        if !matches!(member.serving_state(), ServingState::Superseded(_))
+            && let Err(rejection) = submit::propose(&member, Kind::BootKeys, statement.clone()).await
+        {
             tracing::info!(why = rejection.message, "the boot keys are not logged yet");
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

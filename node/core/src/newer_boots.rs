@@ -48,6 +48,9 @@ pub(crate) async fn watch(
         let counter = statement.boot_counter;
         let was_admitted = member.consensus.is_admitted();
         supersede(member, counter);
+        if !was_admitted && !member.is_rejoining() && member.lost.borrow().is_empty() {
+            crate::audit_gap::note_reused_boot(member).await?;
+        }
         store_boot_counter(&member.local, counter).await?;
         if !was_admitted || member.may_have_forgotten_boots() && is_still_accepted(member).await {
             return Err(StartError::Superseded { counter });
