@@ -106,6 +106,8 @@ async fn commands_that_root_runs_leave_the_files_with_the_node_s_user() {
     let data = world.cluster.paths().data(3);
     world.back_up(3);
     world.expect_exit(0, &world.node_line(3, "drill --from backups/node-3-*.tar"));
+    let drill = world.node_line(3, "drill --from backups/node-3-*.tar --scratch other-disk");
+    world.expect_exit(0, &format!("mkdir -m 755 other-disk; ulimit -S -n 14; {drill}"));
     world.expect_exit(0, &world.node_line(3, "check-config"));
     assert_eq!(world.files_of_root(&data), "");
 

@@ -241,7 +241,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
         }
         Command::SignGenesis { config, roster } => sign_genesis(&config, &roster)?,
         Command::Backup { config, to, into, keep } => {
-            create_private_files();
+            prepare_for_backup_files();
             let config = Config::read(&config)?;
             match (to, into) {
                 (Some(to), _) if to == Path::new("-") => eprint!("{}", backup::backup(&config, &to)?),
@@ -266,14 +266,19 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Replaces the user's umask, which may even keep this process from writing into its own directories.
-fn create_private_files() {
+/// Replaces the user's umask, which may even keep this process from writing into its own directories, and allows as many
+/// open files as possible, because a backup holds all tables open.
+fn prepare_for_backup_files() {
+    use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit};
     use nix::sys::stat::{Mode, umask};
     umask(Mode::S_IRWXG | Mode::S_IRWXO);
+    if let Err(error) = getrlimit(RLIMIT_NOFILE).and_then(|(_, maximum)| setrlimit(RLIMIT_NOFILE, maximum, maximum)) {
+        eprintln!("warning: cannot raise the limit on open files: {error}");
+    }
 }
 
 fn restore(path: &Path, from: &Path, old_data: OldData<'_>) -> Result<(), Box<dyn std::error::Error>> {
-    create_private_files();
+    prepare_for_backup_files();
     let config = Config::read(path)?;
     let source = Source::open(from)?;
     if service::must_run_as_service(&config) {
@@ -292,9 +297,12 @@ fn restore(path: &Path, from: &Path, old_data: OldData<'_>) -> Result<(), Box<dy
 }
 
 fn drill(path: &Path, from: &Path, scratch: Option<&Path>) -> Result<(), Box<dyn std::error::Error>> {
-    create_private_files();
+    prepare_for_backup_files();
     let config = Config::read(path)?;
     let source = Source::open(from)?;
+    let scratch = scratch
+        .map(|parent| crate::ownership::scratch_directory(&config, parent))
+        .transpose()?;
     if service::must_run_as_service(&config) {
         let mut arguments = vec![OsStr::new("drill")];
         arguments.extend(
@@ -309,7 +317,7 @@ fn drill(path: &Path, from: &Path, scratch: Option<&Path>) -> Result<(), Box<dyn
         crate::hardening::forbid_dumps_and_tracing().map_err(RunError::from)?;
     }
     let runtime = tokio::runtime::Runtime::new().map_err(RunError::Runtime)?;
-    let report = runtime.block_on(crate::drill::drill(config, source, scratch))?;
+    let report = runtime.block_on(crate::drill::drill(config, source, scratch.as_deref()))?;
     Ok(print_stdout(&report)?)
 }
 

@@ -53,6 +53,25 @@ pub(crate) fn unprivileged_owner(config: &Config) -> Option<(Uid, Gid)> {
     Some((owned.uid().into(), owned.gid().into()))
 }
 
+/// Returns `parent`, or a subdirectory for the node's user if only root may write to it.
+pub(crate) fn scratch_directory(config: &Config, parent: &Path) -> io::Result<PathBuf> {
+    let is_for_root = parent
+        .metadata()
+        .is_ok_and(|directory| directory.uid() == 0 && directory.mode() & 0o022 == 0);
+    let Some(owner) = unprivileged_owner(config).filter(|_| is_for_root) else {
+        return Ok(parent.to_owned());
+    };
+    if parent.metadata()?.mode() & 0o011 == 0 {
+        let parent = parent.display();
+        return Err(io::Error::other(format!(
+            "the node's user cannot enter {parent}; use another directory, or: chmod o+x {parent}"
+        )));
+    }
+    let directory = parent.join("symbolon-drill");
+    crate::service::create_owned_directory(&directory, owner).map_err(io::Error::other)?;
+    Ok(directory)
+}
+
 /// While this value exists, the current thread, and each thread that it starts, accesses files as the node's user.
 #[must_use]
 pub(crate) struct ActingAsOwner(Option<RootCredentials>);
