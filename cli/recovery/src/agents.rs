@@ -180,6 +180,7 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
     let is_earlier = |expires_ms: &u64| *expires_ms < agent.expires_ms / 1000 * 1000;
     let (expiry, is_expiry_set_since) = (lost.change.expires_ms, later.change.expires_ms.is_some());
     let mut needs_full_suspension = false;
+    let resumption = describe_resumption(agent, (lost, later), context.now_ms);
     match expiry.filter(is_earlier) {
         Some(expires_ms) if is_expiry_set_since => {
             let time = format_timestamp(expires_ms);
@@ -203,10 +204,9 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
         Some(expires_ms) => {
             needs_full_suspension = expires_ms <= context.now_ms;
             let time = format_timestamp(expires_ms);
-            plan.advise(
-                name,
-                format!("its registration was shortened to {time}: symbolon agent change, or remove"),
-            );
+            let mut advice = format!("its registration was shortened to {time}: symbolon agent change, or remove");
+            advice.extend(needs_full_suspension.then(|| format!("; if you renew it, {resumption}")));
+            plan.advise(name, advice);
         }
         None if expiry.is_some_and(|expires_ms| expires_ms > agent.expires_ms) => {
             plan.advise(
@@ -216,7 +216,6 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
         }
         None => {}
     }
-    let resumption = describe_resumption(agent, (lost, later), context.now_ms);
     if lost.rekey_count > 1 {
         let advice = format!(
             "its keys were replaced {} times, so it must have the last of them or a new one",

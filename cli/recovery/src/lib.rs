@@ -103,6 +103,15 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
                       rekey, or ceremony init if there are none";
         plan.advise("unseal keys", advice);
     }
+    for (node, answer) in answers.iter().filter(|_| recover.frozen.is_some()) {
+        if answer
+            .as_ref()
+            .is_ok_and(|status| status.restore.is_some_and(|restore| !restore.rejoined))
+        {
+            let advice = "its log lacks what followed its backup; repeat those revocations from an earlier export (--from) or your own records";
+            plan.advise(&format!("node {node}"), advice);
+        }
+    }
     print_plan(&plan, settings)?;
     if let Some(first) = changes.lost.first().filter(|_| recover.frozen.is_some()) {
         let time = format_timestamp(first.log_time_ms);

@@ -258,6 +258,9 @@ pub(crate) async fn from_frozen_node(
         let is_shared = first
             .and_then(|first| holders.get(first))
             .is_some_and(|nodes| nodes.iter().filter(|node| **node != frozen).count() >= threshold);
+        if since_ms.is_some() && !is_shared && first != exported.first() {
+            say("warning: the histories may have parted before --since; leave it out to compare them further back");
+        }
         if since_ms.is_some() || is_shared || first == exported.first() {
             break (holders, gaps);
         }
@@ -271,6 +274,14 @@ pub(crate) async fn from_frozen_node(
 
     // Until that node is restored, its log is the exported one.
     let status = client.node_status(frozen).await;
+    let is_longer = |status: &symbolon_wire::v1::StatusReply| {
+        status.state == "frozen" && status.audit_size > counts.entries + counts.unavailable
+    };
+    if status.as_ref().is_ok_and(is_longer) {
+        say(&format!(
+            "warning: node {frozen} has logged more since this export; unless it was already frozen then, export it again"
+        ));
+    }
     if !status.is_ok_and(|status| status.state == "serving") {
         for holders in holders.values_mut() {
             holders.remove(&frozen);

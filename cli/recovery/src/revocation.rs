@@ -4,7 +4,7 @@ use symbolon_cli_common::bulk_write::combine_failures;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::times::{format_timestamp, now_ms};
-use symbolon_client::{Client, Level, Options};
+use symbolon_client::{Client, Code, Level, Options};
 use symbolon_wire::limits::DELETE_VERSIONS_MAX;
 use symbolon_wire::v1::{self, command_body::Payload};
 
@@ -86,6 +86,14 @@ impl Revocation {
         matches!(self.operation, Operation::Erase | Operation::Hide)
     }
 
+    /// Returns the versions that this deletes or destroys.
+    pub fn versions(&self) -> &[u64] {
+        match &self.operation {
+            Operation::Delete(versions) | Operation::Destroy(versions) => versions,
+            _ => &[],
+        }
+    }
+
     /// Moves `version` of a secret into a revocation of its own, if this one deletes or destroys it.
     pub fn split_off(&mut self, version: u64) -> Option<Self> {
         let (versions, single) = match &mut self.operation {
@@ -108,9 +116,13 @@ impl Revocation {
     async fn apply(&self, client: &Client) -> Result<(), Error> {
         let path = self.subject.as_str();
         match &self.operation {
-            Operation::Command(payload) => {
-                sign_and_submit(client, Payload::clone(payload)).await?;
-            }
+            Operation::Command(payload) => match (sign_and_submit(client, Payload::clone(payload)).await, &**payload) {
+                (Err(error), Payload::Limit(limit)) if error.code == Code::TooLarge => {
+                    sign_and_submit(client, Payload::Suspend(v1::SuspendPrincipal { id: limit.id.clone() })).await?;
+                    return Err(error.because("it is suspended from everything instead"));
+                }
+                (result, _) => result?,
+            },
             Operation::Delete(versions) => {
                 for versions in versions.chunks(DELETE_VERSIONS_MAX) {
                     client.delete(path, versions).await?;

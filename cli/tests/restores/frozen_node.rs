@@ -81,6 +81,11 @@ async fn recover_from_a_false_leader(is_node_2_leader: bool) {
     world.expect_output(1, &world.node_line(1, "backup --into backups --keep 1"), "is frozen");
     world.expect_exit(0, &world.node_line(1, "restore --from backups/node-1-*.tar --replace"));
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.expect_output(
+        0,
+        "symbolon recover --frozen frozen-1 --since 1s --dry-run",
+        "parted before --since",
+    );
     world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "repeated 1 revocation");
     assert!(!world.can_read(&thief, "prod/key"));
     world.wait_for_warning("symbolon audit gap record 1").await;

@@ -222,3 +222,40 @@ async fn recover_only_deletes_the_last_rules_and_revokes_keys_that_it_may_not_re
         "symbolon undelete data/clinic/rules --versions 1; symbolon get data/clinic/rules",
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn recover_drops_no_suspension_from_a_folder() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.add_bots(&["expired", "full", "free"]);
+    world.put("prod/key", b"value");
+    world.expect_exit(
+        0,
+        "for folder in $(seq 16); do symbolon agent suspend full $folder; done",
+    );
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.expect_exit(
+        0,
+        "symbolon agent resume full; symbolon agent suspend full prod; symbolon agent suspend free everything; \
+         symbolon agent suspend expired payroll; symbolon agent change expired --expires 5s; \
+         symbolon metadata set prod/key a=b",
+    );
+    world.wait_until_logged("writeMetadata").await;
+    eventually("the agent expires", async || {
+        !world.can_read(&world.path("expired"), "prod/key")
+    })
+    .await;
+    world.ok(&["audit", "export", "--to", "export"]);
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+
+    world.expect_output(
+        0,
+        "! symbolon recover --from export --yes",
+        "again suspend from payroll",
+    );
+    assert!(!world.can_read(&world.path("full"), "prod/key"));
+    assert!(world.can_read(&world.path("free"), "prod/key"));
+}
