@@ -136,3 +136,47 @@ async fn a_changed_issuer_waits_until_its_jobs_have_lost_their_old_permits() {
     new.expect_exit(0, IMPORT);
     new.expect_output(0, "symbolon policy show", "vendor-other");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revocations_that_are_made_while_an_import_waits_for_confirmation_stay() {
+    let (old, new) = old_and_new().await;
+    let put_all = |value: &[u8]| ["hosts", "destroyed", "other"].map(|name| old.put(&format!("prod/{name}"), value));
+    put_all(b"first");
+    old.ok(&["metadata", "set", "prod/hosts", "hosts=a.example,b.example"]);
+    new.expect_exit(0, IMPORT);
+    put_all(b"second");
+    new.expect_output(
+        8,
+        "{ timeout 120 sh -c 'until grep -qs \"Write 3 secrets\" terminal; do sleep 0.1; done'
+           symbolon metadata set prod/hosts hosts=a.example >&2; symbolon destroy prod/destroyed --all --yes >&2; echo yes
+         } | script -qefc 'symbolon import --from old --access' terminal",
+        "was changed during the import",
+    );
+    assert!(!new.ok(&["metadata", "get", "prod/hosts"]).contains("b.example"));
+    new.expect_exit(7, "symbolon get prod/destroyed");
+    assert_eq!(new.ok(&["get", "prod/other"]), "second");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_import_of_a_folder_admits_nobody_to_revoked_values_elsewhere() {
+    let (old, new) = old_and_new().await;
+    for path in ["legacy/key", "other/key", "prod/key"] {
+        old.put(path, b"first");
+    }
+    new.expect_exit(
+        0,
+        &format!("{IMPORT} prod; symbolon import legacy --to prod/moved --from old --secrets-only --yes"),
+    );
+    old.put("prod/key", b"second");
+    old.expect_exit(
+        0,
+        "symbolon destroy legacy/key --all --yes; symbolon delete prod/key --versions 2",
+    );
+    old.add_bots(&["bot"]);
+    let output = new.expect_exit(8, &format!("{IMPORT} other"));
+    for path in ["prod/key", "prod/moved/key"] {
+        assert!(output.contains(&format!("{path} has a value")), "{output}");
+        assert!(!new.can_read(&old.path("bot"), path));
+    }
+}

@@ -192,7 +192,7 @@ async fn a_newer_version_brings_back_neither_a_rule_set_nor_a_rotation() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: make test-restores"]
-async fn an_issuer_that_both_have_added_is_a_conflict_once_the_other_cluster_removes_it() {
+async fn an_issuer_that_both_have_added_is_a_conflict_once_the_other_cluster_changes_or_removes_it() {
     let (old, new) = old_and_new().await;
     old.put("prod/key", b"first");
     new.expect_exit(0, IMPORT);
@@ -200,6 +200,9 @@ async fn an_issuer_that_both_have_added_is_a_conflict_once_the_other_cluster_rem
         add_issuer(world, "");
     }
     new.expect_exit(0, IMPORT);
+    add_issuer(&old, "");
+    new.expect_output(8, IMPORT, "may lack a change of it");
+    new.expect_exit(0, &format!("{IMPORT} --accept issuers/vendor; {IMPORT}"));
     old.ok(&["issuer", "remove", "vendor"]);
     old.put("prod/key", b"second");
     new.expect_output(8, IMPORT, "the other one has removed it");
@@ -222,4 +225,36 @@ async fn a_forbid_that_both_have_lifted_is_a_conflict_once_the_other_cluster_res
     old.put("prod/key", b"second");
     new.expect_output(8, IMPORT, "pay.cedar");
     assert_eq!(new.ok(&["get", "prod/key"]), "first");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn what_this_cluster_has_revoked_stays_so_and_still_gets_restrictions() {
+    let (old, new) = old_and_new().await;
+    for path in ["leases/main/orders", "prod/rolled-back", "prod/empty"] {
+        old.put(path, b"first");
+    }
+    old.expect_exit(
+        0,
+        "symbolon metadata set prod/rolled-back --max-versions 2; symbolon metadata set prod/empty hosts=a.example,b.example",
+    );
+    new.expect_exit(0, IMPORT);
+    old.put("prod/rolled-back", b"second");
+    new.expect_exit(0, IMPORT);
+    new.expect_exit(
+        0,
+        "symbolon delete leases/main/orders --all; for name in rolled-back empty; do symbolon destroy prod/$name --versions 1 --yes; done",
+    );
+    old.put("leases/main/orders", b"second");
+    old.put("prod/rolled-back", b"first");
+    old.ok(&["metadata", "set", "prod/empty", "hosts=a.example"]);
+    new.expect_exit(8, IMPORT);
+    assert_eq!(new.ok(&["get", "prod/rolled-back"]), "second");
+    old.put("prod/rolled-back", b"first");
+    for _ in 0..2 {
+        new.expect_exit(8, IMPORT);
+    }
+    new.expect_exit(7, "symbolon get leases/main/orders");
+    new.expect_exit(7, "symbolon get prod/rolled-back");
+    assert!(!new.ok(&["metadata", "get", "prod/empty"]).contains("b.example"));
 }

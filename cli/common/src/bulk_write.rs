@@ -32,6 +32,18 @@ pub struct ImportItem {
     pub replaces_settings: bool,
     /// The version that must still be the latest when the value is written, if the caller depends on it.
     pub expected_version: Option<u64>,
+    /// The stored secret for which the write was planned, if the caller depends on it.
+    pub precondition: Option<Precondition>,
+}
+
+/// What must still hold just before a write, because somebody may revoke something while an import waits or runs.
+pub struct Precondition {
+    /// The version of the metadata, including the import's own changes.
+    pub metadata_version: u64,
+    /// The metadata entries. Those that stay the same are not written again.
+    pub entries: Vec<v1::MetadataEntry>,
+    /// The versions that are not deleted, and that the import leaves so.
+    pub kept_versions: Vec<u64>,
 }
 
 impl ImportItem {
@@ -45,6 +57,7 @@ impl ImportItem {
             metadata: None,
             replaces_settings: false,
             expected_version: None,
+            precondition: None,
         }
     }
 
@@ -200,10 +213,23 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
     let planned: Vec<(&ImportItem, &Change)> = items.iter().zip(changes).collect();
     let mut failures: Vec<(&str, Error)> = Vec::new();
     for batch in planned.chunks(WRITE_BATCH_SIZE) {
+        let checks = batch.iter().map(|&(item, change)| async move {
+            let result = check_precondition(client, item, change).await;
+            result
+                .map(|()| (item, change))
+                .map_err(|error| (item.path.as_str(), error))
+        });
+        let mut batch = Vec::new();
+        for result in while_waiting("writing", run_concurrently(checks.collect())).await {
+            match result {
+                Ok(write) => batch.push(write),
+                Err(failure) => failures.push(failure),
+            }
+        }
         // The nodes add the lifetime to their own time, which this machine's clock may not show.
         let has_expiry = batch.iter().any(|(item, _)| item.expires_ms != 0);
         let now = if has_expiry { client.ask_the_time().await } else { 0 };
-        failures.extend(while_waiting("writing", write_values(client, batch, now)).await);
+        failures.extend(while_waiting("writing", write_values(client, &batch, now)).await);
         // An interruption must leave few secrets without their settings.
         let is_written = |item: &ImportItem| failures.iter().all(|(path, _)| *path != item.path.as_str());
         let written = batch
@@ -218,6 +244,21 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
     match combine_failures(failures, items.len()) {
         None => Ok(()),
         Some(error) => Err(error.next("run it again to write the rest; completed writes are kept")),
+    }
+}
+
+async fn check_precondition(client: &Client, item: &ImportItem, change: &Change) -> Result<(), Error> {
+    let Some(expected) = item.precondition.as_ref().filter(|_| *change != Change::None) else {
+        return Ok(());
+    };
+    let stored = client.metadata(item.path.as_str()).await?;
+    let is_revoked = |version: &v1::VersionInfo| version.deleted && expected.kept_versions.contains(&version.version);
+    match stored.metadata_version > expected.metadata_version || stored.versions.iter().any(is_revoked) {
+        true => Err(Error::new(
+            Code::Conflict,
+            format!("{} was changed during the import, and is not written", item.path),
+        )),
+        false => Ok(()),
     }
 }
 
@@ -283,19 +324,21 @@ async fn write_metadata<'a>(client: &Client, item: &'a ImportItem, change: &Chan
         return Ok(());
     };
     // An existing secret keeps its settings and its other metadata entries.
-    let entries_only = MetadataChange {
-        set: metadata.set.clone(),
-        ..MetadataChange::default()
+    let mut metadata = match *change == Change::New || item.replaces_settings {
+        true => metadata.clone(),
+        false => MetadataChange {
+            set: metadata.set.clone(),
+            ..MetadataChange::default()
+        },
     };
-    let metadata = if *change == Change::New || item.replaces_settings {
-        metadata
-    } else {
-        &entries_only
-    };
-    if *metadata == MetadataChange::default() {
+    let stored = item.precondition.as_ref().map_or(&[][..], |stored| &stored.entries);
+    metadata
+        .set
+        .retain(|key, text| !stored.iter().any(|entry| entry.key == *key && entry.text == *text));
+    if metadata == MetadataChange::default() {
         return Ok(());
     }
-    let Err(error) = client.set_metadata(path, metadata).await else {
+    let Err(error) = client.set_metadata(path, &metadata).await else {
         return Ok(());
     };
     // Policies may depend on the entries, and only a limit on versions needs permission to destroy.

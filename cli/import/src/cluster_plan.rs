@@ -45,6 +45,7 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
     let mut plan = Plan::default();
     let own_statuses = while_waiting("querying every node", client.status()).await;
     let own_position = Position::check(client, &own_statuses, record_file("own-position.json")).await?;
+    let own_restored_ms = own_position.last_loss_ms();
     match own_position.has_lost_changes() && !import.after_restore {
         true => plan.access_differences.permission_conflict(
             "this cluster was restored, so an import could now bring back what was revoked only here; \
@@ -57,6 +58,7 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
         old: &old,
         client,
         restored_ms,
+        own_restored_ms,
         feature_level: median(&own_statuses, |status| status.feature_level.into())
             .and_then(|level| level.try_into().ok())
             .unwrap_or_default(),
@@ -92,6 +94,8 @@ struct Planner<'a> {
     client: &'a Client,
     /// When `old` was last restored or rolled back.
     restored_ms: Option<u64>,
+    /// The same for this cluster, or 0.
+    own_restored_ms: u64,
     /// The feature level of this cluster.
     feature_level: u32,
 }
@@ -127,6 +131,7 @@ impl Planner<'_> {
         let was_imported =
             has_record || (!import.access || restored_ms.is_some()) && access::was_imported(old, client).await?;
         last_import.note_restore(restored_ms.unwrap_or_default(), was_imported);
+        last_import.note_own_restore(self.own_restored_ms);
         if !import.access && !was_imported {
             return Ok(false);
         }

@@ -9,7 +9,7 @@ use symbolon_recovery::revocation::describe_versions;
 use crate::differences::Differences;
 use crate::origin::{self, CHECKED_KEY, Origin};
 use crate::source_cluster::SourceSecret;
-use crate::versions::{exceeds_limit, is_abandoned, is_cumulative, is_displaced};
+use crate::versions::{exceeds_limit, is_abandoned, is_cumulative, is_displaced, is_revoked_only_here};
 
 const READ_PURPOSE: &str = "compare before an import";
 
@@ -54,6 +54,12 @@ pub(super) async fn add_to_origin(
         .is_some_and(|settings| settings.max_versions != 0);
     let is_abandoned = is_abandoned(secret, stored, origin);
     origin.last_revoked = origin.last_revoked.max(is_abandoned.then_some(stored.latest));
+    let is_withdrawn = |copy: &&v1::VersionInfo| {
+        let is_passed = Some(copy.version) < origin.last_revoked && origin.source_versions.contains_key(&copy.version);
+        copy.deleted && is_passed && is_revoked_only_here(copy, stored, &before)
+    };
+    let withdrawn = stored.versions.iter().rfind(is_withdrawn).map(|copy| copy.version);
+    origin.last_withdrawn = origin.last_withdrawn.max(withdrawn);
     if *origin != before && (has_limit || is_cumulative(path) || is_abandoned || !own.is_empty()) {
         // This write must not count as an operator's.
         stored.metadata_version += 1;

@@ -90,10 +90,7 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
                 None
             }
             Some((issuer, _)) => {
-                comparison.last_import.note_counterpart(subject(issuer));
-                comparison
-                    .differences
-                    .note(format!("{name} has this cluster's own settings, and keeps them"));
+                compare_counterpart(issuer, (&original, original_revision), comparison);
                 None
             }
         };
@@ -111,6 +108,34 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
         }
     }
     Ok(to_write)
+}
+
+/// Handles an issuer that each cluster has added itself. The other one may have replaced a leaked key since.
+fn compare_counterpart(
+    issuer: &v1::SetIssuer,
+    (original, revision): (&v1::SetIssuer, u64),
+    comparison: &mut Comparison<'_>,
+) {
+    let (name, last_import) = (format!("issuers/{}", issuer.name), &mut comparison.last_import);
+    let has_changed = last_import.exists && revision != last_import.source_revision(&subject(original)).unwrap_or(1);
+    let is_same = *issuer
+        == v1::SetIssuer {
+            id: issuer.id.clone(),
+            ..original.clone()
+        };
+    if is_same || comparison.accepted.contains(&name) {
+        last_import.accept(&subject(issuer));
+    }
+    last_import.note_counterpart(subject(issuer));
+    if has_changed && !is_same && !comparison.accepted.contains(&name) || last_import.may_be_lost(&subject(issuer)) {
+        return comparison.differences.permission_conflict(format!(
+            "both clusters have added {name}, and this one may lack a change of it; make it the same, or add --accept {name}"
+        ));
+    }
+    last_import.note_revision(&subject(original), revision);
+    comparison
+        .differences
+        .note(format!("{name} has this cluster's own settings, and keeps them"));
 }
 
 /// Handles an issuer whose name the other cluster lacks. If both had added it, their ids differ.

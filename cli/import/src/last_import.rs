@@ -80,6 +80,15 @@ struct Record {
     /// The subjects that have not been the same in both clusters since that restore.
     #[serde(default)]
     unchecked: BTreeSet<String>,
+    /// The values that an import has seen only in this cluster.
+    #[serde(default)]
+    own_values: BTreeMap<String, String>,
+    /// The subjects that a restore of this cluster may have set back to a value which no import has seen.
+    #[serde(default)]
+    maybe_lost: BTreeSet<String>,
+    /// The time of that restore, in Unix milliseconds.
+    #[serde(default)]
+    own_restored_ms: u64,
 }
 
 /// The values that were the same in both clusters after the last import.
@@ -129,6 +138,19 @@ impl LastImport {
         }
     }
 
+    /// Notes when this cluster last lost changes. A difference after that need not be an operator's choice.
+    pub(super) fn note_own_restore(&mut self, restored_ms: u64) {
+        if restored_ms > self.record.own_restored_ms {
+            self.record.maybe_lost = self.subjects("").chain(&self.record.counterparts).cloned().collect();
+            self.record.own_restored_ms = restored_ms;
+        }
+    }
+
+    /// Returns whether a restore of this cluster may have set `subject` back.
+    pub(super) fn may_be_lost(&self, subject: &str) -> bool {
+        self.record.maybe_lost.contains(subject)
+    }
+
     /// Corrects the result of [`Self::compare`] for a subject without a record, which a restore may have brought back.
     pub(super) fn allow_for_restore(&mut self, subject: &str, changed: Changed) -> Changed {
         if changed != Changed::Unknown || !self.is_first_after_restore && !self.record.unchecked.contains(subject) {
@@ -151,6 +173,7 @@ impl LastImport {
     /// Notes that the operator wants `subject` although it may have been revoked.
     pub(super) fn accept(&mut self, subject: &str) {
         self.record.counterparts.remove(subject);
+        self.record.maybe_lost.remove(subject);
         self.record.unchecked.remove(subject);
     }
 
@@ -230,7 +253,7 @@ impl LastImport {
         if ours == theirs {
             self.record.unchecked.remove(subject);
         }
-        match self.record.shared.get(subject).and_then(|values| values.split_last()) {
+        let changed = match self.record.shared.get(subject).and_then(|values| values.split_last()) {
             None => Changed::Unknown,
             Some(_) if ours == theirs => Changed::Nowhere,
             Some((last, _)) if *last != theirs && self.record.unchecked.contains(subject) => Changed::MaybeRestored,
@@ -238,7 +261,20 @@ impl LastImport {
             Some((last, earlier)) if *last == theirs && earlier.contains(&ours) => Changed::BackHere,
             Some((last, _)) if *last == theirs => Changed::Here,
             Some(_) => Changed::Both,
-        }
+        };
+        let Record {
+            own_values, maybe_lost, ..
+        } = &mut self.record;
+        match changed {
+            Changed::Here if maybe_lost.contains(subject) && own_values.get(subject) != Some(&ours) => {
+                return Changed::Both;
+            }
+            Changed::Here => own_values.insert(subject.to_owned(), ours),
+            Changed::Nowhere | Changed::There => own_values.remove(subject),
+            _ => return changed,
+        };
+        maybe_lost.remove(subject);
+        changed
     }
 
     fn note_shared(&mut self, subject: &str, hash: String) {
@@ -292,6 +328,22 @@ mod tests {
         assert_eq!(last_import.compare("groups", b"b", b"a"), Changed::There);
         assert_eq!(last_import.compare("groups", b"a", b"b"), Changed::BackHere);
         assert_eq!(last_import.compare("groups", b"c", b"d"), Changed::Both);
+    }
+
+    #[test]
+    fn after_a_restore_of_this_cluster_only_a_difference_that_was_known_is_its_own() {
+        let mut last_import = LastImport::default();
+        for subject in ["own", "lost"] {
+            last_import.compare(subject, b"a", b"a");
+        }
+        last_import.compare("own", b"b", b"a");
+        last_import.note_own_restore(1_000);
+        for _ in 0..2 {
+            assert_eq!(last_import.compare("own", b"b", b"a"), Changed::Here);
+            assert_eq!(last_import.compare("lost", b"b", b"a"), Changed::Both);
+        }
+        last_import.compare("lost", b"a", b"a");
+        assert_eq!(last_import.compare("lost", b"b", b"a"), Changed::Here);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use symbolon_cli_common::marks::ImportedVersion;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, v1};
 use symbolon_data::erase::{is_erased, is_hidden};
-use symbolon_recovery::revocation::describe_versions;
+use symbolon_recovery::revocation::{cluster_time_ms, describe_versions};
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
@@ -133,7 +133,18 @@ pub(super) async fn report_outside(
         .collect();
     let originals = while_waiting("comparing", fetch_metadata(old, &paths)).await;
     let copies = while_waiting("comparing", fetch_metadata(client, &paths)).await;
+    let (cluster, now_ms, mut moved) = (short_id(old), cluster_time_ms(old).await?, Vec::new());
     for (path, results) in paths.iter().zip(originals.into_iter().zip(copies)) {
+        if let Ok(copy) = &results.1
+            && origin::imported_from(copy, &cluster).is_some()
+            && results
+                .0
+                .as_ref()
+                .ok()
+                .is_none_or(|original| origin::has_other_origin(copy, original))
+        {
+            moved.push((*path, copy.clone()));
+        }
         let (original, copy) = match results {
             (Err(error), _) | (_, Err(error)) if error.code == Code::NotFound => continue,
             (Err(error), _) | (_, Err(error)) if error.code == Code::Denied => {
@@ -144,32 +155,74 @@ pub(super) async fn report_outside(
             }
             (original, copy) => (original?, copy?),
         };
-        if has_revoked_copy(
-            &copy,
-            &short_id(old),
-            &[(hex::encode(&original.secret), &original)].into(),
-        ) {
-            differences.permission_conflict(format!(
-                "{path} has a value that the other cluster has deleted or destroyed; import its folder too"
-            ));
-        }
-        let origin = Origin::of(Some(&copy), &original);
-        if has_withdrawn_hosts(&comparable_entries(&copy), &comparable_entries(&original), &origin)
-            || !uncompared_versions(&copy, &origin).is_empty()
-        {
-            differences.permission_conflict(format!(
-                "{path} may lack a restriction of the other cluster; import its folder too"
-            ));
-        }
-        if lacks_rule_set(&original, Some(&copy))
-            || defines_rule_set(path) && is_rule_set_outdated((old, client), path, (&original, &copy)).await?
-        {
+        report_outdated_copy(path, (&original, &copy), (&cluster, now_ms), differences);
+        if defines_rule_set(path) && is_rule_set_outdated((old, client), path, (&original, &copy)).await? {
             differences.permission_conflict(format!(
                 "the rule set of {path} differs in the other cluster; use --access without a folder"
             ));
         }
     }
+    if moved.is_empty() {
+        return Ok(());
+    }
+    // A copy that was imported with --to names only the id of its original.
+    let originals = metadata_by_id(old).await?;
+    for (path, copy) in moved {
+        match origin::imported_from(&copy, &cluster).and_then(|(id, _)| originals.get(id)) {
+            Some(original) => report_outdated_copy(path, (original, &copy), (&cluster, now_ms), differences),
+            None => differences.note(format!("you cannot see the original of {path} in the other cluster")),
+        }
+    }
     Ok(())
+}
+
+/// Returns the metadata of all secrets that the user may see, by their ids.
+async fn metadata_by_id(client: &Client) -> Result<BTreeMap<String, v1::MetadataReply>, Error> {
+    let listed = match while_waiting("listing", client.secrets_below("")).await {
+        Err(error) if error.code == Code::Denied => Vec::new(),
+        result => result?,
+    };
+    let paths: Vec<&str> = listed.iter().map(Path::as_str).collect();
+    let results = while_waiting("comparing", fetch_metadata(client, &paths))
+        .await
+        .into_iter();
+    results
+        .filter(|result| !result.as_ref().is_err_and(|error| error.code == Code::Denied))
+        .map(|result| result.map(|secret| (hex::encode(&secret.secret), secret)))
+        .collect()
+}
+
+/// Adds a conflict if `copy` has a value that an import of its folder would revoke or restrict.
+fn report_outdated_copy(
+    path: &str,
+    (original, copy): (&v1::MetadataReply, &v1::MetadataReply),
+    (cluster, now_ms): (&str, u64),
+    differences: &mut Differences,
+) {
+    let has_value = |secret: &v1::MetadataReply| {
+        secret
+            .versions
+            .last()
+            .is_some_and(|latest| !latest.deleted && !(1..=now_ms).contains(&latest.expires_ms))
+    };
+    let origin = Origin::of(Some(copy), original);
+    if lacks_rule_set(original, Some(copy))
+        || has_withdrawn_hosts(&comparable_entries(copy), &comparable_entries(original), &origin)
+        || !uncompared_versions(copy, &origin).is_empty()
+    {
+        differences.permission_conflict(format!(
+            "{path} may lack a restriction of the other cluster; import its folder too, or use --access without a folder"
+        ));
+    }
+    let source_version = origin.source_versions.get(&copy.latest).copied();
+    let is_outdated = source_version.is_some_and(|version| (1..original.latest).contains(&version));
+    if is_outdated && has_value(copy) && !has_value(original)
+        || has_revoked_copy(copy, cluster, &[(hex::encode(&original.secret), original)].into())
+    {
+        differences.permission_conflict(format!(
+            "{path} has a value that the other cluster has deleted or destroyed, or no longer serves; import its folder too"
+        ));
+    }
 }
 
 /// Returns whether the latest rules or keys at `path`, or an erasure in their rule set, have not been imported.

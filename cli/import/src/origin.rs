@@ -46,7 +46,9 @@ pub(super) struct Origin {
     pub(super) restored_ms: Option<u64>,
     /// The last copy that an import has revoked, as opposed to somebody in this cluster.
     pub(super) last_revoked: Option<u64>,
-    /// The latest version at that time, up to which the others were compared with it.
+    /// The last copy before that one which somebody in this cluster has revoked.
+    pub(super) last_withdrawn: Option<u64>,
+    /// The latest version when `last_revoked` was set, up to which the others were compared with it.
     pub(super) last_compared: Option<u64>,
     /// The last version that was stored in this cluster, and could not be compared with a revoked copy.
     pub(super) last_uncompared: Option<u64>,
@@ -136,6 +138,7 @@ impl Origin {
             own_revision: field(pairs, "own").and_then(|text| text.parse().ok()),
             restored_ms: restore_time(pairs),
             last_revoked: field(pairs, "revoked").and_then(|text| text.parse().ok()),
+            last_withdrawn: field(pairs, "withdrawn").and_then(|text| text.parse().ok()),
             last_compared: field(pairs, "seen").and_then(|text| text.parse().ok()),
             last_uncompared: field(pairs, "uncompared").and_then(|text| text.parse().ok()),
             cluster: field(pairs, "cluster").map(str::to_owned),
@@ -194,6 +197,7 @@ impl Origin {
         text.extend(self.own_revision.map(|revision| format!(" own={revision}")));
         text.extend(self.restored_ms.map(|time_ms| format!(" restored={time_ms:x}")));
         text.extend(self.last_revoked.map(|version| format!(" revoked={version}")));
+        text.extend(self.last_withdrawn.map(|version| format!(" withdrawn={version}")));
         text.extend(self.last_compared.map(|version| format!(" seen={version}")));
         text.extend(self.last_uncompared.map(|version| format!(" uncompared={version}")));
         for (version, source_version) in self.source_versions.iter().rev() {

@@ -91,6 +91,7 @@ pub(super) async fn restrict_metadata(client: &Client, plan: &mut Plan, is_affec
         .filter(|(_, change)| **change == Change::Metadata);
     let written_later: BTreeSet<&str> = writes.map(|(item, _)| item.path.as_str()).collect();
     let differences = &mut plan.secret_differences;
+    let mut written = BTreeSet::new();
     for (path, change) in std::mem::take(&mut differences.metadata_restrictions) {
         if written_later.contains(path.as_str()) && !is_affected(&path) {
             differences.metadata_restrictions.push((path, change));
@@ -100,7 +101,16 @@ pub(super) async fn restrict_metadata(client: &Client, plan: &mut Plan, is_affec
                 error.message
             ));
             differences.metadata_restrictions.push((path, change));
+        } else {
+            written.insert(path);
         }
+    }
+    let items = plan
+        .items
+        .iter_mut()
+        .filter(|item| written.contains(item.path.as_str()));
+    for precondition in items.filter_map(|item| item.precondition.as_mut()) {
+        precondition.metadata_version += 1;
     }
 }
 

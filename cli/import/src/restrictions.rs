@@ -36,7 +36,7 @@ pub(super) fn keep_restrictions(stored: &v1::MetadataReply, change: &mut Metadat
             },
         );
     }
-    if is_applied(change, stored) || stored.versions.iter().all(|version| version.deleted) {
+    if is_applied(change, stored) {
         return false;
     }
     // The next import must not take this write for an operator's.
@@ -74,6 +74,8 @@ pub(super) fn note_restrictions(
     if origin.source_versions.is_empty() {
         differences.changed_rules.insert(path.to_owned());
     } else {
+        // Somebody may withdraw another host meanwhile.
+        change.cas = Some(stored.metadata_version);
         differences.metadata_restrictions.push((path.to_owned(), change));
     }
 }
@@ -99,8 +101,17 @@ pub(super) fn prepare_without_value(
     origin: &Origin,
     differences: &mut Differences,
 ) -> bool {
+    // The restrictions apply to its next value.
     if stored.versions.iter().all(|version| version.deleted) {
-        return false;
+        let rule_sets = comparable_entries(stored)
+            .remove(RULE_SET_KEY)
+            .zip(change.set.get(RULE_SET_KEY));
+        if let Some((_, name)) = rule_sets.filter(|(ours, theirs)| ours != theirs) {
+            differences.conflict(format!(
+                "{path} has another rule set there: symbolon metadata set {path} {RULE_SET_KEY}={name}"
+            ));
+        }
+        return keep_restrictions(stored, change, origin);
     }
     let ours = comparable_entries(stored);
     let own_hosts = hosts_in(ours.get(HOSTS_KEY).unwrap_or(&""));

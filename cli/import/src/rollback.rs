@@ -118,6 +118,14 @@ impl Position {
         self.has_new_rollback || self.has_new_restore
     }
 
+    /// Returns when the cluster was last restored or rolled back, or 0.
+    pub(super) fn last_loss_ms(&self) -> u64 {
+        self.record
+            .restored_ms
+            .max(self.record.rolled_back_ms)
+            .unwrap_or_default()
+    }
+
     pub(super) fn rolled_back_ms(&self) -> Option<u64> {
         self.record.rolled_back_ms
     }

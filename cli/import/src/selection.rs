@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use symbolon_cli_common::bulk_write::ImportItem;
+use symbolon_cli_common::bulk_write::{ImportItem, Precondition};
 use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, MetadataChange, Opened, v1};
 use symbolon_data::erase::{is_erased, is_hidden, keys_of_other_spellings, values_folder_of_key};
 use symbolon_recovery::revocation::Revocation;
-use symbolon_recovery::secrets::rule_set_of_keys;
+use symbolon_recovery::secrets::{holds_rules, rule_set_of_keys};
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
@@ -160,11 +160,12 @@ impl Selection {
             };
             if is_needed {
                 self.metadata_items
-                    .push(import_item(secret, latest, Some(stored), metadata));
+                    .push(import_item(secret, latest, Some(stored), metadata, differences));
             }
             return;
         }
-        self.items.push(import_item(secret, latest, stored.as_ref(), metadata));
+        self.items
+            .push(import_item(secret, latest, stored.as_ref(), metadata, differences));
         self.candidates.push(Candidate {
             origin,
             source_path: secret.path.clone(),
@@ -217,6 +218,7 @@ impl Selection {
             restrictions::note_restrictions((path, stored), change.clone(), origin, differences);
             self.metadata_items.push(ImportItem {
                 metadata: Some(change),
+                precondition: Some(precondition(path, stored, differences)),
                 ..ImportItem::new(secret.target.clone(), b"")
             });
         }
@@ -311,6 +313,7 @@ fn import_item(
     latest: &Opened,
     stored: Option<&v1::MetadataReply>,
     metadata: MetadataChange,
+    differences: &Differences,
 ) -> ImportItem {
     let mut versions = secret.metadata.versions.iter();
     let version = versions.find(|version| version.version == latest.version);
@@ -323,5 +326,28 @@ fn import_item(
         replaces_settings: false,
         // The recorded origin names the next version, so nobody else may write that one.
         expected_version: Some(stored.map_or(0, |stored| stored.latest)),
+        precondition: stored.map(|stored| precondition(secret.target.as_str(), stored, differences)),
+    }
+}
+
+/// Returns what others must not change in the secret whose revocations were the last to be added to `differences`.
+fn precondition(path: &str, stored: &v1::MetadataReply, differences: &Differences) -> Precondition {
+    let revocations = differences
+        .revocations
+        .iter()
+        .rev()
+        .take_while(|revocation| revocation.subject == path);
+    let revoked: BTreeSet<&u64> = revocations.flat_map(Revocation::versions).collect();
+    // The import may delete outdated rules.
+    let is_kept = |info: &&v1::VersionInfo| !info.deleted && !revoked.contains(&info.version) && !holds_rules(path);
+    Precondition {
+        metadata_version: stored.metadata_version,
+        entries: stored.custom.clone(),
+        kept_versions: stored
+            .versions
+            .iter()
+            .filter(is_kept)
+            .map(|info| info.version)
+            .collect(),
     }
 }

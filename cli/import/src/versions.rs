@@ -6,7 +6,7 @@ use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, Code, Opened, v1};
 use symbolon_data::erase::values_folder_of_key;
 use symbolon_recovery::revocation::{Revocation, describe_versions};
-use symbolon_recovery::secrets::{holds_rules, is_rotation_record, rule_set_of_keys};
+use symbolon_recovery::secrets::{holds_rules, rule_set_of_keys};
 use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use symbolon_wire::path::Path;
 
@@ -291,7 +291,10 @@ pub(super) async fn describe_revival(
         else {
             continue;
         };
-        if is_cumulative(item.path.as_str()) && is_revoked_only_here(copy, stored, origin) {
+        if is_cumulative(item.path.as_str())
+            && copy.version == stored.latest
+            && is_revoked_only_here(copy, stored, origin)
+        {
             return Ok(Some(describe_possible_revival(&item.path, copy.version)));
         }
         match old.get(source_path.as_str(), Some(original), READ_PURPOSE).await {
@@ -310,7 +313,9 @@ pub(super) async fn describe_revival(
                 return Err(error.because(format!("{source_path} cannot be compared")));
             }
             Err(_)
-                if is_revoked_only_here(copy, stored, origin) && !was_revoked(old, source_path, original).await? =>
+                if !is_deleted_by_import(copy)
+                    && is_revoked_only_here(copy, stored, origin)
+                    && !was_revoked(old, source_path, original).await? =>
             {
                 return Ok(Some(describe_possible_revival(&item.path, copy.version)));
             }
@@ -320,15 +325,16 @@ pub(super) async fn describe_revival(
     Ok(None)
 }
 
-/// Returns whether each version at `path` contains what the previous one had: the keys of a rule set, or a rotation.
+/// Returns whether each version at `path` contains what the previous one had: the keys of a rule set, or the settings of a
+/// gateway, such as a rotation or a lease's role.
 pub(super) fn is_cumulative(path: &str) -> bool {
-    rule_set_of_keys(path).is_some() || is_rotation_record(path)
+    rule_set_of_keys(path).is_some() || matches!(path.split_once('/'), Some(("leases" | "rotation", _)))
 }
 
-/// Returns whether the deleted `copy` is the latest version, and neither an import has revoked it nor an operator checked it.
-fn is_revoked_only_here(copy: &v1::VersionInfo, stored: &v1::MetadataReply, origin: &Origin) -> bool {
-    let last_settled = origin::checked_version(stored).max(origin.last_revoked.unwrap_or_default());
-    copy.version == stored.latest && copy.version > last_settled
+/// Returns whether the deleted `copy` was revoked by choice and not by an import, and no operator has checked it.
+pub(super) fn is_revoked_only_here(copy: &v1::VersionInfo, stored: &v1::MetadataReply, origin: &Origin) -> bool {
+    let is_own = Some(copy.version) > origin.last_revoked || Some(copy.version) == origin.last_withdrawn;
+    is_own && copy.version > origin::checked_version(stored) && !exceeds_limit(copy.version, stored)
 }
 
 /// Returns whether somebody has certainly chosen to delete or destroy a version.
