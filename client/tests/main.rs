@@ -15,6 +15,7 @@ mod epochs;
 mod logins;
 mod query;
 mod read;
+mod replaced_key;
 mod unseal;
 mod watch;
 mod write;
