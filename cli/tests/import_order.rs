@@ -180,3 +180,42 @@ async fn an_import_of_a_folder_admits_nobody_to_revoked_values_elsewhere() {
         assert!(!new.can_read(&old.path("bot"), path));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_value_is_replaced_although_the_imported_policies_hide_its_metadata() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"first");
+    new.expect_exit(0, IMPORT);
+    old.put("prod/key", b"second");
+    let operators = new.cluster.operator().await.unwrap().operators().await.unwrap();
+    let id = hex::encode(operators.list[0].id.bytes());
+    let forbid = r#"forbid(principal is Operator, action == Action::"readMetadata", resource)"#;
+    apply(&old, "hidden", &format!("{forbid} when {{ principal.id == {id:?} }};"));
+    new.expect_output(0, IMPORT, "you may no longer see");
+    assert_eq!(new.ok(&["get", "prod/key"]), "second");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_erasure_and_a_deletion_of_rules_during_an_import_stay() {
+    let (old, new) = old_and_new().await;
+    old.add_patient();
+    new.expect_exit(0, IMPORT);
+    old.expect_exit(
+        0,
+        "sed s/Second/Renamed/ patients.csv >renamed.csv; symbolon data hide clinic renamed.csv >copy.csv; \
+         symbolon data add clinic --replace --rule ward=keep --yes",
+    );
+    new.expect_exit(
+        8,
+        "{ timeout 120 sh -c 'until grep -qs \"Write \" terminal; do sleep 0.1; done'
+           symbolon data erase clinic 1002 --yes >&2; symbolon delete data/clinic/rules --all >&2; echo yes
+         } | script -qefc 'symbolon import --from old --access' terminal",
+    );
+    let values = old.ok(&["list", "data/clinic/values", "--recursive", "--field", "path"]);
+    assert!(values.lines().count() >= 2, "{values}");
+    for path in values.lines().chain(["data/clinic/rules"]) {
+        new.expect_exit(7, &format!("symbolon get {path} --reveal >/dev/null"));
+    }
+}

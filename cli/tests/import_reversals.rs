@@ -199,7 +199,8 @@ async fn an_issuer_that_both_have_added_is_a_conflict_once_the_other_cluster_cha
     for world in [&old, &new] {
         add_issuer(world, "");
     }
-    new.expect_exit(0, IMPORT);
+    new.expect_output(8, IMPORT, "may lack a change of it");
+    new.expect_exit(0, &format!("{IMPORT} --accept issuers/vendor; {IMPORT}"));
     add_issuer(&old, "");
     new.expect_output(8, IMPORT, "may lack a change of it");
     new.expect_exit(0, &format!("{IMPORT} --accept issuers/vendor; {IMPORT}"));

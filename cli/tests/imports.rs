@@ -335,7 +335,7 @@ async fn an_import_reports_a_conflict_instead_of_destroying_a_value_or_keeping_a
     for advice in [
         "symbolon destroy prod/leaked",
         "prod/own --max-versions",
-        "symbolon delete prod/both --versions 2",
+        "prod/both import-replace=2",
     ] {
         assert!(output.contains(advice), "{output}");
     }
@@ -344,8 +344,7 @@ async fn an_import_reports_a_conflict_instead_of_destroying_a_value_or_keeping_a
     }
     new.expect_exit(
         8,
-        "symbolon delete prod/both --versions 2; symbolon metadata set prod/both import-checked=2; \
-         symbolon import --from old --yes",
+        "symbolon metadata set prod/both import-replace=2; symbolon import --from old --yes",
     );
     assert_eq!(new.ok(&["get", "prod/both"]), "second");
     let checked = "symbolon metadata set prod/leaked import-checked=1; symbolon import --from old --yes";

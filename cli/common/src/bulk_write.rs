@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 
 use crate::failure::{Error, usage};
 use crate::limits::IMPORT_BYTES_MAX;
-use crate::marks::RULE_SET_KEY;
+use crate::marks::{IMPORTED_FROM_KEY, RULE_SET_KEY};
 use crate::output::say;
 use crate::progress::while_waiting;
 
@@ -210,20 +210,25 @@ async fn run_concurrently<T>(requests: Vec<impl Future<Output = T>>) -> Vec<T> {
 /// Writes the values and metadata of those `items` that differ from the stored secrets, as `changes` indicates. A
 /// failed write does not stop the others.
 pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) -> Result<(), Error> {
-    let planned: Vec<(&ImportItem, &Change)> = items.iter().zip(changes).collect();
+    let planned: Vec<(&ImportItem, &Change)> = items
+        .iter()
+        .zip(changes)
+        .filter(|(_, change)| **change != Change::None)
+        .collect();
     let mut failures: Vec<(&str, Error)> = Vec::new();
     for batch in planned.chunks(WRITE_BATCH_SIZE) {
-        let checks = batch.iter().map(|&(item, change)| async move {
-            let result = check_precondition(client, item, change).await;
-            result
-                .map(|()| (item, change))
-                .map_err(|error| (item.path.as_str(), error))
-        });
-        let mut batch = Vec::new();
-        for result in while_waiting("writing", run_concurrently(checks.collect())).await {
+        let checks = batch.iter().map(|(item, _)| check_precondition(client, item));
+        let checked = batch
+            .iter()
+            .zip(while_waiting("writing", run_concurrently(checks.collect())).await);
+        let (mut batch, mut stored) = (Vec::new(), Vec::new());
+        for (&(item, change), result) in checked {
             match result {
-                Ok(write) => batch.push(write),
-                Err(failure) => failures.push(failure),
+                Ok(metadata) => {
+                    batch.push((item, change));
+                    stored.push(metadata);
+                }
+                Err(error) => failures.push((item.path.as_str(), error)),
             }
         }
         // The nodes add the lifetime to their own time, which this machine's clock may not show.
@@ -232,11 +237,9 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
         failures.extend(while_waiting("writing", write_values(client, &batch, now)).await);
         // An interruption must leave few secrets without their settings.
         let is_written = |item: &ImportItem| failures.iter().all(|(path, _)| *path != item.path.as_str());
-        let written = batch
-            .iter()
-            .filter(|(item, change)| **change != Change::None && is_written(item));
+        let written = batch.iter().zip(&stored).filter(|((item, _), _)| is_written(item));
         let requests = written
-            .map(|(item, change)| write_metadata(client, item, change))
+            .map(|((item, change), stored)| write_metadata(client, item, change, stored.as_ref()))
             .collect();
         let results = while_waiting("writing", run_concurrently(requests)).await;
         failures.extend(results.into_iter().filter_map(Result::err));
@@ -247,18 +250,29 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
     }
 }
 
-async fn check_precondition(client: &Client, item: &ImportItem, change: &Change) -> Result<(), Error> {
-    let Some(expected) = item.precondition.as_ref().filter(|_| *change != Change::None) else {
-        return Ok(());
+/// Fails if the [`Precondition`] of `item` no longer holds. Returns the metadata that it has checked.
+pub async fn check_precondition(client: &Client, item: &ImportItem) -> Result<Option<v1::MetadataReply>, Error> {
+    let Some(expected) = &item.precondition else {
+        return Ok(None);
     };
-    let stored = client.metadata(item.path.as_str()).await?;
+    let stored = match client.metadata(item.path.as_str()).await {
+        // The imported policies may allow only writing, and the old value may be revoked next.
+        Err(error) if error.code == Code::Denied => {
+            say(&format!(
+                "warning: you may no longer see whether {} was changed during the import",
+                item.path
+            ));
+            return Ok(None);
+        }
+        result => result?,
+    };
     let is_revoked = |version: &v1::VersionInfo| version.deleted && expected.kept_versions.contains(&version.version);
     match stored.metadata_version > expected.metadata_version || stored.versions.iter().any(is_revoked) {
         true => Err(Error::new(
             Code::Conflict,
             format!("{} was changed during the import, and is not written", item.path),
         )),
-        false => Ok(()),
+        false => Ok(Some(stored)),
     }
 }
 
@@ -318,8 +332,14 @@ async fn write_with_rule_set(
     client.put(path, &item.value, options).await.map(drop)
 }
 
-/// Writes the metadata of an item whose value is stored. A failure comes with the item's path.
-async fn write_metadata<'a>(client: &Client, item: &'a ImportItem, change: &Change) -> Result<(), (&'a str, Error)> {
+/// Writes the metadata of an item whose value is stored, unless somebody has changed it since it was `checked`. A
+/// failure comes with the item's path.
+async fn write_metadata<'a>(
+    client: &Client,
+    item: &'a ImportItem,
+    change: &Change,
+    checked: Option<&v1::MetadataReply>,
+) -> Result<(), (&'a str, Error)> {
     let (path, Some(metadata)) = (item.path.as_str(), &item.metadata) else {
         return Ok(());
     };
@@ -337,6 +357,18 @@ async fn write_metadata<'a>(client: &Client, item: &'a ImportItem, change: &Chan
         .retain(|key, text| !stored.iter().any(|entry| entry.key == *key && entry.text == *text));
     if metadata == MetadataChange::default() {
         return Ok(());
+    }
+    // The record of origin overwrites nobody's change.
+    if metadata.set.keys().any(|key| key != IMPORTED_FROM_KEY) {
+        metadata.cas = match checked {
+            Some(checked) => {
+                let stored = checked.custom.iter().find(|entry| entry.key == RULE_SET_KEY);
+                let is_new = |name: &str| stored.is_none_or(|entry| entry.text != name);
+                // `write_with_rule_set` has changed the metadata then.
+                Some(checked.metadata_version + u64::from(change.writes_value() && item.rule_set().is_some_and(is_new)))
+            }
+            None => item.precondition.as_ref().map(|planned| planned.metadata_version),
+        };
     }
     let Err(error) = client.set_metadata(path, &metadata).await else {
         return Ok(());

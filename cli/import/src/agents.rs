@@ -14,6 +14,7 @@ use symbolon_wire::v1::command_body::Payload;
 use crate::agent_parts::{Part, change_command, names_of};
 use crate::comparison::{Comparison, revoked};
 use crate::last_import::{Changed, LastImport};
+use crate::namesakes;
 use crate::permissions::AgentChange;
 use crate::recent_changes::undone_parts;
 
@@ -74,13 +75,14 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
         shared,
     };
     let mut taken_names = BTreeSet::new();
+    let by_name: BTreeMap<_, _> = originals.values().map(|agent| (&agent.name, agent)).collect();
     for agent in agents.values() {
         let stays = match originals.get(&agent.id) {
             Some(original) => {
                 comparison.follow(agent, original);
                 true
             }
-            None => !comparison.remove_if_revoked(agent),
+            None => !comparison.remove_if_revoked(agent, by_name.get(&agent.name).copied()),
         };
         taken_names.extend(stays.then_some(&agent.name));
     }
@@ -180,7 +182,7 @@ fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<String> {
     } else if agent.suspended || agent.suspensions.iter().any(|suspension| suspension.lasts(now_ms)) {
         let suspensions: Vec<String> = active_suspensions(agent).iter().map(describe_suspension).collect();
         Some(format!(
-            "is suspended; to move it, resume it, import again, and then in both clusters: {}",
+            "is suspended; if it may have full access for a moment, resume it, import again, and then in both clusters: {}",
             suspensions.join(", ")
         ))
     } else if agent.invited_until_ms != 0 {
@@ -192,7 +194,7 @@ fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<String> {
 
 impl AgentComparison<'_, '_> {
     /// Handles an agent that the other cluster does not list. Returns whether it will be removed.
-    fn remove_if_revoked(&mut self, agent: &v1::Principal) -> bool {
+    fn remove_if_revoked(&mut self, agent: &v1::Principal, namesake: Option<&v1::Principal>) -> bool {
         let name = &agent.name;
         match self.revoked_there.as_ref().map(|revoked| revoked.contains(&agent.id)) {
             Some(true) if self.may_change => {
@@ -221,7 +223,10 @@ impl AgentComparison<'_, '_> {
                 "{name} exists only in this cluster, and the other one may have lost its removal in a restore; remove the \
                  agent if it was imported"
             )),
-            Some(false) => self.shared.differences.note(format!("{name} exists only in this cluster")),
+            Some(false) => {
+                self.shared.differences.note(format!("{name} exists only in this cluster"));
+                namesakes::compare(agent, namesake, self.shared);
+            }
             None => self.shared.differences.conflict(format!(
                 "{name} exists only in this cluster, and the other one's build cannot tell whether it was removed there; \
                  upgrade its nodes, or remove the agent if it was imported"

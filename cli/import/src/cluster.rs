@@ -13,11 +13,13 @@ use symbolon_recovery::revocation::Revocation;
 use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::Code;
 use symbolon_wire::limits::METADATA_ENTRIES_MAX;
+use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::equal_values::describe_rollback;
 use crate::metadata::{self, renumber_leak_marks};
 use crate::origin::{self, KnownCopy};
+use crate::outside_copies::report_moved_copy;
 use crate::restrictions::{self, defines_rule_set, is_personal};
 use crate::selection::{Candidate, Selection};
 use crate::source_cluster::{Source, SourceSecret};
@@ -32,6 +34,11 @@ pub(super) async fn compare(
     is_held_back: bool,
     differences: &mut Differences,
 ) -> Result<Vec<(ImportItem, Change)>, Error> {
+    let stored = match client {
+        Some(client) => stored_metadata(client, &source.secrets).await,
+        None => vec![Ok(None); source.secrets.len()],
+    };
+    report_other_origins(&source, &stored, differences);
     let Source {
         cluster,
         restored_ms,
@@ -40,10 +47,6 @@ pub(super) async fn compare(
         ..
     } = source;
     let has_all_metadata = secrets.len() == targets.len();
-    let stored = match client {
-        Some(client) => stored_metadata(client, &secrets).await,
-        None => vec![Ok(None); secrets.len()],
-    };
     let mut selection = Selection {
         cluster,
         restored_ms,
@@ -84,6 +87,7 @@ pub(super) async fn compare(
         candidates,
         metadata_items,
         mut skipped_rule_sets,
+        revoked_paths,
         ..
     } = selection;
     if !items.is_empty() {
@@ -134,6 +138,7 @@ pub(super) async fn compare(
         }
     }
     differences.is_comparing_rules = false;
+    report_unreplaced(revoked_paths, &writes, differences);
     if renumbered_count > 0 {
         say(&format!(
             "note: the latest version of {} becomes version 1 here, so change any program that names a version",
@@ -141,6 +146,38 @@ pub(super) async fn compare(
         ));
     }
     Ok(writes)
+}
+
+/// Names the secrets among `revoked_paths` that get no new value.
+fn report_unreplaced(
+    mut revoked_paths: BTreeSet<Path>,
+    writes: &[(ImportItem, Change)],
+    differences: &mut Differences,
+) {
+    for (item, _) in writes.iter().filter(|(_, change)| change.writes_value()) {
+        revoked_paths.remove(&item.path);
+    }
+    for path in revoked_paths {
+        differences.note(format!(
+            "{path} will have no readable value here until an import succeeds, because the imported one was revoked"
+        ));
+    }
+}
+
+/// Checks the copies that `--to` has put where `source` has a different secret.
+fn report_other_origins(
+    source: &Source,
+    stored: &[Result<Option<v1::MetadataReply>, Error>],
+    differences: &mut Differences,
+) {
+    let originals = source.metadata_by_id();
+    for (secret, stored) in source.secrets.iter().zip(stored) {
+        if let Ok(Some(copy)) = stored
+            && origin::has_other_origin(copy, &secret.metadata)
+        {
+            report_moved_copy((secret.target.as_str(), copy), (source, &originals), differences);
+        }
+    }
 }
 
 /// Handles a secret whose metadata the user may not see in this cluster.

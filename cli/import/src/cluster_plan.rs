@@ -1,5 +1,8 @@
 //! Plans an import from another cluster.
 
+use std::collections::BTreeSet;
+
+use symbolon_cli_common::bulk_write::{Change, ImportItem};
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
@@ -16,9 +19,11 @@ use crate::differences::Differences;
 use crate::last_import::LastImport;
 use crate::plan::{Plan, first_error};
 use crate::record_file::RecordFile;
-use crate::restrictions::{defines_rule_set, lacks_rule_set};
+use crate::restrictions::{defines_rule_set, lacks_rule_set, rule_set_of_new_key};
 use crate::rollback::Position;
-use crate::{Import, access, cluster, missing_originals, source_cluster, visibility, write_permissions};
+use crate::{
+    Import, access, cluster, missing_originals, outside_copies, source_cluster, visibility, write_permissions,
+};
 
 pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settings) -> Result<Plan, Error> {
     let old = connect_without_deadline(old_settings).await?;
@@ -105,7 +110,7 @@ impl Planner<'_> {
     async fn check_outside(&self, folder: &str, differences: &mut Differences) -> Result<(), Error> {
         if !folder.is_empty()
             && self.client.policies().await?.version > 0
-            && let Err(error) = missing_originals::report_outside((self.old, self.client), folder, differences).await
+            && let Err(error) = outside_copies::report_outside((self.old, self.client), folder, differences).await
         {
             differences.permission_conflict(format!(
                 "the secrets outside {folder} cannot be compared: {}",
@@ -131,7 +136,8 @@ impl Planner<'_> {
         let was_imported =
             has_record || (!import.access || restored_ms.is_some()) && access::was_imported(old, client).await?;
         last_import.note_restore(restored_ms.unwrap_or_default(), was_imported);
-        last_import.note_own_restore(self.own_restored_ms);
+        let is_new_loss = plan.own_position.as_ref().is_none_or(Position::has_lost_changes);
+        last_import.note_own_restore(self.own_restored_ms, is_new_loss);
         if !import.access && !was_imported {
             return Ok(false);
         }
@@ -152,6 +158,40 @@ impl Planner<'_> {
         .await?;
         (plan.access, plan.access_differences) = (Some(access), differences);
         Ok(is_first)
+    }
+
+    /// Leaves out the new API keys through which agents could see an erased person, or more than the current rules show.
+    async fn skip_keys_with_outdated_rules(
+        &self,
+        folder: &str,
+        writes: &mut Vec<(ImportItem, Change)>,
+        differences: &mut Differences,
+    ) {
+        let rule_set = |(item, change): &(ImportItem, Change)| rule_set_of_new_key(item, change).map(str::to_owned);
+        for name in writes.iter().filter_map(rule_set).collect::<BTreeSet<_>>() {
+            let is_left_behind = |part: &&str| {
+                let path = format!("data/{name}/{part}");
+                differences.changed_rules.contains(&path)
+                    && !writes
+                        .iter()
+                        .any(|(item, change)| item.path.as_str() == path && change.writes_value())
+            };
+            let is_outdated = match folder.is_empty() {
+                true => Ok(differences.has_outdated_rules && ["keys", "rules"].iter().any(is_left_behind)),
+                false => outside_copies::has_outdated_rule_set((self.old, self.client), &name).await,
+            };
+            let reason = match is_outdated {
+                Ok(false) => continue,
+                Ok(true) => "may be outdated here; import the folder data until that succeeds".to_owned(),
+                Err(error) => format!("cannot be compared: {}", error.message),
+            };
+            for (item, _) in writes.extract_if(.., |write| rule_set(write).as_ref() == Some(&name)) {
+                differences.conflict(format!(
+                    "{} is skipped, because its rule set {name} {reason}",
+                    item.path
+                ));
+            }
+        }
     }
 
     /// Adds the secrets in `folder`. An error only goes into the plan if there is something else to do.
@@ -194,6 +234,10 @@ impl Planner<'_> {
             }
             let is_held_back = read_error.is_some() || plan.access_differences.has_outdated_permissions;
             let mut writes = cluster::compare((old, readable_client), source, is_held_back, differences).await?;
+            if !is_first {
+                self.skip_keys_with_outdated_rules(folder, &mut writes, differences)
+                    .await;
+            }
             let policies = plan
                 .access
                 .as_ref()

@@ -45,13 +45,8 @@ impl Comparison<'_> {
             ));
             return false;
         }
-        let path = name.strip_prefix("spiffe://").and_then(|rest| rest.split_once('/'));
-        let short_name = path.map_or(name, |(_, path)| path);
-        if self
-            .accepted
-            .iter()
-            .any(|accepted| accepted == name || accepted == short_name)
-        {
+        let short_name = short_name(name);
+        if self.is_accepted(name) {
             self.last_import.accept(subject);
         } else if self.last_import.may_be_restored(subject) {
             self.differences.conflict(format!(
@@ -59,8 +54,21 @@ impl Comparison<'_> {
                  again, or add --accept {short_name}"
             ));
             return false;
+        } else if self.last_import.has_had_counterpart(subject) {
+            self.differences.conflict(format!(
+                "{name} is skipped, because this cluster has removed its own agent of that name; remove it there too, or \
+                 add --accept {short_name}"
+            ));
+            return false;
         }
         self.may_grant(&format!("the import of {name}"))
+    }
+
+    /// Returns whether the user has passed the agent or issuer `name` to `--accept`.
+    pub(super) fn is_accepted(&self, name: &str) -> bool {
+        self.accepted
+            .iter()
+            .any(|accepted| accepted == name || accepted == short_name(name))
     }
 
     /// Returns whether `change`, which could grant access, may be applied. If not, this says why.
@@ -71,6 +79,12 @@ impl Comparison<'_> {
         }
         !self.is_held_back
     }
+}
+
+/// Returns a name without its trust domain.
+pub(super) fn short_name(name: &str) -> &str {
+    let path = name.strip_prefix("spiffe://").and_then(|rest| rest.split_once('/'));
+    path.map_or(name, |(_, path)| path)
 }
 
 /// Returns those of `ids` that a cluster has revoked, or `None` if its nodes run a build that cannot tell.

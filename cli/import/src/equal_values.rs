@@ -7,9 +7,10 @@ use symbolon_client::{Client, Code, Opened, v1};
 use symbolon_recovery::revocation::describe_versions;
 
 use crate::differences::Differences;
-use crate::origin::{self, CHECKED_KEY, Origin};
+use crate::origin::{self, CHECKED_KEY, KEEP_KEY, Origin};
+use crate::restrictions::is_personal;
 use crate::source_cluster::SourceSecret;
-use crate::versions::{exceeds_limit, is_abandoned, is_cumulative, is_displaced, is_revoked_only_here};
+use crate::versions::{exceeds_limit, is_abandoned, is_displaced, is_revoked_only_here};
 
 const READ_PURPOSE: &str = "compare before an import";
 
@@ -42,16 +43,14 @@ pub(super) async fn add_to_origin(
         for version in &own {
             compare(client, (secret, version), &copies, origin, differences).await;
         }
+        // This includes the equal versions now.
+        copies = revoked_copies(&secret.metadata, stored, origin);
     }
     let handled = copies.iter().filter(|copy| !copy.is_deleted).map(|copy| copy.version);
     if let Some(last) = handled.max() {
         origin.last_revoked = origin.last_revoked.max(Some(last));
         origin.last_compared = Some(stored.latest);
     }
-    let has_limit = secret
-        .metadata
-        .settings
-        .is_some_and(|settings| settings.max_versions != 0);
     let is_abandoned = is_abandoned(secret, stored, origin);
     origin.last_revoked = origin.last_revoked.max(is_abandoned.then_some(stored.latest));
     let is_withdrawn = |copy: &&v1::VersionInfo| {
@@ -60,7 +59,7 @@ pub(super) async fn add_to_origin(
     };
     let withdrawn = stored.versions.iter().rfind(is_withdrawn).map(|copy| copy.version);
     origin.last_withdrawn = origin.last_withdrawn.max(withdrawn);
-    if *origin != before && (has_limit || is_cumulative(path) || is_abandoned || !own.is_empty()) {
+    if *origin != before && (!is_personal(path) || is_abandoned || !own.is_empty()) {
         // This write must not count as an operator's.
         stored.metadata_version += 1;
         origin.own_revision = origin.own_revision.map(|revision| revision + 1);
@@ -88,7 +87,7 @@ pub(super) async fn add_to_origin(
 pub(super) fn uncompared_versions(stored: &v1::MetadataReply, origin: &Origin) -> Vec<u64> {
     let numbers = own_versions(stored, origin).into_iter().map(|version| version.version);
     numbers
-        .filter(|number| Some(*number) <= origin.last_uncompared)
+        .filter(|number| *number > origin::checked_version(stored) && Some(*number) <= origin.last_uncompared)
         .collect()
 }
 
@@ -114,8 +113,8 @@ fn revoked_copies(source: &v1::MetadataReply, stored: &v1::MetadataReply, origin
 }
 
 fn own_versions(stored: &v1::MetadataReply, origin: &Origin) -> Vec<v1::VersionInfo> {
-    let checked = origin::checked_version(stored);
-    let is_own = |number: u64| number > checked && !origin.source_versions.contains_key(&number);
+    let kept = origin::marked_version(stored, KEEP_KEY);
+    let is_own = |number: u64| number > kept && !origin.source_versions.contains_key(&number);
     let versions = stored.versions.iter();
     versions
         .filter(|version| !version.destroyed && is_own(version.version))
@@ -147,7 +146,7 @@ async fn compare(
                 origin.source_versions.insert(number, copy.original);
                 return differences.note(format!(
                     "version {number} of {path} was stored here with the value of version {}, so it is revoked too; to \
-                     prevent that: symbolon metadata set {path} {CHECKED_KEY}={number}",
+                     prevent that: symbolon metadata set {path} {KEEP_KEY}={number}",
                     copy.version
                 ));
             }

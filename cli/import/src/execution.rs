@@ -6,18 +6,20 @@
 //! 4. The other secrets are revoked and written.
 //! 5. New agents and issuers are added.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_cli_common::bulk_write::{Change, ImportItem, write};
+use symbolon_cli_common::bulk_write::{Change, ImportItem, fetch_metadata, write};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{format_count, say};
+use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, Code, MetadataChange};
+use symbolon_data::erase::is_erased;
 use symbolon_policy::SecretScope;
 use symbolon_recovery::revocation::{self, Revocation};
 
 use crate::access::AccessImport;
 use crate::plan::{Plan, first_error};
-use crate::restrictions::defines_rule_set;
+use crate::restrictions::{defines_rule_set, rule_set_of_new_key};
 use crate::{origin, protection};
 
 pub(super) async fn execute(mut plan: Plan, client: &Client) -> Result<(), Error> {
@@ -129,7 +131,7 @@ async fn grant(
     }
     result.map_err(|error| {
         let is_outdated = protection::covers(&outdated, &plan.secret_differences);
-        match drop_writes(plan, is_outdated) {
+        match drop_writes(plan, |item, _| is_outdated(item.path.as_str())) {
             0 => error,
             count => error.because(format!(
                 "{} not written, because of outdated permissions",
@@ -140,10 +142,10 @@ async fn grant(
 }
 
 /// Returns how many writes it has dropped.
-fn drop_writes(plan: &mut Plan, is_unsafe: impl Fn(&str) -> bool) -> usize {
+fn drop_writes(plan: &mut Plan, is_unsafe: impl Fn(&ImportItem, &Change) -> bool) -> usize {
     let mut count = 0;
     for (item, change) in plan.items.iter().zip(&mut plan.changes) {
-        if *change != Change::None && is_unsafe(item.path.as_str()) {
+        if *change != Change::None && is_unsafe(item, change) {
             *change = Change::None;
             count += 1;
         }
@@ -158,15 +160,50 @@ async fn write_secrets(client: &Client, plan: &mut Plan) -> (Result<(), Error>, 
     let (erasures, mut others): (Vec<_>, Vec<_>) = revocations.partition(Revocation::hides_person);
     let erasure_result = revocation::apply_all(client, &erasures).await;
     // With a rule set, an agent would get the records of a person whose erasure is missing.
-    drop_writes(plan, |path| erasure_result.is_err() && path.starts_with("data/"));
-    let erasure_result = erasure_result.map_err(|error| error.because("nothing in the folder data was imported"));
+    if erasure_result.is_err() {
+        drop_writes(plan, |item, change| {
+            item.path.as_str().starts_with("data/") || rule_set_of_new_key(item, change).is_some()
+        });
+    }
+    let erasure_result = erasure_result
+        .map_err(|error| error.because("nothing in the folder data was imported, and no new key with a rule set"));
     let after_writes = split_off_replaced(&mut others, &plan.items, &plan.changes);
     let revocation_result = first_error(erasure_result, revocation::apply_all(client, &others).await);
     let write_result = write(client, &plan.items, &plan.changes).await;
+    let revocation_result = first_error(revocation_result, revocation::apply_all(client, &after_writes).await);
     (
         write_result,
-        first_error(revocation_result, revocation::apply_all(client, &after_writes).await),
+        first_error(revocation_result, complete_erasures(client, plan).await),
     )
+}
+
+/// Destroys the values that were written for a person whom somebody has erased during the import.
+async fn complete_erasures(client: &Client, plan: &Plan) -> Result<(), Error> {
+    let writes = plan
+        .items
+        .iter()
+        .zip(&plan.changes)
+        .filter(|(_, change)| change.writes_value());
+    let key_path = |item: &ImportItem| match item.path.as_str().split('/').collect::<Vec<_>>()[..] {
+        ["data", rule_set, "values", person, ..] => Some(format!("data/{rule_set}/people/{person}")),
+        _ => None,
+    };
+    let paths: BTreeSet<String> = writes.filter_map(|(item, _)| key_path(item)).collect();
+    let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
+    let (mut erasures, mut result) = (Vec::new(), Ok(()));
+    for (path, key) in paths
+        .iter()
+        .zip(while_waiting("checking", fetch_metadata(client, &paths)).await)
+    {
+        match key {
+            Ok(key) if is_erased(&key) => erasures.push(Revocation::erase(path)),
+            Err(error) if error.code != Code::NotFound => {
+                result = Err(error.next("repeat any erasure that was made during the import"));
+            }
+            _ => {}
+        }
+    }
+    first_error(revocation::apply_all(client, &erasures).await, result)
 }
 
 /// Takes the versions that `items` replace out of `revocations`. Programs must find the new value before the old one goes.

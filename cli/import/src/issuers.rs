@@ -48,6 +48,7 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
 
     for (issuer, _) in &issuers {
         if originals.iter().all(|(original, _)| original.name != issuer.name) {
+            note_unseen_counterpart(issuer, comparison).await?;
             report_removed_counterpart(issuer, comparison);
         }
     }
@@ -101,9 +102,8 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
             comparison
                 .last_import
                 .plan_revision(&subject(&original), original_revision);
-            comparison
-                .last_import
-                .note_own_revision(&subject(&original), previous + 1);
+            // If this import does not finish, its write counts as a grant that somebody may take back.
+            comparison.last_import.note_own_revision(&subject(&original), previous);
             to_write.push(v1::SetIssuer { previous, ..original });
         }
     }
@@ -117,7 +117,10 @@ fn compare_counterpart(
     comparison: &mut Comparison<'_>,
 ) {
     let (name, last_import) = (format!("issuers/{}", issuer.name), &mut comparison.last_import);
-    let has_changed = last_import.exists && revision != last_import.source_revision(&subject(original)).unwrap_or(1);
+    let has_changed = match last_import.source_revision(&subject(original)) {
+        Some(recorded) => revision != recorded,
+        None => last_import.exists && revision != 1 || issuer.keys.iter().any(|key| !original.keys.contains(key)),
+    };
     let is_same = *issuer
         == v1::SetIssuer {
             id: issuer.id.clone(),
@@ -136,6 +139,36 @@ fn compare_counterpart(
     comparison
         .differences
         .note(format!("{name} has this cluster's own settings, and keeps them"));
+}
+
+/// Notes that the other cluster has added and removed an issuer with the name of `issuer`, before any import saw it.
+async fn note_unseen_counterpart(issuer: &v1::SetIssuer, comparison: &mut Comparison<'_>) -> Result<(), Error> {
+    let (name, last_import) = (format!("issuers/{}", issuer.name), &mut comparison.last_import);
+    let removals = format!("removals/{}", subject(issuer));
+    let seen_index = last_import.source_revision(&removals);
+    let last_index = match recent_changes::read(comparison.old, "removeIssuer", last_import.agreed_ms(&removals)).await
+    {
+        Some(changes) => {
+            last_import.note_own_revision(&removals, 0);
+            changes
+                .iter()
+                .rfind(|logged| logged.change.subject == name)
+                .map(|logged| logged.change.log_index)
+        }
+        // The permits for its jobs outlast it.
+        None => {
+            let files = comparison.old.policies().await?.sources;
+            files
+                .iter()
+                .any(|file| file.text.contains(&format!("\"{}:", issuer.name)))
+                .then_some(0)
+        }
+    };
+    if let Some(index) = last_index.filter(|_| last_index > seen_index) {
+        last_import.note_revision(&removals, index);
+        last_import.note_counterpart(subject(issuer));
+    }
+    Ok(())
 }
 
 /// Handles an issuer whose name the other cluster lacks. If both had added it, their ids differ.
@@ -260,7 +293,7 @@ fn should_follow(
                 return true;
             }
             if with_new_keys != *issuer && may_replace_keys {
-                comparison.last_import.note_own_revision(&subject, revision + 1);
+                comparison.last_import.note_own_revision(&subject, revision);
                 comparison.last_import.plan(&subject, &with_new_keys.encode_to_vec());
                 let payload = Payload::SetIssuer(v1::SetIssuer {
                     previous: revision,

@@ -71,7 +71,7 @@ struct Record {
     /// The subjects of the issuers that imports have removed, with their names.
     #[serde(default)]
     removed_issuers: BTreeMap<String, String>,
-    /// The subjects of this cluster's own issuers whose names the other cluster has had too.
+    /// The subjects of the agents and issuers whose names both clusters have had, with different ids.
     #[serde(default)]
     counterparts: BTreeSet<String>,
     /// When the other cluster was last restored, in Unix milliseconds.
@@ -86,9 +86,8 @@ struct Record {
     /// The subjects that a restore of this cluster may have set back to a value which no import has seen.
     #[serde(default)]
     maybe_lost: BTreeSet<String>,
-    /// The time of that restore, in Unix milliseconds.
-    #[serde(default)]
-    own_restored_ms: u64,
+    /// The time of that restore, in Unix milliseconds, or 0. Earlier builds have recorded none.
+    own_restored_ms: Option<u64>,
 }
 
 /// The values that were the same in both clusters after the last import.
@@ -139,11 +138,16 @@ impl LastImport {
     }
 
     /// Notes when this cluster last lost changes. A difference after that need not be an operator's choice.
-    pub(super) fn note_own_restore(&mut self, restored_ms: u64) {
-        if restored_ms > self.record.own_restored_ms {
+    /// `is_new` says that no import has followed it yet.
+    pub(super) fn note_own_restore(&mut self, restored_ms: u64, is_new: bool) {
+        if self
+            .record
+            .own_restored_ms
+            .map_or(is_new, |known_ms| restored_ms > known_ms)
+        {
             self.record.maybe_lost = self.subjects("").chain(&self.record.counterparts).cloned().collect();
-            self.record.own_restored_ms = restored_ms;
         }
+        self.record.own_restored_ms = self.record.own_restored_ms.max(Some(restored_ms));
     }
 
     /// Returns whether a restore of this cluster may have set `subject` back.
@@ -336,8 +340,10 @@ mod tests {
         for subject in ["own", "lost"] {
             last_import.compare(subject, b"a", b"a");
         }
-        last_import.compare("own", b"b", b"a");
-        last_import.note_own_restore(1_000);
+        // An earlier build has dealt with this restore.
+        last_import.note_own_restore(500, false);
+        assert_eq!(last_import.compare("own", b"b", b"a"), Changed::Here);
+        last_import.note_own_restore(1_000, false);
         for _ in 0..2 {
             assert_eq!(last_import.compare("own", b"b", b"a"), Changed::Here);
             assert_eq!(last_import.compare("lost", b"b", b"a"), Changed::Both);

@@ -21,8 +21,10 @@ mod loaders;
 mod metadata;
 mod missing_originals;
 mod move_secrets;
+mod namesakes;
 mod origin;
 mod other_files;
+mod outside_copies;
 mod permissions;
 mod permits;
 mod plan;
@@ -89,7 +91,7 @@ pub struct Import {
     #[arg(long, requires = "from")]
     access: bool,
     /// Import this agent or issuers/NAME, although it may have been revoked (repeatable)
-    #[arg(long, requires = "access", value_name = "NAME")]
+    #[arg(long, requires = "from", value_name = "NAME")]
     accept: Vec<String>,
     /// Import again what this cluster has lost in a restore; first repeat its lost revocations in the other one
     #[arg(long, requires = "from")]

@@ -92,6 +92,9 @@ pub(super) fn merge(
         (restored_ms > checked_restore).then_some("the other cluster may have lost a change in its restore");
     let is_untraceable = imported_hash.is_some() && imported.is_none() && !is_unchanged_there;
     let needs_check = is_untraceable && origin::checked_version(stored) < stored.latest;
+    let may_have_removed_hosts = is_untraceable || imported_hash.is_none() && source.metadata_version >= 2;
+    // Before the first import, each earlier change counts.
+    let own_revision = own_revision.or(imported_hash.is_none().then_some(0));
     let (mut conflicts, mut suspects) = (Vec::new(), Vec::new());
     for key in stored.custom.iter().map(|entry| entry.key.as_str()) {
         if origin::is_local_key(key) || change.set.contains_key(key) {
@@ -100,7 +103,9 @@ pub(super) fn merge(
         // An entry can grant access as well as restrict it, so it is never removed.
         match was_imported(key) {
             true => conflicts.push((key, restore_reason.unwrap_or("the other cluster has removed it"))),
-            false if needs_check && ours.contains_key(key) => suspects.push(key),
+            false if needs_check && ours.contains_key(key) || key == HOSTS_KEY && may_have_removed_hosts => {
+                suspects.push(key)
+            }
             false => differences.note(format!("{path} has the metadata key {key} only in this cluster")),
         }
     }
@@ -114,7 +119,7 @@ pub(super) fn merge(
             }
             Some(own) if imported_hash.is_none() => {
                 differences.note(format!(
-                    "the metadata key {key} of {path} changes from {own:?} to {text:?}"
+                    "the metadata key {key} of {path} is {own:?} here, and {text:?} in the other cluster"
                 ));
             }
             _ if imported_hash.is_none() => {}
@@ -151,6 +156,11 @@ pub(super) fn merge(
             "the metadata key {key} of {path} differs, and {reason}; make it the same in both: symbolon metadata set"
         ));
     }
+    // This cluster may still take its own grant back, after the other one has made the same.
+    let is_own = |key: &&str| ours.get(key) != theirs.get(key) && !change.set.contains_key(*key);
+    if [HOSTS_KEY, RULE_SET_KEY].iter().any(is_own) {
+        origin.own_revision = own_revision.or(origin.own_revision);
+    }
     let has_conflict = !conflicts.is_empty() || !suspects.is_empty();
     if has_conflict {
         // The next import must find the same conflicts, although the other entries are written.
@@ -186,7 +196,10 @@ fn undone_there<'a>(
 fn undone_here<'a>(ours: &Entries<'_>, theirs: &Entries<'_>) -> impl Iterator<Item = (&'a str, &'a str)> {
     let hosts =
         has_more_hosts(theirs, ours).then_some((HOSTS_KEY, "this cluster may have added and withdrawn the same host"));
-    let is_switched = ours.contains_key(RULE_SET_KEY) && ours.get(RULE_SET_KEY) != theirs.get(RULE_SET_KEY);
+    let is_switched = ours
+        .get(RULE_SET_KEY)
+        .zip(theirs.get(RULE_SET_KEY))
+        .is_some_and(|(ours, theirs)| ours != theirs);
     hosts
         .into_iter()
         .chain(is_switched.then_some((RULE_SET_KEY, "this cluster may have gone back from that rule set")))

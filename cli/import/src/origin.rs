@@ -17,6 +17,13 @@ pub(super) const METADATA_KEY: &str = IMPORTED_FROM_KEY;
 /// versions were imported.
 pub(super) const CHECKED_KEY: &str = "import-checked";
 
+/// The key of the metadata entry with which an operator keeps the versions up to the one in its text, even if they have a
+/// value that the other cluster has revoked.
+pub(super) const KEEP_KEY: &str = "import-keep";
+
+/// The key of the metadata entry with which an operator lets an import write over this cluster's own version in its text.
+pub(super) const REPLACE_KEY: &str = "import-replace";
+
 /// The number of versions that always fit into the metadata entry. One with as many may have lost older ones.
 pub(super) const VERSIONS_RECORDED_MIN: usize = 15;
 
@@ -68,7 +75,12 @@ fn recorded_pairs<'a>(stored: &'a v1::MetadataReply, secret_id: &str) -> Option<
 
 /// Returns the version up to which an operator has checked that `stored` has no unrecorded copy, or 0.
 pub(super) fn checked_version(stored: &v1::MetadataReply) -> u64 {
-    let entry = stored.custom.iter().find(|entry| entry.key == CHECKED_KEY);
+    marked_version(stored, CHECKED_KEY).max(marked_version(stored, KEEP_KEY))
+}
+
+/// Returns the version in the metadata entry `key`, or 0.
+pub(super) fn marked_version(stored: &v1::MetadataReply, key: &str) -> u64 {
+    let entry = stored.custom.iter().find(|entry| entry.key == key);
     entry.and_then(|entry| entry.text.parse().ok()).unwrap_or_default()
 }
 
@@ -80,7 +92,7 @@ pub(super) fn has_other_origin(stored: &v1::MetadataReply, source: &v1::Metadata
 
 /// Returns whether a metadata entry is about imports into its own cluster, so that it is never copied.
 pub(super) fn is_local_key(key: &str) -> bool {
-    [METADATA_KEY, CHECKED_KEY].contains(&key)
+    [METADATA_KEY, CHECKED_KEY, KEEP_KEY, REPLACE_KEY].contains(&key)
 }
 
 /// Returns the record of `stored` with the hash `after` for its entries, if it has the hash `before`.
@@ -172,6 +184,11 @@ impl Origin {
             self.forgotten_copy = Some(copy.version);
             self.entries_hash.get_or_insert_with(|| "unknown".to_owned());
         }
+    }
+
+    /// Returns whether `version` may have been recorded once. The entry has room only for recent versions.
+    pub(super) fn may_have_dropped(&self, version: u64) -> bool {
+        self.source_versions.len() >= VERSIONS_RECORDED_MIN && Some(&version) < self.source_versions.keys().next()
     }
 
     /// Returns when a version was created in the other cluster, or 0.

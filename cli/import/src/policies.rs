@@ -142,10 +142,6 @@ pub(super) async fn compare(
         let text = format!("the other cluster has changed its policies; {advice}");
         comparison.differences.permission_conflict(text);
     }
-    if !comparison.may_grant("the change of policies") {
-        comparison.last_import.cancel(SUBJECT_PREFIX);
-        return Ok(None);
-    }
     let names: BTreeSet<&String> = merged.keys().chain(ours.keys()).filter(|_| previous != 0).collect();
     for name in names {
         let action = match (ours.get(name), merged.get(name)) {
@@ -154,9 +150,16 @@ pub(super) async fn compare(
             (_, None) => "removed",
             _ => "changed",
         };
-        comparison
-            .differences
-            .note(format!("the policy file {name} will be {action}"));
+        comparison.differences.note(match comparison.is_held_back {
+            true => format!(
+                "the policy file {name} is not {action} yet; if that takes access away, do it here yourself now"
+            ),
+            false => format!("the policy file {name} will be {action}"),
+        });
+    }
+    if !comparison.may_grant("the change of policies") {
+        comparison.last_import.cancel(SUBJECT_PREFIX);
+        return Ok(None);
     }
     let sources = merged.into_iter().map(|(name, text)| v1::PolicySource { name, text });
     Ok(Some(v1::SetPolicies {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::slice::from_ref;
 
-use symbolon_cli_common::bulk_write::{Change, ImportItem, write};
+use symbolon_cli_common::bulk_write::{Change, ImportItem, check_precondition, write};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::say;
 use symbolon_client::{Client, Code};
@@ -159,6 +159,22 @@ pub(super) async fn apply(client: &Client, plan: &mut Plan, effect: &AccessChang
     revoke(client, plan, |revocation| is_gained(&revocation.subject)).await?;
     let mut deletions = outdated_rules(plan);
     deletions.retain(|deletion| is_gained(&deletion.subject));
+    for deletion in &deletions {
+        let Some(item) = plan
+            .items
+            .iter_mut()
+            .find(|item| item.path.as_str() == deletion.subject)
+        else {
+            continue;
+        };
+        // Afterwards, somebody else's deletion would look like the import's own.
+        check_precondition(client, item).await?;
+        if let Some(precondition) = &mut item.precondition {
+            precondition
+                .kept_versions
+                .retain(|version| !deletion.versions().contains(version));
+        }
+    }
     revocation::apply_all(client, &deletions).await
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use symbolon_cli_common::bulk_write::{Change, ImportItem};
 use symbolon_cli_common::marks::{HOSTS_KEY, LEAKED_BEFORE_KEY, LEAKED_KEY, RULE_SET_KEY};
 use symbolon_client::{MetadataChange, v1};
 use symbolon_wire::path::Path;
@@ -172,6 +173,13 @@ pub(super) fn has_more_hosts(ours: &Entries<'_>, theirs: &Entries<'_>) -> bool {
 /// Returns whether the secret at `path` holds the rules or the keys of a rule set. Both decide what agents see.
 pub(super) fn defines_rule_set(path: &str) -> bool {
     matches!(path.split('/').collect::<Vec<_>>()[..], ["data", _, "rules" | "keys"])
+}
+
+/// Returns the rule set of an API key, unless the write only replaces a value that was imported before.
+pub(super) fn rule_set_of_new_key<'a>(item: &'a ImportItem, change: &Change) -> Option<&'a str> {
+    let mut entries = item.precondition.iter().flat_map(|stored| &stored.entries);
+    let is_first = change.writes_value() && entries.all(|entry| entry.key != origin::METADATA_KEY);
+    item.rule_set().filter(|_| is_first || *change == Change::New)
 }
 
 /// Returns whether `source` names a rule set that `stored` is not known to have.

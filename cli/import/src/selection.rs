@@ -7,7 +7,7 @@ use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, MetadataChange, Opened, v1};
 use symbolon_data::erase::{is_erased, is_hidden, keys_of_other_spellings, values_folder_of_key};
 use symbolon_recovery::revocation::Revocation;
-use symbolon_recovery::secrets::{holds_rules, rule_set_of_keys};
+use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
@@ -55,6 +55,8 @@ pub(super) struct Selection {
     pub(super) erased_spellings: BTreeSet<String>,
     /// The secrets that have no readable value in the other cluster.
     pub(super) unreadable_paths: Vec<String>,
+    /// The secrets that have one, and whose latest version here is revoked.
+    pub(super) revoked_paths: BTreeSet<Path>,
 }
 
 impl Selection {
@@ -133,11 +135,8 @@ impl Selection {
         {
             return report_other_origin(path, stored, differences);
         }
-        if self.is_held_back && is_latest_revoked {
-            differences.note(format!(
-                "{path} will have no readable value here until an import succeeds, because the imported one was revoked"
-            ));
-        }
+        self.revoked_paths
+            .extend(is_latest_revoked.then(|| secret.target.clone()));
         let source_settings = secret.metadata.settings.unwrap_or_default();
         let versions = (&secret.metadata, stored.as_ref());
         let merged = metadata::merge(&secret.target, versions, (&mut origin, self.restored_ms), differences);
@@ -152,7 +151,9 @@ impl Selection {
                 differences.note(format!("{path} gets no new value while its metadata is in conflict"));
             }
             metadata::compare_settings(&secret.target, source_settings, stored, differences);
+            // A secret that was never imported is this cluster's own, and so is its metadata.
             let is_needed = match self.is_held_back {
+                _ if origin.source_versions.is_empty() && origin.forgotten_copy.is_none() => false,
                 true => restrictions::keep_restrictions(stored, &mut metadata, &origin),
                 false => {
                     restrictions::prepare_without_value((&secret.target, stored), &mut metadata, &origin, differences)
@@ -338,8 +339,7 @@ fn precondition(path: &str, stored: &v1::MetadataReply, differences: &Difference
         .rev()
         .take_while(|revocation| revocation.subject == path);
     let revoked: BTreeSet<&u64> = revocations.flat_map(Revocation::versions).collect();
-    // The import may delete outdated rules.
-    let is_kept = |info: &&v1::VersionInfo| !info.deleted && !revoked.contains(&info.version) && !holds_rules(path);
+    let is_kept = |info: &&v1::VersionInfo| !info.deleted && !revoked.contains(&info.version);
     Precondition {
         metadata_version: stored.metadata_version,
         entries: stored.custom.clone(),

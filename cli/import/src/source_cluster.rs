@@ -1,6 +1,6 @@
 //! Reads the secrets of the cluster to import from.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_cli_common::bulk_write::{self, combine_failures};
 use symbolon_cli_common::failure::Error;
@@ -8,6 +8,7 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::secret_path;
 use symbolon_client::{Client, Opened, v1};
 use symbolon_data::erase::values_folder_of_key;
+use symbolon_recovery::revocation::cluster_time_ms;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
@@ -32,11 +33,23 @@ pub(super) struct Source {
     pub(super) cluster: String,
     /// When it was last restored as a whole, in Unix milliseconds.
     pub(super) restored_ms: Option<u64>,
+    /// The time on its clocks.
+    pub(super) now_ms: u64,
     pub(super) secrets: Vec<SourceSecret>,
     /// The paths in this cluster of all its secrets, including those whose metadata cannot be read.
     pub(super) targets: BTreeSet<Path>,
     /// Why some cannot be read. No value is written then, but the revocations still apply.
     pub(super) error: Option<Error>,
+}
+
+impl Source {
+    /// Returns the metadata of its secrets, by their ids in hexadecimal.
+    pub(super) fn metadata_by_id(&self) -> BTreeMap<String, &v1::MetadataReply> {
+        let metadata = self.secrets.iter().map(|secret| &secret.metadata);
+        metadata
+            .map(|metadata| (hex::encode(&metadata.secret), metadata))
+            .collect()
+    }
 }
 
 /// Reads all secrets below `folder` from the cluster to import from. If `to` is given, it replaces `folder` in their
@@ -82,6 +95,7 @@ pub(super) async fn read(
     }
     Ok(Source {
         restored_ms,
+        now_ms: cluster_time_ms(client).await?,
         cluster: short_id(client),
         secrets,
         targets,

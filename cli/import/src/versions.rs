@@ -12,7 +12,7 @@ use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::metadata;
-use crate::origin::{self, CHECKED_KEY, Origin};
+use crate::origin::{self, CHECKED_KEY, Origin, REPLACE_KEY};
 use crate::source_cluster::{READ_PURPOSE, SourceSecret};
 
 /// How far the dates of a copy and its original may be off, because each cluster has its own log time.
@@ -28,11 +28,9 @@ pub(super) fn carry_revocations(
 ) -> bool {
     let path = secret.target.as_str();
     let source_versions = &secret.metadata.versions;
-    let (mut to_destroy, mut to_delete, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut to_destroy, mut to_delete) = (Vec::new(), Vec::new());
     for version in stored.versions.iter().filter(|version| !version.destroyed) {
         let Some(source_number) = origin.source_versions.get(&version.version) else {
-            let is_checked = version.version <= origin::checked_version(stored);
-            unknown.extend((!version.deleted && !is_checked).then_some(version.version));
             continue;
         };
         match source_versions.iter().find(|source| source.version == *source_number) {
@@ -57,7 +55,8 @@ pub(super) fn carry_revocations(
     let is_latest_revoked = to_destroy.contains(&stored.latest) || to_delete.contains(&stored.latest);
     differences.revocations.extend(Revocation::destroy(path, to_destroy));
     differences.revocations.extend(Revocation::delete(path, to_delete));
-    report_possible_copies(secret, stored, (origin, &unknown), differences);
+    report_possible_copies(path, (&secret.metadata, stored), origin, differences);
+    let unknown = unknown_versions(stored, origin);
     if unknown.contains(&stored.latest) && !origin.source_versions.is_empty() {
         report_missing_expiry(secret, (stored, &unknown), differences);
     }
@@ -109,19 +108,25 @@ pub(super) fn is_displaced(version: u64, secret: &v1::MetadataReply) -> bool {
     (1..oldest).contains(&version)
 }
 
-/// Reports the versions that may be copies of revoked ones. `unknown` are the readable versions that `origin` does not name.
-fn report_possible_copies(
-    secret: &SourceSecret,
-    stored: &v1::MetadataReply,
-    (origin, unknown): (&Origin, &[u64]),
+/// Returns the readable versions that `origin` does not name, and that no operator has checked.
+fn unknown_versions(stored: &v1::MetadataReply, origin: &Origin) -> Vec<u64> {
+    let readable = stored.versions.iter().filter(|version| !version.deleted);
+    let is_unknown =
+        |number: &u64| *number > origin::checked_version(stored) && !origin.source_versions.contains_key(number);
+    readable.map(|version| version.version).filter(is_unknown).collect()
+}
+
+/// Reports the versions that may be copies of revoked ones.
+pub(super) fn report_possible_copies(
+    path: &str,
+    (source, stored): (&v1::MetadataReply, &v1::MetadataReply),
+    origin: &Origin,
     differences: &mut Differences,
 ) {
-    let (path, source_versions) = (secret.target.as_str(), &secret.metadata.versions);
-    // The record has room only for recent versions, and a restore of the other cluster may have replaced an original.
-    let is_record_full = origin.source_versions.len() >= origin::VERSIONS_RECORDED_MIN;
-    let first_recorded = origin.source_versions.keys().next().copied().filter(|_| is_record_full);
+    let (source_versions, unknown) = (&source.versions, &unknown_versions(stored, origin));
+    // A restore of the other cluster may have replaced an original.
     let is_untraced =
-        |version: &u64| origin.source_versions.get(version) == Some(&0) || Some(*version) < first_recorded;
+        |version: &u64| origin.source_versions.get(version) == Some(&0) || origin.may_have_dropped(*version);
     let readable = stored.versions.iter().filter(|version| !version.deleted);
     let untraced: Vec<u64> = readable.map(|version| version.version).filter(is_untraced).collect();
     if let Some(versions) = describe_versions(&untraced)
@@ -148,17 +153,22 @@ fn report_possible_copies(
     let last_imported = origin.source_versions.values().max().copied().unwrap_or_default();
     let is_unrecorded = |source: &v1::VersionInfo| source.deleted && source.version > last_imported;
     let may_be_interrupted = source_versions.iter().any(is_unrecorded);
-    let mut unknown_versions = stored
-        .versions
-        .iter()
-        .filter(|version| unknown.contains(&version.version));
-    if may_have_revoked_copy && (origin.source_versions.is_empty() || may_be_interrupted)
-        || unknown_versions.any(|version| may_be_unrecorded_copy(version, source_versions, origin))
+    if is_revoked && (is_cumulative(path) || holds_rules(path)) && last_imported > 0 && unknown.contains(&stored.latest)
+    {
+        differences.restriction_conflict(path, format!(
+            "the other cluster has removed {path}, and this one has changed it; remove it here in the same way, or to keep \
+             it: symbolon metadata set {path} {CHECKED_KEY}={}",
+            stored.latest
+        ));
+    } else if may_have_revoked_copy && (origin.source_versions.is_empty() || may_be_interrupted)
+        || unknown
+            .iter()
+            .any(|version| may_be_unrecorded_copy(*version, source_versions, origin))
     {
         // An earlier build, or an interrupted import, has not recorded what it imported.
         differences.restriction_conflict(path, format!(
             "versions of {path} were deleted or destroyed in the other cluster, but this one has {versions} of unknown \
-             origin; destroy any copy: symbolon destroy {path} --versions N; if there is none: symbolon metadata set \
+             origin; destroy any copy: symbolon destroy {path} --versions N; and then: symbolon metadata set \
              {path} {}={}",
             CHECKED_KEY, stored.latest
         ));
@@ -170,20 +180,16 @@ fn report_possible_copies(
 }
 
 /// Returns whether `version` may be the copy of a revoked one, which was not recorded, although later ones were.
-fn may_be_unrecorded_copy(version: &v1::VersionInfo, source_versions: &[v1::VersionInfo], origin: &Origin) -> bool {
+fn may_be_unrecorded_copy(version: u64, source_versions: &[v1::VersionInfo], origin: &Origin) -> bool {
     // Imports only move forward, so the recorded copies before and after it limit what it can be a copy of.
     let recorded = &origin.source_versions;
-    let after = recorded
-        .range(..version.version)
-        .next_back()
-        .map_or(0, |(_, source)| *source);
-    let Some((_, before)) = recorded.range(version.version..).next() else {
+    let after = recorded.range(..version).next_back().map_or(0, |(_, source)| *source);
+    let Some((_, before)) = recorded.range(version..).next() else {
         return false;
     };
-    source_versions.iter().any(|source| {
-        let existed = source.created_ms <= version.created_ms + CLOCK_TOLERANCE_MS;
-        source.deleted && existed && after < source.version && source.version < *before
-    })
+    source_versions
+        .iter()
+        .any(|source| source.deleted && after < source.version && source.version < *before)
 }
 
 /// Returns whether `version` of `source` was itself imported from `stored`. That is a conflict if it is outdated there.
@@ -271,8 +277,8 @@ fn superseded_copy<'a>(latest: &Opened, stored: &'a v1::MetadataReply, origin: &
     }
 }
 
-/// Explains why `item` is skipped, if its value is that of an imported version which only this cluster has deleted or
-/// destroyed.
+/// Explains why `item` is skipped, if its value may be that of an imported version which somebody has deleted or destroyed
+/// in this cluster.
 pub(super) async fn describe_revival(
     item: &ImportItem,
     (old, source_path): (&Client, &Path),
@@ -312,11 +318,8 @@ pub(super) async fn describe_revival(
             Err(error) if error.code != Code::NotFound && !error.are_fragments_lost() => {
                 return Err(error.because(format!("{source_path} cannot be compared")));
             }
-            Err(_)
-                if !is_deleted_by_import(copy)
-                    && is_revoked_only_here(copy, stored, origin)
-                    && !was_revoked(old, source_path, original).await? =>
-            {
+            // The other cluster may only have tidied up, after it has stored the same value again.
+            Err(_) if !is_deleted_by_import(copy) && is_revoked_only_here(copy, stored, origin) => {
                 return Ok(Some(describe_possible_revival(&item.path, copy.version)));
             }
             _ => {}
@@ -327,7 +330,7 @@ pub(super) async fn describe_revival(
 
 /// Returns whether each version at `path` contains what the previous one had: the keys of a rule set, or the settings of a
 /// gateway, such as a rotation or a lease's role.
-pub(super) fn is_cumulative(path: &str) -> bool {
+fn is_cumulative(path: &str) -> bool {
     rule_set_of_keys(path).is_some() || matches!(path.split_once('/'), Some(("leases" | "rotation", _)))
 }
 
@@ -337,20 +340,10 @@ pub(super) fn is_revoked_only_here(copy: &v1::VersionInfo, stored: &v1::Metadata
     is_own && copy.version > origin::checked_version(stored) && !exceeds_limit(copy.version, stored)
 }
 
-/// Returns whether somebody has certainly chosen to delete or destroy a version.
-async fn was_revoked(client: &Client, path: &Path, version: u64) -> Result<bool, Error> {
-    let secret = client.metadata(path.as_str()).await?;
-    let is_deleted = secret
-        .versions
-        .iter()
-        .any(|info| info.version == version && info.deleted);
-    Ok(is_deleted && !exceeds_limit(version, &secret))
-}
-
 fn describe_possible_revival(path: &Path, version: u64) -> String {
     format!(
-        "{path} is skipped, because its version {version} was deleted or destroyed in this cluster, and may have had the \
-         same value; if not: symbolon metadata set {path} {CHECKED_KEY}={version}"
+        "{path} is skipped, because its version {version} was deleted or destroyed in this cluster, perhaps by an \
+         earlier import, and may have had the same value; if not: symbolon metadata set {path} {CHECKED_KEY}={version}"
     )
 }
 
@@ -376,15 +369,15 @@ pub(super) fn describe_harm(
     }
     // The record of an earlier import may have been removed, and builds before it have written none.
     let may_be_revoked_copy = |version: &&v1::VersionInfo| {
-        let is_original_gone = origin.source_versions.get(&version.version) == Some(&0);
-        let may_have_same_value = match origin.source_versions.keys().next_back() {
+        let number = version.version;
+        let may_have_same_value = match origin.source_versions.get(&number) {
             // A restore has replaced the original, so neither value is left to compare.
-            _ if is_original_gone && version.version == stored.latest => version.deleted,
-            None => version.deleted && version.created_ms + CLOCK_TOLERANCE_MS >= origin.created_ms(source_version),
+            Some(original) => *original == 0 && number == stored.latest,
+            None if Some(&number) > origin.source_versions.keys().next_back() => true,
             // A value may have been stored in both clusters.
-            Some(last_import) => version.deleted && version.version > *last_import,
+            None => !exceeds_limit(number, stored) && !origin.may_have_dropped(number),
         };
-        may_have_same_value && version.version > origin::checked_version(stored)
+        version.deleted && may_have_same_value && number > origin::checked_version(stored)
     };
     if let Some(revoked) = stored.versions.iter().rfind(may_be_revoked_copy) {
         return Some(describe_possible_revival(path, revoked.version));
@@ -395,10 +388,12 @@ pub(super) fn describe_harm(
         .filter(|latest| !origin.source_versions.contains_key(&latest.version));
     let follows_import =
         !origin.source_versions.is_empty() || origin.forgotten_copy.is_some_and(|copy| copy < stored.latest);
-    if let Some(own) = own_latest.filter(|own| !own.deleted && follows_import) {
+    if let Some(own) = own_latest
+        .filter(|own| !own.deleted && follows_import && own.version != origin::marked_version(stored, REPLACE_KEY))
+    {
         return Some(format!(
             "{path} has a new value in each cluster, and this one keeps its own. Store the right one in both; or to take \
-             the other's: symbolon delete {path} --versions {0}; symbolon metadata set {path} {CHECKED_KEY}={0}",
+             the other's: symbolon metadata set {path} {REPLACE_KEY}={}",
             own.version
         ));
     }
@@ -406,7 +401,9 @@ pub(super) fn describe_harm(
     let is_excess = |number: &u64| limit != 0 && number + limit <= stored.latest + 1;
     let versions = stored.versions.iter().filter(|version| !version.destroyed);
     let mut displaced = versions.map(|version| version.version).filter(is_excess);
-    let version = displaced.find(|number| !origin.source_versions.contains_key(number))?;
+    let version = displaced.find(|number| {
+        !origin.source_versions.contains_key(number) && *number != origin::marked_version(stored, REPLACE_KEY)
+    })?;
     Some(format!(
         "{path} is skipped, because importing it would destroy this cluster's version {version}; keep more: symbolon \
          metadata set {path} --max-versions N"

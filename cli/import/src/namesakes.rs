@@ -1,0 +1,48 @@
+//! Compares the agents that each cluster has registered itself under the same name. They may be one program, so a
+//! revocation of either is a conflict.
+
+use symbolon_client::v1;
+use symbolon_recovery::revocation::{Revocation, active_suspensions};
+
+use crate::agent_parts::Part;
+use crate::comparison::{Comparison, short_name};
+
+/// Handles an `agent` that was not imported. `namesake` has its name in the other cluster.
+pub(super) fn compare(agent: &v1::Principal, namesake: Option<&v1::Principal>, comparison: &mut Comparison<'_>) {
+    let (name, subject, now_ms) = (&agent.name, Part::Keys.subject(agent), comparison.now_ms);
+    let is_accepted = comparison.is_accepted(name);
+    let last_import = &mut comparison.last_import;
+    let is_missing = |suspension: &v1::Suspension| Revocation::suspend(agent, suspension, now_ms).is_some();
+    let is_valid = |agent: &v1::Principal| agent.invited_until_ms == 0 && !(1..=now_ms).contains(&agent.expires_ms);
+    let is_known = namesake.is_some_and(|other| last_import.has_had_counterpart(&Part::Keys.subject(other)));
+    if is_accepted {
+        last_import.accept(&subject);
+    }
+    let revocation = match namesake {
+        _ if !is_known && last_import.has_had_counterpart(&subject) => {
+            is_missing(&v1::Suspension::default()).then_some("removed")
+        }
+        Some(other) if is_valid(other) => {
+            let other_subject = Part::Keys.subject(other);
+            let mut suspensions = active_suspensions(other);
+            suspensions.retain(is_missing);
+            let key =
+                |suspension: &v1::Suspension| format!("{other_subject} {} {}", suspension.until_ms, suspension.path);
+            for suspension in suspensions.iter().filter(|_| is_accepted) {
+                last_import.note_revision(&key(suspension), other.revision);
+            }
+            suspensions.retain(|suspension| last_import.source_revision(&key(suspension)) != Some(other.revision));
+            last_import.note_counterpart(subject);
+            last_import.note_counterpart(other_subject);
+            (!suspensions.is_empty()).then_some("suspended")
+        }
+        _ => None,
+    };
+    if let Some(revocation) = revocation.filter(|_| is_valid(agent)) {
+        comparison.differences.permission_conflict(format!(
+            "each cluster has registered its own {name}, and the other one has {revocation} it; do that here too, or add \
+             --accept {}",
+            short_name(name)
+        ));
+    }
+}

@@ -1,0 +1,214 @@
+//! Checks the copies that an import does not update: those outside its folder, and those that `--to` has put elsewhere.
+
+use std::collections::BTreeMap;
+
+use symbolon_cli_common::bulk_write::fetch_metadata;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_client::{Client, v1};
+use symbolon_data::erase::{is_erased, is_hidden};
+use symbolon_recovery::revocation::cluster_time_ms;
+use symbolon_wire::Code;
+use symbolon_wire::path::Path;
+
+use crate::differences::Differences;
+use crate::equal_values::uncompared_versions;
+use crate::metadata::comparable_entries;
+use crate::origin::{self, Origin};
+use crate::restrictions::{defines_rule_set, has_withdrawn_hosts, lacks_rule_set};
+use crate::source_cluster::{Source, short_id};
+use crate::versions::{is_displaced, report_possible_copies};
+
+/// Adds a conflict if `copy` is outdated, and its original has another path. `originals` are those of `source`, by id.
+pub(super) fn report_moved_copy(
+    (path, copy): (&str, &v1::MetadataReply),
+    (source, originals): (&Source, &BTreeMap<String, &v1::MetadataReply>),
+    differences: &mut Differences,
+) {
+    let original = origin::imported_from(copy, &source.cluster).and_then(|(id, _)| originals.get(id));
+    if let Some(defect) = original.and_then(|original| describe_outdated(path, (original, copy), source.now_ms)) {
+        differences.restriction_conflict(
+            path,
+            format!("{path} {defect}; repeat its import with --to, and give it the original's rule set, if any"),
+        );
+    }
+}
+
+/// Reports the copies outside `folder` whose originals in `old` are revoked. Imported agents could read those too.
+pub(super) async fn report_outside(
+    (old, client): (&Client, &Client),
+    folder: &str,
+    differences: &mut Differences,
+) -> Result<(), Error> {
+    let listed = match while_waiting("listing", client.secrets_below("")).await {
+        Err(error) if error.code == Code::Denied => {
+            differences.note(format!("revocations of secrets outside {folder} are not carried over"));
+            return Ok(());
+        }
+        result => result?,
+    };
+    let prefix = format!("{folder}/");
+    let paths: Vec<&str> = listed
+        .iter()
+        .map(Path::as_str)
+        .filter(|path| !path.starts_with(&prefix))
+        .collect();
+    let originals = while_waiting("comparing", fetch_metadata(old, &paths)).await;
+    let copies = while_waiting("comparing", fetch_metadata(client, &paths)).await;
+    let (cluster, now_ms, mut moved) = (short_id(old), cluster_time_ms(old).await?, Vec::new());
+    for (path, results) in paths.iter().zip(originals.into_iter().zip(copies)) {
+        if let Ok(copy) = &results.1
+            && origin::imported_from(copy, &cluster).is_some()
+            && results
+                .0
+                .as_ref()
+                .ok()
+                .is_none_or(|original| origin::has_other_origin(copy, original))
+        {
+            moved.push((*path, copy.clone()));
+        }
+        let (original, copy) = match results {
+            (Err(error), _) | (_, Err(error)) if error.code == Code::NotFound => continue,
+            (Err(error), _) | (_, Err(error)) if error.code == Code::Denied => {
+                differences.note(format!(
+                    "you may not see whether the other cluster has revoked the value of {path}"
+                ));
+                continue;
+            }
+            (original, copy) => (original?, copy?),
+        };
+        report_outdated_copy(path, (&original, &copy), now_ms, differences);
+        if defines_rule_set(path) && is_rule_set_outdated((old, client), path, (&original, &copy)).await? {
+            differences.permission_conflict(format!(
+                "the rule set of {path} differs in the other cluster; use --access without a folder"
+            ));
+        }
+    }
+    if moved.is_empty() {
+        return Ok(());
+    }
+    // A copy that was imported with --to names only the id of its original.
+    let originals = metadata_by_id(old).await?;
+    for (path, copy) in moved {
+        match origin::imported_from(&copy, &cluster).and_then(|(id, _)| originals.get(id)) {
+            Some(original) => report_outdated_copy(path, (original, &copy), now_ms, differences),
+            None => differences.note(format!("you cannot see the original of {path} in the other cluster")),
+        }
+    }
+    Ok(())
+}
+
+/// Returns the metadata of all secrets that the user may see, by their ids.
+async fn metadata_by_id(client: &Client) -> Result<BTreeMap<String, v1::MetadataReply>, Error> {
+    let listed = match while_waiting("listing", client.secrets_below("")).await {
+        Err(error) if error.code == Code::Denied => Vec::new(),
+        result => result?,
+    };
+    let paths: Vec<&str> = listed.iter().map(Path::as_str).collect();
+    let results = while_waiting("comparing", fetch_metadata(client, &paths))
+        .await
+        .into_iter();
+    results
+        .filter(|result| !result.as_ref().is_err_and(|error| error.code == Code::Denied))
+        .map(|result| result.map(|secret| (hex::encode(&secret.secret), secret)))
+        .collect()
+}
+
+/// Adds a conflict if `copy` has a value that an import of its folder would revoke or restrict.
+fn report_outdated_copy(
+    path: &str,
+    (original, copy): (&v1::MetadataReply, &v1::MetadataReply),
+    now_ms: u64,
+    differences: &mut Differences,
+) {
+    if let Some(defect) = describe_outdated(path, (original, copy), now_ms) {
+        differences.permission_conflict(format!(
+            "{path} {defect}; import its folder too, or use --access without a folder"
+        ));
+    }
+}
+
+fn describe_outdated(
+    path: &str,
+    (original, copy): (&v1::MetadataReply, &v1::MetadataReply),
+    now_ms: u64,
+) -> Option<&'static str> {
+    let has_value = |secret: &v1::MetadataReply| {
+        secret
+            .versions
+            .last()
+            .is_some_and(|latest| !latest.deleted && !(1..=now_ms).contains(&latest.expires_ms))
+    };
+    let origin = Origin::of(Some(copy), original);
+    let source_version = origin.source_versions.get(&copy.latest).copied();
+    let is_outdated = source_version.is_some_and(|version| (1..original.latest).contains(&version));
+    if is_outdated && has_value(copy) && !has_value(original) || has_revoked_copy((original, copy), &origin) {
+        return Some("has a value that the other cluster has deleted or destroyed, or no longer serves");
+    }
+    let mut possible_copies = Differences::default();
+    report_possible_copies(path, (original, copy), &origin, &mut possible_copies);
+    let may_lack_restriction = lacks_rule_set(original, Some(copy))
+        || has_withdrawn_hosts(&comparable_entries(copy), &comparable_entries(original), &origin)
+        || !uncompared_versions(copy, &origin).is_empty()
+        || possible_copies.has_conflicts();
+    may_lack_restriction.then_some("may lack a restriction of the other cluster")
+}
+
+/// Returns whether the rule set `name` was imported, and has changed since.
+pub(super) async fn has_outdated_rule_set((old, client): (&Client, &Client), name: &str) -> Result<bool, Error> {
+    for path in ["keys", "rules"].map(|part| format!("data/{name}/{part}")) {
+        let (original, copy) = match (old.metadata(&path).await, client.metadata(&path).await) {
+            (Err(error), _) | (_, Err(error)) if error.code == Code::NotFound => continue,
+            (original, copy) => (original?, copy?),
+        };
+        let was_imported = !Origin::of(Some(&copy), &original).source_versions.is_empty();
+        if was_imported && is_rule_set_outdated((old, client), &path, (&original, &copy)).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether the latest rules or keys at `path`, or an erasure in their rule set, have not been imported.
+async fn is_rule_set_outdated(
+    (old, client): (&Client, &Client),
+    path: &str,
+    (original, copy): (&v1::MetadataReply, &v1::MetadataReply),
+) -> Result<bool, Error> {
+    if Origin::of(Some(copy), original)
+        .source_versions
+        .values()
+        .all(|version| *version != original.latest)
+    {
+        return Ok(true);
+    }
+    let Some(folder) = path.strip_suffix("rules") else {
+        return Ok(false);
+    };
+    let people = old.secrets_below(&format!("{folder}people")).await?;
+    let people: Vec<&str> = people.iter().map(Path::as_str).collect();
+    let is_left_out = |key: &v1::MetadataReply| is_erased(key) || is_hidden(key);
+    for (person, original) in people.iter().zip(fetch_metadata(old, &people).await) {
+        if is_left_out(&original?) {
+            match client.metadata(person).await {
+                Ok(copy) if is_left_out(&copy) => {}
+                Err(error) if error.code != Code::NotFound => return Err(error),
+                _ => return Ok(true),
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether a version of `stored` was imported from one that is now deleted or destroyed, unlike it.
+fn has_revoked_copy((original, stored): (&v1::MetadataReply, &v1::MetadataReply), origin: &Origin) -> bool {
+    stored.versions.iter().any(|copy| {
+        let Some(&number) = origin.source_versions.get(&copy.version) else {
+            return false;
+        };
+        match original.versions.iter().find(|source| source.version == number) {
+            Some(source) => source.deleted && !copy.deleted || source.destroyed && !copy.destroyed,
+            None => is_displaced(number, original) && !copy.destroyed,
+        }
+    })
+}
