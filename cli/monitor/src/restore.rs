@@ -58,10 +58,16 @@ fn statuses(answers: &[Answer]) -> impl Iterator<Item = (u16, &StatusReply)> {
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)))
 }
 
+/// Returns whether the node's clock was ahead at its last backup.
+pub(crate) fn is_backup_misdated(status: &StatusReply) -> bool {
+    status.backed_up_ms > status.clock_ms.saturating_add(symbolon_audit::scan::CLOCK_SKEW_MAX_MS)
+}
+
 /// Describes the age of a node's last backup, such as `5 h ago` or `none known`.
 pub fn backup_age(status: &StatusReply) -> String {
     match status.clock_ms.saturating_sub(status.backed_up_ms) / 60_000 {
         _ if status.backed_up_ms == 0 => "none known".to_owned(),
+        _ if is_backup_misdated(status) => "at an unknown time".to_owned(),
         minutes @ 0..120 => format!("{minutes} min ago"),
         minutes @ 120..2_880 => format!("{} h ago", minutes / 60),
         minutes => format!("{} days ago", minutes / 1_440),

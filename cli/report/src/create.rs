@@ -243,7 +243,20 @@ async fn copy_logs(client: &Client, report: &Path, options: &Options<'_>) -> Res
         }
     }
     nodes.sort_unstable();
-    nodes.iter().try_for_each(|node| logs::trim(report, *node, period))?;
+    let mut postdated = Vec::new();
+    for node in &nodes {
+        postdated.extend(logs::trim(report, *node, period)?);
+    }
+    // Fewer nodes merely had slow clocks.
+    if let Some(first_ms) = postdated
+        .iter()
+        .min()
+        .filter(|_| postdated.len() >= client.roster().threshold.into())
+    {
+        let description =
+            "log time was ahead of the nodes' clocks, so some entries of the period count for a later one";
+        add_gap(description.to_owned(), *first_ms..u64::MAX);
+    }
     Ok((nodes, gaps))
 }
 

@@ -172,14 +172,22 @@ pub(crate) fn scan(report: &Path, node: u16, period: Period, mut visit: impl FnM
 
 /// Removes the entries outside the period from a log. It keeps the nearest one on each side, which shows that nothing
 /// between is missing, and the earlier signed changes, which show who granted the permissions that were used.
-pub(crate) fn trim(report: &Path, node: u16, period: Period) -> Result<(), Error> {
+///
+/// Returns the node's clock at the first entry that only its log time puts after the period.
+pub(crate) fn trim(report: &Path, node: u16, period: Period) -> Result<Option<u64>, Error> {
     let mut reader = LogReader::open(report, node)?;
     let (mut first_kept, mut last_kept) = (0, u64::MAX);
+    let mut postdated_ms = None;
     let (mut changes, mut has_reached_period) = (Vec::new(), false);
     while let Some(entry) = reader.next()? {
         if is_after(entry.leaf.log_time_ms, period) {
-            last_kept = entry.index;
-            break;
+            last_kept = last_kept.min(entry.index);
+            let clock_ms =
+                Some(entry.leaf.local_time_ms).filter(|time_ms| (period.since_ms..period.until_ms).contains(time_ms));
+            postdated_ms = postdated_ms.or(clock_ms);
+        }
+        if entry.index >= last_kept {
+            continue;
         }
         has_reached_period |= !is_before(&entry.leaf, period);
         if !has_reached_period {
@@ -201,5 +209,36 @@ pub(crate) fn trim(report: &Path, node: u16, period: Period) -> Result<(), Error
         output.into_inner()?.sync_all()?;
         std::fs::rename(&trimmed_path, path)
     };
-    rewrite().map_err(|error| file(path, &error))
+    rewrite().map_err(|error| file(path, &error))?;
+    Ok(postdated_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn trimming_names_an_entry_that_only_log_time_puts_after_the_period() {
+        for (last_clock_ms, expected) in [(2_000, Some(2_000)), (900_000, None)] {
+            let (report, mut bytes) = (tempfile::tempdir().unwrap(), Vec::new());
+            for (log_time_ms, local_time_ms) in [(1_000, 1_000), (900_000, 900_000), (900_000, last_clock_ms)] {
+                let leaf = AuditLeaf {
+                    log_time_ms,
+                    local_time_ms,
+                    ..AuditLeaf::default()
+                };
+                write_framed(&mut bytes, &leaf.encode_to_vec()).unwrap();
+            }
+            let directory = log_directory(report.path(), 1);
+            std::fs::create_dir_all(&directory).unwrap();
+            std::fs::write(directory.join("leaves"), bytes).unwrap();
+            let period = Period {
+                since_ms: 0,
+                until_ms: 3_000,
+            };
+            assert_eq!(trim(report.path(), 1, period).unwrap(), expected);
+        }
+    }
 }

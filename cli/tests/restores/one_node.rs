@@ -455,3 +455,25 @@ async fn the_original_disk_that_replaces_a_restored_one_has_a_gap_too() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_disk_snapshot_that_starts_with_its_old_clock_shortens_no_gap() {
+    let mut world = World::with_a_bot().await;
+    world.copy_disk(2).await;
+    let copied = humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string();
+    (0..3).for_each(|_| world.put("prod/key", b"value"));
+    world.wait_for_replication();
+    world.wait_until_anchored(2).await;
+    world.put_old_disk_back(2);
+    let clock = symbolon_fault_injection::ClockShim::new(&world.path("clock"));
+    clock.set_offset_ms(-2 * 3_600_000).unwrap();
+    world.cluster.start_with(2, clock.variables()).unwrap();
+    world.wait_for_warning("the audit log of node 2 does not verify").await;
+    clock.set_offset_ms(0).unwrap();
+    eventually("the gap ends after the copy", async || {
+        let gap = world.records(&["audit", "gap", "list"]).pop().unwrap_or_default();
+        gap["until"].as_str() >= Some(&copied)
+    })
+    .await;
+}

@@ -12,23 +12,25 @@ use symbolon_state::{Fault, query, restores};
 use symbolon_store::{AuditFault, LocalOp};
 use symbolon_wire::{audit, v1};
 
-/// The key of the local record with the last boot counter that this node has used a second time.
+/// The key of the local record with the boot counters that this node has used a second time, in eight bytes each.
 const REUSED_BOOT_KEY: &[u8] = &[0x0f, 3];
 
 /// Notes that another boot had the counter of this one, so that the entries of this one have followed a rollback.
 pub(crate) async fn note_reused_boot(member: &Member) -> Result<(), StoreFault> {
-    let counter = Bytes::copy_from_slice(&member.boot.signer.boot_counter.to_be_bytes());
-    let record = LocalOp::Put(REUSED_BOOT_KEY.to_vec(), counter);
+    let counter = member.boot.signer.boot_counter.to_be_bytes();
+    let earlier = member.local.get(REUSED_BOOT_KEY)?.unwrap_or_default();
+    if earlier.ends_with(&counter) {
+        return Ok(());
+    }
+    let record = LocalOp::Put(REUSED_BOOT_KEY.to_vec(), [&earlier[..], &counter].concat().into());
     member.local.write_from_reserve(vec![record], Durability::Synced).await
 }
 
-/// Returns the boot of [`note_reused_boot`], unless one of the `recorded` gaps has followed it.
+/// Returns the first boot of [`note_reused_boot`] that none of the `recorded` gaps has followed.
 fn reused_boot(member: &Member, recorded: &[v1::AuditGap]) -> Result<Option<u64>, AuditFault> {
-    let counter = member
-        .local
-        .get(REUSED_BOOT_KEY)?
-        .and_then(|bytes| Some(u64::from_be_bytes(*bytes.first_chunk()?)));
-    Ok(counter.filter(|counter| recorded.iter().all(|gap| gap.boot_counter <= *counter)))
+    let bytes = member.local.get(REUSED_BOOT_KEY)?.unwrap_or_default();
+    let mut counters = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes);
+    Ok(counters.find(|counter| recorded.iter().all(|gap| gap.boot_counter <= *counter)))
 }
 
 /// Returns the recorded gaps of this node's audit log, oldest first.
@@ -92,7 +94,7 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
     // A clock that was ahead must not make the gap seem shorter.
     let earliest_time = |leaf: &v1::AuditLeaf| leaf.local_time_ms.min(leaf.log_time_ms);
     let time_of = |index| Ok::<_, AuditFault>(entry(member, index)?.as_ref().map(earliest_time));
-    let until_ms = restored_ms.unwrap_or(member.restore.started_ms);
+    let until_ms = restored_ms.unwrap_or_else(|| *member.restore.serving_since_ms.lock());
     let dated_size = first_index_where(member, surviving_size, |leaf| earliest_time(leaf) > until_ms)?;
     let from_ms = dated_size.checked_sub(1).map(time_of).transpose()?.flatten();
     Ok(Some(v1::AuditGap {

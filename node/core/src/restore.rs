@@ -106,6 +106,8 @@ pub(crate) struct RestoreState {
     remains: Option<Remains>,
     /// When this process began to take part, in Unix milliseconds.
     pub(crate) started_ms: u64,
+    /// When it began to serve. Unlike `started_ms`, this is checked against the other nodes' clocks.
+    pub(crate) serving_since_ms: Mutex<u64>,
     /// The other nodes that were rejoining at the same time. It is locked during updates, to keep them in order.
     rejoining_peers: tokio::sync::Mutex<BTreeSet<u16>>,
     /// What each other node has reported since [`crate::known_loss::exchange`] last ran.
@@ -132,6 +134,7 @@ impl RestoreState {
             noted_ms: restored_ms,
             remains,
             started_ms,
+            serving_since_ms: Mutex::new(started_ms),
             rejoining_peers: tokio::sync::Mutex::default(),
             reported_losses: Mutex::default(),
         })
@@ -194,6 +197,7 @@ impl Member {
     /// a date that is too early would hide a part of the gap.
     pub(crate) async fn note_rejoined(&self) {
         let now_ms = self.host.wall_ms().max(self.published.load().clocks_ms);
+        *self.restore.serving_since_ms.lock() = now_ms;
         if self.is_rejoining() || self.may_hide_rollback() {
             self.store_restore(|status, _| {
                 if !status.rejoined {
@@ -227,6 +231,9 @@ impl Member {
         let restored_ms = self.restore.time_ms();
         let now_ms = self.host.wall_ms().max(self.published.load().clocks_ms);
         let is_in_future = |time_ms| time_ms > now_ms && describe_clock_skew(time_ms, now_ms).is_some();
+        if is_in_future(*self.restore.serving_since_ms.lock()) {
+            *self.restore.serving_since_ms.lock() = now_ms;
+        }
         if is_in_future(restored_ms) && self.is_restore_unrecorded() {
             self.store_restore(|status, _| status.restored_ms = now_ms).await;
         }

@@ -7,7 +7,7 @@ use symbolon_wire::v1::StatusReply;
 use super::{Item, Kind};
 use crate::command::Command;
 use crate::nodes::Answer;
-use crate::restore::{ClusterRestore, backup_age};
+use crate::restore::{ClusterRestore, backup_age, is_backup_misdated};
 
 /// The age from which a backup is overdue, in milliseconds. A node with daily backups has then missed at least one.
 const BACKUP_OVERDUE_MS: u64 = 2 * 24 * 3_600_000;
@@ -34,7 +34,9 @@ pub(super) fn items(answers: &[Answer], statuses: &[(u16, &StatusReply)]) -> Vec
                 format!("node {node} was restored, and is still counting its fragments; keep the others running");
             items.push(item(Kind::NodeWarning, text, "status"));
         }
-        if status.backed_up_ms != 0 && status.clock_ms.saturating_sub(status.backed_up_ms) > BACKUP_OVERDUE_MS {
+        if status.backed_up_ms != 0 && status.clock_ms.saturating_sub(status.backed_up_ms) > BACKUP_OVERDUE_MS
+            || is_backup_misdated(status)
+        {
             let text = format!(
                 "node {node} was last backed up {}; on its machine, see: systemctl status symbolon-node-backup",
                 backup_age(status)
