@@ -89,6 +89,9 @@ async fn propose_via_leader(
         }
         tokio::time::sleep(LEADER_PAUSE).await;
     }
+    if is_resent {
+        return Err(outcome_unknown_error());
+    }
     Err(error(
         Code::NoQuorum,
         "the cluster has no leader that this node can reach",
