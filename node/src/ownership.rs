@@ -55,13 +55,15 @@ pub(crate) fn unprivileged_owner(config: &Config) -> Option<(Uid, Gid)> {
 
 /// Returns `parent`, or a subdirectory for the node's user if only root may write to it.
 pub(crate) fn scratch_directory(config: &Config, parent: &Path) -> io::Result<PathBuf> {
+    let mode_for_others =
+        |directory: &std::fs::Metadata| directory.mode() & if directory.gid() == 0 { 0o007 } else { 0o077 };
     let is_for_root = parent
         .metadata()
-        .is_ok_and(|directory| directory.uid() == 0 && directory.mode() & 0o022 == 0);
+        .is_ok_and(|directory| directory.uid() == 0 && mode_for_others(&directory) & 0o022 == 0);
     let Some(owner) = unprivileged_owner(config).filter(|_| is_for_root) else {
         return Ok(parent.to_owned());
     };
-    if parent.metadata()?.mode() & 0o011 == 0 {
+    if mode_for_others(&parent.metadata()?) & 0o011 == 0 {
         let parent = parent.display();
         return Err(io::Error::other(format!(
             "the node's user cannot enter {parent}; use another directory, or: chmod o+x {parent}"
