@@ -135,3 +135,17 @@ async fn copies_and_rule_sets_that_an_import_does_not_update_are_checked() {
     expect_conflicts(&new, &format!("{IMPORT} shop"), &["team/key"]);
     expect_conflicts(&new, IMPORT, &["prod/key", "prod/api"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_value_that_was_stored_again_is_a_conflict_although_its_copy_is_gone() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"leaked");
+    new.expect_exit(0, IMPORT);
+    new.put("prod/key", b"leaked");
+    for world in [&old, &new] {
+        world.ok(&["destroy", "prod/key", "--versions", "1", "--yes"]);
+    }
+    expect_conflicts(&new, IMPORT, &["prod/key"]);
+    new.expect_exit(0, &format!("symbolon destroy prod/key --all --yes; {IMPORT}"));
+}

@@ -219,3 +219,25 @@ async fn an_erasure_and_a_deletion_of_rules_during_an_import_stay() {
         new.expect_exit(7, &format!("symbolon get {path} --reveal >/dev/null"));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn what_the_other_cluster_revokes_before_the_confirmation_is_not_created() {
+    let (old, new) = old_and_new().await;
+    new.expect_exit(0, IMPORT);
+    old.add_bots(&["bot"]);
+    old.put("prod/leaked", b"value");
+    old.put("prod/key", b"value");
+    for (code, revocation) in [(8, "destroy prod/leaked --all --yes"), (0, "agent remove bot")] {
+        let answer = format!(
+            "timeout 120 sh -c 'until grep -qs \"Write \" screen{code}; do sleep 0.1; done'; \
+             env -u SYMBOLON_ENDPOINT -u SYMBOLON_IDENTITY symbolon --context old {revocation} >&2; echo yes"
+        );
+        new.expect_exit(
+            code,
+            &format!("{{ {answer}; }} | script -qefc 'symbolon import --from old --access' screen{code}"),
+        );
+    }
+    new.expect_exit(7, "symbolon get prod/leaked");
+    assert!(!new.can_read(&old.path("bot"), "prod/key"));
+}

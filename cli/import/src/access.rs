@@ -12,6 +12,7 @@ use symbolon_recovery::revocation;
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 
+use crate::agent_parts::Part;
 use crate::comparison::{Comparison, revoked};
 use crate::differences::Differences;
 use crate::last_import::LastImport;
@@ -92,6 +93,41 @@ impl AccessImport {
             record.with("name", issuer.name.as_str())
         });
         policies.into_iter().chain(issuers).chain(agents).collect()
+    }
+
+    /// Leaves out the new agents that `old` no longer has as they were planned.
+    pub(super) async fn skip_changed_agents(
+        &mut self,
+        old: &Client,
+        differences: &mut Differences,
+    ) -> Result<(), Error> {
+        if self.agents.is_empty() {
+            return Ok(());
+        }
+        let (originals, now_ms) = (agents::agents_of(old).await?, revocation::cluster_time_ms(old).await?);
+        for planned in std::mem::take(&mut self.agents) {
+            let original = originals
+                .get(&planned.id)
+                .filter(|agent| agents::reason_to_skip(agent, now_ms).is_none());
+            let is_unchanged = |agent: &v1::Principal| {
+                self.last_import.source_revision(&Part::Keys.subject(agent)) == Some(agent.revision)
+            };
+            if original.is_some_and(is_unchanged) {
+                self.agents.push(planned);
+                continue;
+            }
+            self.last_import
+                .cancel(&format!("agents/{}/", hex::encode(&planned.id)));
+            let text = format!(
+                "{} is skipped, because it has just expired or changed in the other cluster",
+                planned.name
+            );
+            say(&format!("warning: {text}"));
+            if original.is_some() {
+                differences.conflict(text);
+            }
+        }
+        Ok(())
     }
 
     /// Applies the revocations in `differences`, and the changes of permissions that let nobody read more.

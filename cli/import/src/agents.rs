@@ -176,7 +176,7 @@ fn registration(agent: v1::Principal, new: &Client) -> v1::RegisterPrincipal {
 
 /// Returns the reason not to import an agent, if there is one. Registering an expired, suspended or merely invited
 /// agent would give it more access than it has now.
-fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<String> {
+pub(super) fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<String> {
     if agent.expires_ms != 0 && agent.expires_ms <= now_ms {
         Some("has expired".to_owned())
     } else if agent.suspended || agent.suspensions.iter().any(|suspension| suspension.lasts(now_ms)) {

@@ -22,6 +22,8 @@ pub(super) struct Differences {
     pub(super) metadata_restrictions: Vec<(String, MetadataChange)>,
     /// The records of origin that must be written before the revocations, by path.
     pub(super) origins: Vec<(String, String)>,
+    /// The path and the version in the other cluster of each value that may be written, by its path here.
+    pub(super) originals: BTreeMap<String, (String, u64)>,
     /// The copies that this machine has imported or is about to.
     pub(super) known_copies: BTreeMap<String, KnownCopy>,
     /// The paths of the rule sets and of the keys that name one. An import of one folder does not know them.

@@ -101,7 +101,9 @@ fn revoked_copies(source: &v1::MetadataReply, stored: &v1::MetadataReply, origin
         let (is_deleted, is_destroyed) = state(stored, version);
         let is_deleted = is_deleted && !(exceeds_limit(version, stored) && Some(version) > origin.last_revoked);
         let is_pending = is_original_deleted && !is_deleted || is_original_destroyed && !is_destroyed;
-        is_pending.then_some(RevokedCopy {
+        // Somebody may have stored the value again, and then tidied up.
+        let is_unchecked = Some(version) > origin.last_revoked && version > origin::checked_version(stored);
+        (is_pending || is_original_deleted && is_unchecked).then_some(RevokedCopy {
             version,
             original,
             is_original_destroyed,

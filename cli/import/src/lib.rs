@@ -17,6 +17,7 @@ mod execution;
 mod issuers;
 mod json;
 mod last_import;
+mod late_revocations;
 mod loaders;
 mod metadata;
 mod missing_originals;

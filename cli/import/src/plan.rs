@@ -12,8 +12,8 @@ use crate::Import;
 use crate::access::AccessImport;
 use crate::differences::Differences;
 use crate::execution::execute;
-use crate::protection;
 use crate::rollback::Position;
+use crate::{late_revocations, protection};
 
 /// Everything that an import will do.
 #[derive(Default)]
@@ -31,6 +31,8 @@ pub(super) struct Plan {
     pub(super) denial: Option<Error>,
     /// Whether the rule set of a key is among them.
     pub(super) lacks_rule_set: bool,
+    /// The cluster to import from.
+    pub(super) source: Option<Client>,
     pub(super) source_position: Option<Position>,
     /// It is `None` while a loss in this cluster holds the import back.
     pub(super) own_position: Option<Position>,
@@ -100,6 +102,9 @@ pub(super) async fn run(mut plan: Plan, client: &Client, import: &Import, settin
     plan.source_position.iter().for_each(Position::save);
     let position = plan.own_position.take();
     confirm(&plan, import.yes)?;
+    if let Some(old) = plan.source.take() {
+        late_revocations::check(&old, &mut plan).await?;
+    }
     position.iter().for_each(Position::save);
     if let Some(source) = &mut plan.source_position {
         source.known_copies().append(&mut plan.secret_differences.known_copies);

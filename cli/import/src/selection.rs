@@ -167,6 +167,9 @@ impl Selection {
         }
         self.items
             .push(import_item(secret, latest, stored.as_ref(), metadata, differences));
+        differences
+            .originals
+            .insert(path.to_owned(), (secret.path.to_string(), latest.version));
         self.candidates.push(Candidate {
             origin,
             source_path: secret.path.clone(),
