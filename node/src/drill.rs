@@ -19,6 +19,8 @@ use symbolon_wire::rosters::Rosters;
 
 /// The name of the temporary directory into which the backup is restored.
 const SCRATCH_DIR: &str = "drill";
+/// The space that opening the restored database takes, which RocksDB allocates in advance for its logs.
+const OPEN_STORE_BYTES: u64 = 32 << 20;
 /// The number of secret versions that are read at a time.
 const PAGE_SIZE: usize = 256;
 
@@ -80,6 +82,7 @@ async fn restore_and_verify(config: &Config, source: Source, room: &Room) -> Res
     let known_rosters = rosters::load_for_member(config)?;
     let unsealing = run::start_unsealing(config, known_rosters.newest())?;
     let state_key = unsealing.state_key().ok_or(DrillError::Sealed { taken })?;
+    room.require(OPEN_STORE_BYTES)?;
     let store = Store::open(
         &config.data.join(backup::STORE_DIR),
         run::store_options(state_key).map_err(RunError::from)?,

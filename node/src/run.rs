@@ -482,6 +482,9 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     let _lock = crate::data_lock::DataLock::for_node(&config.data)?;
     // This comes first, so that operators do not unseal a node that cannot start.
     crate::ownership::repair(&config)?;
+    if let Err(error) = crate::backup::remove_abandoned_directories(&config.data) {
+        tracing::warn!(%error, "cannot look for the files of interrupted commands");
+    }
     let loaded_rosters = match rosters::load(&config)? {
         Some(rosters) if rosters.newest().node(config.node).is_some() => Some(rosters),
         _ if config.cluster.is_some() => join::join(&config, &stop).await?,

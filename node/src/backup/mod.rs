@@ -190,31 +190,39 @@ fn is_stream(path: &Path) -> bool {
     path == Path::new("-")
 }
 
-/// Returns a working directory for this process inside `parent`, because two commands may run concurrently. Removes the
-/// working directories that killed commands left behind.
+/// What precedes the process id in the name of a working directory. Operators use names such as `backup.20270115`.
+const WORKING_DIR_SUFFIX: &str = "-temporary-symbolon";
+
+/// Returns a working directory for this process inside `parent`, because two commands may run concurrently.
 pub(crate) fn working_directory(parent: &Path, name: &str) -> Result<(PathBuf, RemovedOnSignal), BackupCommandError> {
-    // Operators give their own directories names such as `backup.20270115`.
-    let name = format!("{name}-temporary-symbolon");
+    remove_abandoned_directories(parent)?;
+    let directory = parent.join(format!("{name}{WORKING_DIR_SUFFIX}.{}", std::process::id()));
+    remove_working_directory(&directory)?;
+    let removal = RemovedOnSignal::new(&directory).map_err(file_error(&directory))?;
+    Ok((directory, removal))
+}
+
+/// Removes the working directories that killed commands have left in `parent`. Replaced keys would still open them.
+pub(crate) fn remove_abandoned_directories(parent: &Path) -> Result<(), BackupCommandError> {
     let entries = match std::fs::read_dir(parent) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         entries => Some(entries.map_err(file_error(parent))?),
     };
     for entry in entries.into_iter().flatten() {
         let directory = entry.map_err(file_error(parent))?.path();
-        let has_name = directory.file_stem().is_some_and(|stem| stem == name.as_str());
+        let has_name = directory
+            .file_stem()
+            .is_some_and(|stem| stem.to_string_lossy().ends_with(WORKING_DIR_SUFFIX));
         let process = directory.extension().and_then(|id| id.to_str()?.parse().ok());
         if let Some(process) = process.filter(|_| has_name)
             && kill(Pid::from_raw(process), None) == Err(Errno::ESRCH)
             && let Err(error) = remove_working_directory(&directory)
         {
-            // The directory may belong to root, and it only wastes space.
+            // The directory may belong to root.
             eprintln!("warning: an interrupted command left files behind: {error}");
         }
     }
-    let directory = parent.join(format!("{name}.{}", std::process::id()));
-    remove_working_directory(&directory)?;
-    let removal = RemovedOnSignal::new(&directory).map_err(file_error(&directory))?;
-    Ok((directory, removal))
+    Ok(())
 }
 
 /// Removes a working directory, if it exists.

@@ -140,7 +140,11 @@ fn copy_replaced_fragments(data: &Path, backup: &Path) -> Result<u64, BackupComm
     for directory in [data.to_owned()].into_iter().chain(replaced_data(data)) {
         match require_same_node(&directory, backup) {
             Ok(()) => count += copy_fragments(&directory, backup)?,
-            Err(BackupCommandError::Store(BackupError::NoStore { .. })) => {}
+            Err(BackupCommandError::Store(BackupError::NoStore { .. }))
+                if !directory
+                    .join(STORE_DIR)
+                    .read_dir()
+                    .is_ok_and(|mut files| files.next().is_some()) => {}
             Err(error) => warn_of_damage(&error, &directory),
         }
     }

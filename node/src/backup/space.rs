@@ -65,7 +65,7 @@ impl Room {
     }
 
     /// Fails unless `bytes` more can be written.
-    pub(super) fn require(&self, bytes: u64) -> Result<(), BackupCommandError> {
+    pub(crate) fn require(&self, bytes: u64) -> Result<(), BackupCommandError> {
         let disk = statvfs(&self.directory).map_err(|errno| file_error(&self.directory)(errno.into()))?;
         let free_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());
         let needed_bytes = bytes.saturating_add(self.reserve_bytes);
