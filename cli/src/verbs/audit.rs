@@ -210,7 +210,7 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
         return Err(usage(message));
     }
     let client = connect_without_deadline(settings).await?;
-    audit_gap::warn_of_unrecorded_gaps(&client).await;
+    let gaps = audit_gap::warn_of_unrecorded_gaps(&client).await;
     let print_hint = || {
         say(&format!(
             "symbolon audit verify --dir {} checks it again, offline",
@@ -224,6 +224,7 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
         for node in nodes {
             let directory = to.join(format!("node-{node}"));
             let result = while_waiting("fetching and verifying", audit::export(&client, node, &directory)).await;
+            let result = result.and_then(|log| audit_gap::mark_export(&directory, gaps.get(&node)).map(|()| log));
             // An incomplete log would keep the others from being used.
             if result.is_err() && directory.exists() {
                 std::fs::remove_dir_all(&directory).map_err(|error| file(&directory, &error))?;
@@ -257,6 +258,7 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
         }
         result => result?,
     };
+    audit_gap::mark_export(to, gaps.get(&node))?;
     print_hint();
     print_verification(&result, settings)
 }
@@ -366,13 +368,14 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
         }
         let genesis = pinned_genesis(verify.genesis, settings)?;
         let verify_export = |dir: &PathBuf| {
-            audit::verify_dir(dir, &genesis).map_err(|error| match error.code {
+            let log = audit::verify_dir(dir, &genesis).map_err(|error| match error.code {
                 Code::AuditBroken => error.because(format!(
                     "unless {} was changed since it was exported: symbolon audit verify asks the node itself",
                     dir.display()
                 )),
                 _ => error,
-            })
+            })?;
+            audit_gap::require_unmarked_export(dir).map(|()| log)
         };
         let exports = find_exports(dir)?;
         return match exports.is_empty() || exports.contains(dir) {

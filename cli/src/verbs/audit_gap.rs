@@ -1,11 +1,13 @@
 //! `audit gap`: lists the gaps that restores have left in the audit logs, and lets operators record them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::path::Path;
 
 use clap::Subcommand;
 use symbolon_audit::gap::describe_loss;
 use symbolon_audit::scan::{CLOCK_SKEW_MAX_MS, replaced_nodes};
-use symbolon_cli_common::failure::{DONE, Error, usage};
+use symbolon_cli_common::failure::{DONE, Error, file, usage};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
@@ -17,6 +19,9 @@ use symbolon_wire::Code;
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use super::command::{SaveOptions, SignedChange, submit_or_save};
+
+/// The file in an exported log that describes a gap which none of its entries records.
+const UNRECORDED_GAP_FILE: &str = "unrecorded-gap";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AuditGap {
@@ -186,16 +191,37 @@ pub(super) async fn require_no_unrecorded_gap(client: &Client, node: u16) -> Res
     }
 }
 
-/// Warns of the gaps that an export cannot show, because operators have not recorded them.
-pub(super) async fn warn_of_unrecorded_gaps(client: &Client) {
+/// Warns of the gaps that no entry shows, because operators have not recorded them, and returns them by node.
+pub(super) async fn warn_of_unrecorded_gaps(client: &Client) -> BTreeMap<u16, v1::AuditGap> {
     let statuses = while_waiting("querying every node", client.status()).await;
-    for gap in statuses
+    let gaps: BTreeMap<_, _> = statuses
         .into_iter()
-        .filter_map(|(_, status)| status.ok()?.unrecorded_gap)
-    {
+        .filter_map(|(node, status)| Some((node, status.ok()?.unrecorded_gap?)))
+        .collect();
+    for gap in gaps.values() {
         say(&format!(
             "warning: {}; this gap is not recorded yet",
-            describe_loss(&gap)
+            describe_loss(gap)
         ));
+    }
+    gaps
+}
+
+/// Stores an unrecorded gap with the exported log in `directory`, so that an auditor learns of it.
+pub(super) fn mark_export(directory: &Path, gap: Option<&v1::AuditGap>) -> Result<(), Error> {
+    let (path, Some(gap)) = (directory.join(UNRECORDED_GAP_FILE), gap) else {
+        return Ok(());
+    };
+    std::fs::write(&path, describe_loss(gap)).map_err(|error| file(&path, &error))
+}
+
+/// Fails if [`mark_export`] has stored a gap in `directory`.
+pub(super) fn require_unmarked_export(directory: &Path) -> Result<(), Error> {
+    let path = directory.join(UNRECORDED_GAP_FILE);
+    match std::fs::read_to_string(&path) {
+        Ok(loss) => Err(Error::new(Code::AuditBroken, printable(&loss))
+            .next("operators must record this gap, and export the log again: symbolon audit gap list")),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(file(&path, &error)),
     }
 }

@@ -477,3 +477,15 @@ async fn a_disk_snapshot_that_starts_with_its_old_clock_shortens_no_gap() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_export_with_an_unrecorded_gap_does_not_verify() {
+    let mut world = World::with_a_bot().await;
+    world.cluster.stop(3).await.unwrap();
+    world.back_up(3);
+    world.restore_and_start(3).await;
+    world.wait_for_warning("symbolon audit gap record 3").await;
+    world.ok(&["audit", "export", "--to", "export"]);
+    world.expect_output(9, "symbolon audit verify --dir export", "must record this gap");
+}
