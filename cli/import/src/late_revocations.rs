@@ -1,51 +1,63 @@
 //! Finds what the other cluster has revoked while an import was planned, or waited for its confirmation.
 
-use symbolon_cli_common::bulk_write::fetch_metadata;
+use symbolon_cli_common::bulk_write::{Change, fetch_metadata};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_client::{Client, Code};
+use symbolon_client::Client;
 
 use crate::plan::Plan;
 
-/// Takes the new agents that `old` has revoked out of `plan`. Fails if it has revoked a value that would be written,
-/// because the other steps may depend on that write.
-pub(super) async fn check(old: &Client, plan: &mut Plan) -> Result<(), Error> {
+/// The number of secrets that are checked at a time. Revocations wait for that many if the cluster does not answer.
+const BATCH_SIZE: usize = 16;
+
+/// Takes the values and new agents that `old` has revoked out of `plan`. Its revocations stay, whatever happens.
+pub(super) async fn check(old: &Client, plan: &mut Plan) {
+    let mut conflicts = Vec::new();
+    let mut result = while_waiting("checking", skip_revoked_values(old, plan, &mut conflicts)).await;
+    if let (Ok(()), Some(access)) = (&result, &mut plan.access) {
+        result = access.skip_changed_agents(old, &mut plan.access_differences).await;
+    }
+    if let Err(error) = result {
+        conflicts.push(format!(
+            "the other cluster cannot be checked for new revocations: {}",
+            error.message
+        ));
+    }
+    for text in conflicts {
+        say(&format!("warning: {text}"));
+        plan.secret_differences.conflict(text);
+        // Grants may depend on a skipped write.
+        plan.secret_differences.is_complete = false;
+    }
+}
+
+async fn skip_revoked_values(old: &Client, plan: &mut Plan, conflicts: &mut Vec<String>) -> Result<(), Error> {
+    let originals = &plan.secret_differences.originals;
     let writes = plan
         .items
         .iter()
-        .zip(&plan.changes)
+        .zip(&mut plan.changes)
         .filter(|(_, change)| change.writes_value());
-    let originals = writes.filter_map(|(item, _)| plan.secret_differences.originals.get(item.path.as_str()));
-    let (paths, versions): (Vec<&str>, Vec<u64>) = originals.map(|(path, version)| (path.as_str(), *version)).unzip();
-    let results = while_waiting("checking", fetch_metadata(old, &paths)).await;
-    let mut failure = None;
-    for ((path, version), result) in paths.iter().zip(versions).zip(results) {
-        match result {
-            Ok(secret)
-                if secret
-                    .versions
-                    .iter()
-                    .any(|info| info.version == version && !info.deleted) => {}
-            Ok(_) => {
-                let message = format!("the other cluster has just revoked the value of {path}; nothing was changed");
-                return Err(Error::new(Code::Conflict, message).next("import again"));
+    let mut writes: Vec<_> = writes
+        .filter_map(|(item, change)| Some((originals.get(item.path.as_str())?, change)))
+        .collect();
+    for batch in writes.chunks_mut(BATCH_SIZE) {
+        let paths: Vec<&str> = batch.iter().map(|((path, _), _)| path.as_str()).collect();
+        let results = fetch_metadata(old, &paths).await;
+        for ((original, change), secret) in batch.iter_mut().zip(results) {
+            let (path, version) = *original;
+            if secret?
+                .versions
+                .iter()
+                .all(|info| info.version != *version || info.deleted)
+            {
+                **change = Change::None;
+                conflicts.push(format!(
+                    "{path} is skipped, because the other cluster has just revoked that value"
+                ));
             }
-            Err(error) => failure = Some(error),
         }
-    }
-    if let Some(access) = &mut plan.access {
-        let result = access.skip_changed_agents(old, &mut plan.access_differences).await;
-        failure = failure.or(result.err());
-    }
-    // This must not hold back the revocations that are already known.
-    if let Some(error) = failure {
-        let text = format!(
-            "the other cluster cannot be checked for new revocations: {}",
-            error.message
-        );
-        say(&format!("warning: {text}"));
-        plan.secret_differences.conflict(text);
     }
     Ok(())
 }

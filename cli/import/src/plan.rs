@@ -103,7 +103,7 @@ pub(super) async fn run(mut plan: Plan, client: &Client, import: &Import, settin
     let position = plan.own_position.take();
     confirm(&plan, import.yes)?;
     if let Some(old) = plan.source.take() {
-        late_revocations::check(&old, &mut plan).await?;
+        late_revocations::check(&old, &mut plan).await;
     }
     position.iter().for_each(Position::save);
     if let Some(source) = &mut plan.source_position {
