@@ -177,7 +177,11 @@ pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceive
             // The timers come first, because events may arrive continuously.
             biased;
             _ = confirm.tick() => {
+                let was_idle = work.writes.is_empty() && events.is_empty();
                 let stored = work.store(&member).await;
+                if was_idle {
+                    member.restore.fragments_stored.notify_waiters();
+                }
                 if stored && proposals.is_empty() && let Some(proposal) = work.propose_statements(&member) {
                     proposals.spawn(proposal);
                 }
@@ -194,6 +198,13 @@ pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceive
                 None => return,
             },
         }
+    }
+}
+
+/// Waits until [`work`] has had nothing to do twice, so that a dealing which was just being applied is included.
+pub(crate) async fn wait_until_stored(member: &Member) {
+    for _ in 0..2 {
+        member.restore.fragments_stored.notified().await;
     }
 }
 

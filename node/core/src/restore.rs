@@ -108,6 +108,8 @@ pub(crate) struct RestoreState {
     pub(crate) started_ms: u64,
     /// When it began to serve. Unlike `started_ms`, this is checked against the other nodes' clocks.
     pub(crate) serving_since_ms: Mutex<u64>,
+    /// Notified regularly while no fragment waits to be checked or stored.
+    pub(crate) fragments_stored: tokio::sync::Notify,
     /// The other nodes that were rejoining at the same time. It is locked during updates, to keep them in order.
     rejoining_peers: tokio::sync::Mutex<BTreeSet<u16>>,
     /// What each other node has reported since [`crate::known_loss::exchange`] last ran.
@@ -135,6 +137,7 @@ impl RestoreState {
             remains,
             started_ms,
             serving_since_ms: Mutex::new(started_ms),
+            fragments_stored: tokio::sync::Notify::new(),
             rejoining_peers: tokio::sync::Mutex::default(),
             reported_losses: Mutex::default(),
         })
