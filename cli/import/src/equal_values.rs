@@ -115,8 +115,8 @@ fn revoked_copies(source: &v1::MetadataReply, stored: &v1::MetadataReply, origin
 }
 
 fn own_versions(stored: &v1::MetadataReply, origin: &Origin) -> Vec<v1::VersionInfo> {
-    let kept = origin::marked_version(stored, KEEP_KEY);
-    let is_own = |number: u64| number > kept && !origin.source_versions.contains_key(&number);
+    let last_kept_version = origin::marked_version(stored, KEEP_KEY);
+    let is_own = |number: u64| number > last_kept_version && !origin.source_versions.contains_key(&number);
     let versions = stored.versions.iter();
     versions
         .filter(|version| !version.destroyed && is_own(version.version))

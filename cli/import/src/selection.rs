@@ -55,7 +55,7 @@ pub(super) struct Selection {
     pub(super) erased_spellings: BTreeSet<String>,
     /// The secrets that have no readable value in the other cluster.
     pub(super) unreadable_paths: Vec<String>,
-    /// The secrets that have one, and whose latest version here is revoked.
+    /// The secrets that are readable in the other cluster, and whose latest version here is revoked.
     pub(super) revoked_paths: BTreeSet<Path>,
 }
 

@@ -247,7 +247,7 @@ async fn copy_logs(client: &Client, report: &Path, options: &Options<'_>) -> Res
     for node in &nodes {
         postdated.extend(logs::trim(report, *node, period)?);
     }
-    // Fewer nodes merely had slow clocks.
+    // If fewer than t logs show this, only the clocks of those nodes were slow.
     if let Some(first_ms) = postdated
         .iter()
         .min()
