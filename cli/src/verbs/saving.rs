@@ -115,9 +115,8 @@ pub(super) async fn deliver(
 ) -> Result<Delivery, Error> {
     saving.check(signatures_needed)?;
     if let Some(path) = &saving.save {
-        let mut message = client
-            .build_saved_command(payload, saving.validity(signatures_needed)?)
-            .await;
+        let validity = saving.validity(signatures_needed)? + log_time_lag(client, &payload).await?;
+        let mut message = client.build_saved_command(payload, validity).await;
         client.sign_command(&mut message)?;
         let encoded = Bytes::from(message.encode_to_vec());
         saving.write(path, &encoded)?;
@@ -145,6 +144,21 @@ pub(super) async fn deliver(
     Ok(Delivery::Submitted(result))
 }
 
+/// Returns how much longer a command for waiting nodes must be valid. The client may go by the log time of a restored
+/// node, but the running nodes check the command too.
+async fn log_time_lag(client: &Client, payload: &Payload) -> Result<Duration, Error> {
+    if !matches!(payload, Payload::GoOn(_) | Payload::LoseNode(_)) {
+        return Ok(Duration::ZERO);
+    }
+    let times = client
+        .status()
+        .await
+        .into_iter()
+        .filter_map(|(_, status)| Some(status.ok()?.log_time_ms));
+    let newest_ms = times.max().unwrap_or_default().min(now_ms()?);
+    Ok(Duration::from_millis(newest_ms.saturating_sub(client.now_ms())))
+}
+
 /// Signs a change and submits it.
 ///
 /// After a long outage, log time lags behind the clocks for up to a minute, so the command's expiry is taken from log
@@ -157,6 +171,10 @@ async fn sign_and_send(client: &Client, payload: Payload) -> Result<Submitted, E
     let local_ms = now_ms()?;
     if node_clock_ms.is_some_and(|node_clock_ms| node_clock_ms.abs_diff(local_ms) <= ms(CLOCK_SKEW_FAIL)) {
         message = build();
+    }
+    let lag = log_time_lag(client, &payload).await?;
+    if !lag.is_zero() {
+        message = client.build_command(payload.clone(), Options::default().command_life + lag);
     }
     client.sign_command(&mut message)?;
     match send(client, message).await {

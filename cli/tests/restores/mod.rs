@@ -5,7 +5,10 @@ mod frozen_node;
 mod lost_fragments;
 mod lost_steps;
 mod one_node;
+mod overrides;
 mod whole_cluster;
+
+use std::net::UdpSocket;
 
 use serde_json::Value;
 use symbolon_client::PutOptions;
@@ -147,6 +150,19 @@ impl World {
             self.line(&export).output().unwrap().status.success()
         })
         .await;
+    }
+
+    /// Pauses `node`, and fills its socket's buffer, from which it would otherwise get the messages later.
+    async fn cut_off(&mut self, node: u16) {
+        let operator = self.cluster.operator().await.unwrap();
+        let address = operator.roster().node(node).unwrap().address.clone();
+        self.cluster.pause(node).unwrap();
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        for size in [1200, 1] {
+            for _ in 0..20_000 {
+                socket.send_to(&vec![0; size], &address).unwrap();
+            }
+        }
     }
 
     /// Starts `nodes`, and lets them serve although `missing` does not answer.

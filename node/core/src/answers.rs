@@ -433,18 +433,20 @@ impl RequestContext<'_> {
         Ok(response::Result::LostFragments(reply.map_err(unreadable_state_error)?))
     }
 
-    /// Returns whether the client is an operator of a new cluster. The replicated state does not record the operators
-    /// yet, so the roster decides.
-    fn is_first_operator(&self) -> bool {
-        let published = self.member.published.load();
-        let mut operators = self.member.roster.operators.iter();
-        published.operators.is_none() && operators.any(|operator| operator.key.fingerprint() == self.client.key)
+    /// Returns whether the client is an operator, even if this node's state does not show it yet. That is so in a new
+    /// cluster, and while a restored node waits for an override.
+    fn is_known_operator(&self) -> bool {
+        let operators = self.member.newest_operators();
+        operators
+            .list
+            .iter()
+            .any(|operator| operator.key.fingerprint() == self.client.key)
     }
 
     /// Returns this node's status. Any registered principal may ask for it.
     pub(crate) fn status(&self) -> Answer {
         if let Err(error) = self.member.require_caller(self.client)
-            && (error.code != Code::UnknownKey as u32 || !self.is_first_operator())
+            && (error.code != Code::UnknownKey as u32 || !self.is_known_operator())
         {
             // A frozen node will never learn of this caller. `UnknownKey` would suggest that it is catching up.
             return Err(match self.member.serving_state().stopped_code() {

@@ -4,19 +4,19 @@
 use crate::duplicate_processes;
 use crate::histories;
 use crate::member::{Member, ServingState, error};
+use crate::overrides;
 use crate::start::StartError;
 use crate::succession::check_boot;
 use bytes::Bytes;
 use prost::Message;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use symbolon_consensus::TermAndLogEnd;
 use symbolon_custody::admission::{self, Admission, LogReport};
 use symbolon_wire::Code;
-use symbolon_wire::command::ParsedCommand;
-use symbolon_wire::v1::{self, command_body::Payload, peer_request, peer_response, response};
+use symbolon_wire::v1::{self, peer_request, peer_response};
 use tokio::sync::mpsc;
 
 /// How long a booting node waits for another node to report its log position, which it needs before it may join
@@ -34,8 +34,6 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
     let was_outvoted = histories::was_outvoted(member)?;
     let mut has_outvoted_peer = false;
     let mut lost_nodes = member.lost.subscribe();
-    admission.mark_lost(&member.published.load().lost);
-    admission.mark_lost(&lost_nodes.borrow());
     // The nodes that reject this boot because an earlier boot still answers them.
     let mut rejections = BTreeMap::new();
     let (answers, mut answer_receiver) = mpsc::unbounded_channel();
@@ -46,6 +44,8 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
     }
 
     let position = loop {
+        overrides::withdraw_if_invalid(member);
+        admission.set_lost(&*member.published.load().lost | &*lost_nodes.borrow_and_update());
         if let Some(index) = admission.contradicted_index(was_outvoted) {
             queries.abort_all();
             tracing::error!(index, against = ?admission.differing(), "this node's log is contradicted; it freezes");
@@ -75,10 +75,7 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
             biased;
             report = answer_receiver.recv() => report,
             () = tokio::time::sleep(ANSWER_TIMEOUT) => None,
-            Ok(()) = lost_nodes.changed() => {
-                admission.mark_lost(&lost_nodes.borrow_and_update());
-                None
-            }
+            Ok(()) = lost_nodes.changed() => None,
         };
         let Some((node, answer)) = report else { continue };
         while queries.try_join_next().is_some() {}
@@ -119,9 +116,9 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
     let is_without_a_node = has_lost_node || has_outvoted_peer && member.is_rejoining();
     member.is_without_a_node.store(is_without_a_node, Ordering::Relaxed);
     for node in admission.unmatched() {
-        member.unmatched_nodes.lock().insert(node);
-        member.tasks.spawn(wait_for_same_history(Arc::clone(member), node));
+        set_aside(member, node);
     }
+    overrides::note_possible_losses(member).await;
     histories::store_outvoted(member, false).await?;
     member.consensus.admit(report).await?;
     tracing::info!(term = position.term, last = ?position.last, "admitted: all other nodes have answered");
@@ -143,6 +140,7 @@ async fn record_answer(
     if histories::is_unproven(member, node, answer, member.published.load().applied) {
         return Ok(false);
     }
+    overrides::record_answer(member, node, answer);
     // A new node has seen no boots, and must not take part with an old one.
     for statement in &answer.fences {
         if let Some((fenced_node, _)) = check_boot(&member.rosters, member.provider.as_ref(), statement)
@@ -163,12 +161,30 @@ async fn record_answer(
     Ok(result.is_ok())
 }
 
-/// Accepts Raft frames from `node` as soon as it shows the same history. It may return without a boot of its own.
+/// Exchanges no Raft frames with `node` until it shows the same history. It may return without a boot of its own.
+pub(crate) fn set_aside(member: &Arc<Member>, node: u16) {
+    if member.unmatched_nodes.lock().insert(node) {
+        member.tasks.spawn(wait_for_same_history(Arc::clone(member), node));
+    }
+}
+
+/// Returns `None` if `node` does not answer in time, or rejects this boot.
+pub(crate) async fn ask(member: &Member, node: u16, question: v1::AdmissionQuestion) -> Option<v1::AdmissionAnswer> {
+    match member
+        .peers
+        .ask(node, peer_request::Kind::Admission(question), ANSWER_TIMEOUT)
+        .await
+    {
+        Ok(peer_response::Result::Admission(answer)) => Some(answer),
+        _ => None,
+    }
+}
+
 async fn wait_for_same_history(member: Arc<Member>, node: u16) {
     while !member.is_lost(node) && member.consensus.fault().is_none() {
         let question = admission_question(&member).await;
-        let (applied, request) = (question.applied, peer_request::Kind::Admission(question));
-        if let Ok(peer_response::Result::Admission(answer)) = member.peers.ask(node, request, ANSWER_TIMEOUT).await
+        let applied = question.applied;
+        if let Some(answer) = ask(&member, node, question).await
             && !histories::is_from_outvoted_node(&answer)
             && !histories::is_unproven(&member, node, &answer, applied)
             && matches!(histories::differing_index(&member, &answer), Ok(None))
@@ -178,72 +194,6 @@ async fn wait_for_same_history(member: Arc<Member>, node: u16) {
         }
         tokio::time::sleep(NOT_ADMITTED_RETRY_DELAY).await;
     }
-}
-
-/// Handles the operators' command that lets a booting node stop waiting for lost nodes. The command declares a node
-/// lost either permanently, or only for the boots that it names.
-pub(crate) async fn continue_without_nodes(
-    member: &Member,
-    command: v1::Command,
-) -> Result<response::Result, v1::Error> {
-    let malformed = |reason: String| error(Code::Malformed, reason, "symbolon operator override");
-    let command = ParsedCommand::from_message(command).map_err(|cause| malformed(cause.to_string()))?;
-    if command.cluster != member.roster.cluster {
-        return Err(error(
-            Code::WrongCluster,
-            "the command is for another cluster".to_owned(),
-            "",
-        ));
-    }
-    let operators = member.published.load().operators(&member.roster);
-    let signature_check = operators.check_signatures(&command, member.provider.as_ref());
-    signature_check.map_err(|cause| error(Code::TooFewSignatures, cause.to_string(), "symbolon command sign FILE"))?;
-    // Expiry is checked against log time, as in the log. That time may have been stalled for hours, and earlier builds
-    // of clients rely on it.
-    if command.expires_ms <= member.published.load().log_time_ms {
-        let message = "the command has expired";
-        return Err(error(Code::Expired, message, "create it again"));
-    }
-
-    let own_boot = v1::BootRef {
-        node: member.node.into(),
-        boot_counter: member.boot.signer.boot_counter,
-    };
-    let (names_this_boot, skipped_nodes) = match &command.payload {
-        Payload::GoOn(go_on) => (go_on.boots.contains(&own_boot), go_on.without.as_slice()),
-        Payload::LoseNode(lose) => (true, std::slice::from_ref(&lose.node)),
-        _ => return Err(malformed("the command is not an override".to_owned())),
-    };
-    if !names_this_boot || member.serving_state().rejection_code() != Some(Code::Booting) {
-        let message = format!("node {} is not waiting, or has restarted since", member.node);
-        return Err(error(
-            Code::Conflict,
-            message,
-            "symbolon status, then create the command again",
-        ));
-    }
-
-    let lost: BTreeSet<u16> = skipped_nodes
-        .iter()
-        .filter_map(|node| u16::try_from(*node).ok())
-        .collect();
-    // The command may be older than the repair of that node.
-    for node in &lost {
-        let question = peer_request::Kind::Admission(admission_question(member).await);
-        if let Ok(peer_response::Result::Admission(_)) = member.peers.ask(*node, question, ANSWER_TIMEOUT).await {
-            let message = format!("node {node} responds to node {}, so it is not lost", member.node);
-            return Err(error(Code::Conflict, message, "symbolon status"));
-        }
-    }
-    let is_repeated = *member.lost.borrow() == lost;
-    if !is_repeated {
-        crate::operator_actions::record_continuation(member, &command, &operators, skipped_nodes).await;
-    }
-    for node in &lost {
-        member.note_rejoining_peer(*node).await;
-    }
-    member.lost.send_replace(lost);
-    Ok(response::Result::Reported(v1::Reported {}))
 }
 
 /// The reason for not serving that a node reports after it has joined consensus, until this boot's public keys are in
@@ -265,7 +215,7 @@ fn waiting_for(admission: &Admission) -> String {
 
 /// Builds the request with which a booting node asks the others for their log positions. It contains this boot's
 /// certified public keys and the position of its last log entry.
-async fn admission_question(member: &Member) -> v1::AdmissionQuestion {
+pub(crate) async fn admission_question(member: &Member) -> v1::AdmissionQuestion {
     let position = member.consensus.term_and_log_end().await.ok();
     let last = position.and_then(|position| position.last);
     v1::AdmissionQuestion {
@@ -273,6 +223,8 @@ async fn admission_question(member: &Member) -> v1::AdmissionQuestion {
         last: last.map(|(term, index)| v1::LogPlace { term, index }),
         rejoining: member.is_rejoining(),
         applied: member.published.load().applied,
+        operators_head: Bytes::copy_from_slice(&member.newest_operators().head),
+        overrides: overrides::pending(member),
     }
 }
 
@@ -339,6 +291,7 @@ pub(crate) async fn answer(
     if question.rejoining {
         member.note_rejoining_peer(node).await;
     }
+    overrides::follow(member, (node, requester), &question.overrides);
     match build_answer(member, requester, question).await {
         Ok(answer) => peer_response::Result::Admission(answer),
         Err(reason) => peer_response::Result::Error(error(Code::Internal, reason, "")),
@@ -392,6 +345,9 @@ async fn build_answer(
         fences,
         rejoining: member.is_rejoining(),
         chain,
+        operator_changes: overrides::operator_changes(member, &question.operators_head)
+            .map_err(|fault| fault.to_string())?,
+        lost: member.published.load().lost.iter().copied().map(u32::from).collect(),
         ..sign(LogReport { term, last, admitted })?
     }))
 }

@@ -4,6 +4,7 @@
 use crate::clock_readings::is_signed_by_sender;
 use crate::evidence::{BOOTS_MAX, HEADS_MAX, SNAPSHOTS_MAX, VerifiedBootStatement, heads_to_forward};
 use crate::member::{Member, ServingState};
+use crate::overrides;
 use crate::snapshot_signatures;
 use crate::submit;
 use crate::unseal_keys;
@@ -249,7 +250,7 @@ pub(crate) fn handle_message(member: &Arc<Member>, from: u16, gossip: v1::Gossip
 
     // A node with a lost history remembers what restored nodes have signed there, which would exclude them. But a node
     // that is neither frozen nor skipped by operators must be heard, or both histories could continue.
-    let is_set_aside = !gossip.contested.is_empty() || member.lost.borrow().contains(&from);
+    let is_set_aside = !gossip.contested.is_empty() || member.skipped_since_ms(from).is_some();
     let may_forward = !(is_set_aside && member.unmatched_nodes.lock().contains(&from));
     let heads = gossip.heads.into_iter().take(HEADS_MAX);
     for head in heads.filter(|head| may_forward || head.node == u32::from(from)) {
@@ -391,6 +392,7 @@ pub(crate) async fn announce_boot_keys(member: Arc<Member>) {
     loop {
         if member.is_announced() {
             unseal_keys::catch_up(&member).await;
+            overrides::note_possible_losses(&member).await;
             member.note_rejoined().await;
             // This node has caught up, so only a permanent loss still excuses a node from vouching for a snapshot.
             let has_lost_node = !member.published.load().lost.is_empty();

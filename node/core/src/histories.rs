@@ -105,7 +105,7 @@ pub(crate) fn differing_index(member: &Member, answer: &v1::AdmissionAnswer) -> 
 /// Log time lags for a minute after a restore, so [`differing_index`] may not see a lost history yet.
 pub(crate) fn is_unproven(member: &Member, node: u16, answer: &v1::AdmissionAnswer, applied: u64) -> bool {
     // A lost history has no quorum, so its log time stands still.
-    let may_be_lost = member.lost.borrow().contains(&node) && answer.log_time_ms < member.restore.started_ms;
+    let may_be_lost = Some(answer.log_time_ms) < member.skipped_since_ms(node);
     may_be_lost && answer.applied > applied && !has_chain_point(answer, applied)
 }
 

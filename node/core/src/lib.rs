@@ -40,6 +40,7 @@ mod newest_state;
 mod old_clients;
 mod operator_actions;
 mod outcomes;
+mod overrides;
 mod own_boots;
 pub mod peer_requests;
 mod peers;

@@ -15,6 +15,7 @@ use crate::machine::{PublishedHandle, ViewAdapter};
 use crate::message_memory::MemoryBudgets;
 use crate::newest_state;
 use crate::old_clients::OldClients;
+use crate::overrides::Overrides;
 use crate::peers::{Peers, SilenceFlag, node_at_seat, raft_id};
 use crate::release::{DecisionSender, unreadable_state_error};
 use crate::requests::Client;
@@ -205,6 +206,8 @@ pub struct Member {
     pub(crate) unregistered_denial_limit: RateLimit,
     /// The nodes that operators have declared lost. This boot does not wait for them.
     pub(crate) lost: watch::Sender<BTreeSet<u16>>,
+    /// The commands that let a booting node continue without others.
+    pub(crate) overrides: Mutex<Overrides>,
     /// The keys and the statement of this boot.
     pub boot: Boot,
     /// The node's database.

@@ -322,7 +322,7 @@ fn operators_entry(command: &ParsedCommand, operators: &Operators, action: &str,
 
 /// Records that `command` has let this node continue without the nodes in `lost`. The replicated log may never get that
 /// command, for example because its signers are no longer operators.
-pub(crate) async fn record_continuation(member: &Member, command: &ParsedCommand, operators: &Operators, lost: &[u32]) {
+pub(crate) async fn record_continuation(member: &Member, command: &ParsedCommand, operators: &Operators, lost: &[u16]) {
     let stamp = ChangeStamp {
         index: 0,
         log_time_ms: 0,
@@ -442,7 +442,10 @@ fn describe_changes(update: &v1::ChangePrincipal) -> String {
         changes.into_iter().flatten().collect::<Vec<_>>().join("; ")
     };
     let groups = update.groups.as_ref().map(|groups| groups.names.join(", "));
-    let description = describe(groups.as_deref(), None);
+    let imitates_rekey = [&update.owner, &update.purpose]
+        .iter()
+        .any(|text| text.contains("new keys"));
+    let description = describe(groups.as_deref(), imitates_rekey.then_some("same keys"));
     let Some(mut groups) = groups.filter(|_| description.len() > TEXT_BYTES_MAX) else {
         return description;
     };
@@ -496,6 +499,15 @@ fn id(id: PrincipalId) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_purpose_does_not_pass_for_new_keys() {
+        let change = v1::ChangePrincipal {
+            purpose: "billing; new keys".to_owned(),
+            ..v1::ChangePrincipal::default()
+        };
+        assert_eq!(describe_changes(&change), "purpose billing; new keys; same keys");
+    }
 
     #[test]
     fn many_groups_hide_neither_new_keys_nor_an_expiry() {

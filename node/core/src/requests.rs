@@ -1,11 +1,11 @@
 //! Client requests: each is parsed and dispatched to the module that answers it.
 
 use crate::answers::RequestContext;
-use crate::boot_admission;
 use crate::gossip;
 use crate::member::{Member, count, error};
 use crate::message_memory::{ConnectionBudgets, ReplyReservation};
 use crate::outcomes;
+use crate::overrides;
 pub use crate::release::error_frame;
 use crate::submit::{self, require_registered};
 use crate::succession;
@@ -215,7 +215,7 @@ async fn dispatch(context: &RequestContext<'_>, kind: request::Kind) -> Result<r
         request::Kind::SuccessorSigned(signed) => succession::submit_signature(member, signed)
             .await
             .map(response::Result::Reported),
-        request::Kind::GoOn(command) => boot_admission::continue_without_nodes(member, command).await,
+        request::Kind::GoOn(command) => overrides::continue_without_nodes(member, command).await,
         request::Kind::Resolve(resolve) => context.resolve(resolve).await,
         request::Kind::Status(_) => context.status(),
         request::Kind::Audit(audit) => context.audit(audit).await,

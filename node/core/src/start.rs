@@ -365,6 +365,7 @@ impl Member {
             holder: ArcSwapOption::from_pointee(holder),
             serving_state: watch::Sender::new(ServingState::Booting("opening its store".to_owned())),
             lost: watch::Sender::default(),
+            overrides: Mutex::default(),
             confirmed: Notify::new(),
             heads,
             snapshots,

@@ -34,6 +34,7 @@ pub fn status(member: &Member) -> v1::StatusReply {
     });
     v1::StatusReply {
         node: member.node.into(),
+        operators_needed: member.newest_operators().needed,
         state: state.to_owned(),
         reason,
         leader: member.leader().unwrap_or_default().into(),

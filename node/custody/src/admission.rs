@@ -127,9 +127,9 @@ impl Admission {
             .collect()
     }
 
-    /// Stops waiting for answers from the nodes in `lost`, which operators have declared lost.
-    pub fn mark_lost(&mut self, lost: &BTreeSet<u16>) {
-        self.lost.extend(lost);
+    /// Sets the nodes for whose answers this boot does not wait, because operators have declared them lost.
+    pub fn set_lost(&mut self, lost: BTreeSet<u16>) {
+        self.lost = lost;
     }
 
     /// Records that the log of `node` differs from this node's at `index`. Its position says nothing about this history, so

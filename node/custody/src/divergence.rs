@@ -316,6 +316,13 @@ impl Heads {
         finding
     }
 
+    /// Discards the heads of `node` after the index `applied`, because operators have accepted that it has lost those entries.
+    pub fn discard_heads_after(&mut self, node: u16, applied: u64) {
+        if let Some(heads) = self.signed.get_mut(&node) {
+            heads.retain(|index, _| *index <= applied);
+        }
+    }
+
     /// Discards the oldest head of `node` if more than [`HEADS_PER_NODE`] are stored. Keeps the heads that show that the
     /// logs differ, or that they agree.
     fn discard_excess_head(&mut self, node: u16) {

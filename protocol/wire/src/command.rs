@@ -151,10 +151,18 @@ impl ParsedCommand {
         frame::check_fields(command, NESTING_DEPTH + 1, FIELDS_MAX)
     }
 
+    /// Returns when the command was saved to a file, in Unix milliseconds. Other commands, and those of earlier builds, do not say.
+    #[must_use]
+    pub fn saved_ms(&self) -> Option<u64> {
+        Some(u64::from_be_bytes(
+            *self.nonce.strip_prefix(DATED_NONCE_PREFIX)?.first_chunk()?,
+        ))
+    }
+
     /// Returns the error for a command that was saved before a restore of the whole cluster, which may have forgotten
     /// both its use and a later revocation. Commands that grant nothing stay valid.
     pub fn rejection_after_restore(&self, restored_ms: u64) -> Option<v1::Error> {
-        let saved_ms = u64::from_be_bytes(*self.nonce.strip_prefix(DATED_NONCE_PREFIX)?.first_chunk()?);
+        let saved_ms = self.saved_ms()?;
         let grants_nothing = matches!(
             self.payload,
             Payload::Remove(_)

@@ -1,0 +1,100 @@
+//! Lets a restored node continue while another node is unreachable.
+
+use crate::live::eventually;
+use crate::on_a_cluster::World;
+
+async fn restore_node_3_without_node_1(world: &mut World) {
+    world.cluster.kill(1).unwrap();
+    world.restore(3);
+    world.cluster.start(3).unwrap();
+    world.wait_for_warning("waiting for an answer of node 1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_node_that_kept_running_does_not_freeze_when_the_skipped_one_returns() {
+    let mut world = World::with_a_bot().await;
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    world.back_up(3);
+    world.cut_off(2).await;
+    (0..5).for_each(|_| world.put("prod/lost", b"value"));
+    world.cut_off(1).await;
+    world.restore(3);
+    world.cluster.resume(2).unwrap();
+    world.continue_without(1, &[3]).await;
+    (0..30).for_each(|_| world.put("prod/new", b"value"));
+
+    world.cluster.resume(1).unwrap();
+    world.wait_for_warning("node 1 is frozen").await;
+    (0..30).for_each(|_| world.put("prod/new", b"value"));
+    assert_eq!(world.ok(&["get", "prod/key"]), "value");
+    world.expect_exit(7, "symbolon get prod/lost --reveal");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_restored_node_obeys_the_current_operators_and_not_those_of_its_backup() {
+    let mut world = World::with_a_bot().await;
+    let add = |name| {
+        format!(
+            "symbolon operator new spiffe://acme/operator/{name} --out {name}; symbolon operator add {name}.pub --signatures 1"
+        )
+    };
+    world.expect_exit(0, &add("leaver"));
+    world.wait_for_replication();
+    world.back_up(3);
+    world.expect_exit(0, &add("newcomer"));
+    world.expect_exit(
+        0,
+        "symbolon operator remove spiffe://acme/operator/leaver --signatures 1",
+    );
+    world.wait_for_replication();
+    restore_node_3_without_node_1(&mut world).await;
+
+    world.expect_output(4, "symbolon --identity leaver operator override 1", "0 of 1");
+    assert!(world.status().contains("node 3 is booting"));
+    world.expect_exit(0, "symbolon --identity newcomer operator override 1");
+    world.put("prod/key", b"value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_declaration_of_loss_from_an_earlier_outage_ends_no_wait() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(3);
+    world.cluster.stop(1).await.unwrap();
+    world.ok(&["operator", "lost", "1", "--save", "lost.command"]);
+    world.cluster.start(1).unwrap();
+    let operator = world.cluster.operator().await.unwrap();
+    eventually("node 1 has taken part again", async || {
+        let readings = operator.node_status(2).await.unwrap().readings;
+        readings
+            .iter()
+            .any(|reading| reading.node == 1 && reading.boot_counter > 1)
+    })
+    .await;
+    restore_node_3_without_node_1(&mut world).await;
+
+    world.expect_output(8, "symbolon command submit lost.command", "has taken part");
+    assert!(world.status().contains("node 3 is booting"));
+    world.ok(&["operator", "lost", "1"]);
+    world.put("prod/key", b"value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn skipping_a_node_that_was_declared_lost_is_no_loss_of_the_cluster() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(3);
+    world.cluster.kill(1).unwrap();
+    eventually("node 1 is lost", async || {
+        world.run(&["operator", "lost", "1"]).status.success()
+    })
+    .await;
+    world.put("prod/key", b"value");
+    world.restore(3);
+    world.continue_without(1, &[3]).await;
+    world.wait_for_warning("symbolon audit gap record 3").await;
+    assert!(!world.status().contains("symbolon recover"));
+}
