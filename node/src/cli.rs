@@ -127,7 +127,7 @@ enum Command {
         /// Configuration file
         #[arg(long, env = "SYMBOLON_NODE_CONFIG", default_value = "/etc/symbolon/node.toml")]
         config: PathBuf,
-        /// A directory or .tar file from `backup`, or - for standard input
+        /// A directory or .tar file from `backup`, or - for standard input; in a directory of daily backups, the newest
         #[arg(long)]
         from: PathBuf,
         /// Restore the copy inside this directory, which the node's user must be able to write [default: the data
@@ -299,7 +299,8 @@ fn restore(path: &Path, from: &Path, old_data: OldData<'_>) -> Result<(), Box<dy
 fn drill(path: &Path, from: &Path, scratch: Option<&Path>) -> Result<(), Box<dyn std::error::Error>> {
     prepare_for_backup_files();
     let config = Config::read(path)?;
-    let source = Source::open(from)?;
+    let newest = backup::newest_in(&config, from)?.inspect(|newest| eprintln!("testing {}", newest.display()));
+    let source = Source::open(newest.as_deref().unwrap_or(from))?;
     let scratch = scratch
         .map(|parent| crate::ownership::scratch_directory(&config, parent))
         .transpose()?;

@@ -6,6 +6,7 @@ use crate::genesis::check_own_entry;
 use crate::http;
 use crate::rosters;
 use crate::run::{self, RunError};
+use crate::sealed::release_socket;
 use crate::stop::Stop;
 use crate::token::{Token, random_secret, rng};
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use symbolon_wire::rosters::Rosters;
 use symbolon_wire::statements::roster_signature;
 use symbolon_wire::v1;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 /// How often a joining node asks the cluster whether operators have added it to a roster.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,9 +44,10 @@ pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>
         tokio::spawn(http::serve(routes, http.listen))
     });
     // On the machine of the node that is being replaced, the port may still be in use.
-    let probes = answer_probes(config, &token)
+    let (probes, endpoint) = answer_probes(config, &token)
         .inspect_err(|error| tracing::warn!(%error, "operators cannot test this node's address"))
-        .ok();
+        .ok()
+        .unzip();
     let joined = loop {
         let connecting = Client::connect(cluster.clone(), None, Arc::clone(&identity), Options::default());
         let response = async {
@@ -95,25 +97,32 @@ pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>
         let _ = task.await;
     }
     let Some(joined) = joined else { return Ok(None) };
+    if let Some(endpoint) = endpoint {
+        release_socket(endpoint, JoinSet::new())
+            .await
+            .map_err(RunError::Runtime)?;
+    }
     rosters::save(&config.data, &joined)?;
     Ok(Some(joined))
 }
 
 /// Spawns a task that completes the TLS handshake with any client, which proves this node's identity, and then closes
 /// the connection. `symbolon node replace` uses it to check the address.
-fn answer_probes(config: &Config, token: &Token) -> Result<JoinHandle<()>, RunError> {
+fn answer_probes(config: &Config, token: &Token) -> Result<(JoinHandle<()>, quinn::Endpoint), RunError> {
     let identity = VerifyingKey::parse(&token.root.public_key(&token.identity)?).map_err(|_| RunError::BootKeys)?;
     let leaf = run::issue_certificate_valid_from(0, &identity, token, &SigningKey::generate(&mut rng()?))?;
     let address = config.listen;
     let socket = UdpSocket::bind(address).map_err(|reason| RunError::Listen { address, reason })?;
     let endpoint = run::endpoint(&leaf, &random_secret()?, socket)?;
-    Ok(tokio::spawn(async move {
-        while let Some(incoming) = endpoint.accept().await {
+    let listener = endpoint.clone();
+    let task = tokio::spawn(async move {
+        while let Some(incoming) = listener.accept().await {
             if let Ok(Ok(connection)) = tokio::time::timeout(PROBE_TIMEOUT, incoming).await {
                 connection.close(CLOSED_SEALED.into(), b"it has not joined the cluster yet");
             }
         }
-    }))
+    });
+    Ok((task, endpoint))
 }
 
 /// Signs the next roster if it describes this node correctly. Returns a description of what the node is waiting for.

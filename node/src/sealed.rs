@@ -103,12 +103,12 @@ pub(crate) async fn wait_until_unsealed(
     Ok(true)
 }
 
-/// Closes the connections that the node accepted while it was sealed, and stops reading from its socket, so that the
-/// unsealed node can take over.
+/// Closes the connections that the node accepted while it was sealed or joining, and stops reading from its socket, so
+/// that the running node can take over.
 ///
 /// The QUIC endpoint is not closed, because it would then refuse new connections. A client that connects meanwhile must
 /// reach the unsealed node: its packets wait in the socket, or it sends them again.
-async fn release_socket(endpoint: Endpoint, mut connections: JoinSet<()>) -> std::io::Result<()> {
+pub(crate) async fn release_socket(endpoint: Endpoint, mut connections: JoinSet<()>) -> std::io::Result<()> {
     let finished = async { while connections.join_next().await.is_some() {} };
     // Connections that take longer are closed when their tasks are dropped.
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, finished).await;

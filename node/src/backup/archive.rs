@@ -27,7 +27,7 @@ const BUFFER_BYTES: usize = 256 * 1024;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Manifest {
     pub(super) node: u16,
-    /// When the backup began, in milliseconds since 1970. It has everything that the node had stored by then.
+    /// When the backup began, or when its stopped node last ran, in milliseconds since 1970. It has everything that the node had stored by then.
     pub(super) taken_ms: u64,
     /// The SHA-256 hash of each file in hexadecimal, by its name in the backup.
     sha256: BTreeMap<PathBuf, String>,
@@ -97,6 +97,8 @@ struct Member {
 pub(super) struct Contents {
     store: ClosedStore,
     members: Vec<Member>,
+    /// The hashes of the files beside the store, which a running node may replace at any time.
+    live_files: Vec<(PathBuf, String)>,
     /// The encoded manifest.
     manifest: Option<Vec<u8>>,
 }
@@ -113,9 +115,16 @@ impl Contents {
         files.extend(store_files.map(|file| (Path::new(STORE_DIR).join(file), store.join(file))));
 
         let mut first_names: BTreeMap<(u64, u64), PathBuf> = BTreeMap::new();
-        let mut members = Vec::new();
+        let (mut members, mut live_files) = (Vec::new(), Vec::new());
         for (name, path) in files {
             let metadata = path.symlink_metadata().map_err(file_error(&path))?;
+            if metadata.is_symlink() {
+                let message = "this is a symbolic link, which is never followed; replace it with its target (cp -rL)";
+                return Err(file_error(&path)(io::Error::other(message)));
+            }
+            if !name.starts_with(STORE_DIR) {
+                live_files.push((path.clone(), hash_file(&path)?));
+            }
             let first_name = first_names.entry((metadata.dev(), metadata.ino()));
             let first_name = first_name.or_insert_with(|| name.clone());
             let link_target = (*first_name != name).then(|| first_name.clone());
@@ -129,6 +138,7 @@ impl Contents {
         Ok(Self {
             store: closed_store,
             members,
+            live_files,
             manifest: None,
         })
     }
@@ -165,8 +175,15 @@ impl Contents {
         self.members.iter().map(|member| member.bytes).sum()
     }
 
-    /// Fails if a node has opened the store since the files were listed.
+    /// Fails if a node has opened the store or replaced a file since the files were listed.
     pub(super) fn require_unchanged(&self) -> Result<(), BackupCommandError> {
+        for (path, hash) in &self.live_files {
+            if hash_file(path)? != *hash {
+                return Err(file_error(path)(io::Error::other(
+                    "it has changed during the backup; run the command again",
+                )));
+            }
+        }
         Ok(self.store.require_unchanged()?)
     }
 
@@ -331,5 +348,23 @@ fn write_file(path: &Path, size: u64, mut content: impl Read) -> Result<(), Back
     match io::copy(&mut content, &mut file).map_err(file_error(path))? == size {
         true => Ok(()),
         false => Err(BackupCommandError::Truncated),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_that_change_during_a_backup_make_it_fail() {
+        let data = tempfile::tempdir().unwrap();
+        let (store, keys) = (data.path().join(STORE_DIR), data.path().join(KEY_FILE));
+        std::fs::create_dir_all(store.join("db")).unwrap();
+        std::fs::write(store.join("db/CURRENT"), "").unwrap();
+        std::fs::write(&keys, "old").unwrap();
+        let contents = Contents::list(data.path(), &store).unwrap();
+        contents.require_unchanged().unwrap();
+        std::fs::write(&keys, "new").unwrap();
+        assert!(contents.require_unchanged().is_err());
     }
 }

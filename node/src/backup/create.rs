@@ -20,7 +20,7 @@ use std::time::{Duration, UNIX_EPOCH};
 const COMPRESSED_EXTENSIONS: [&str; 11] = [
     "gz", "tgz", "bz2", "tbz2", "xz", "txz", "zst", "lz4", "zip", "gpg", "age",
 ];
-/// The extension of a backup in a directory of daily backups while it is being written.
+/// The extension of a tar file while it is being written.
 const PARTIAL_EXTENSION: &str = "partial";
 
 /// Where a backup is written.
@@ -36,7 +36,7 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<String, BackupCommand
     let extension = to.extension().unwrap_or_default().to_ascii_lowercase();
     let destination = match extension.to_str().unwrap_or_default() {
         _ if is_stream(to) => Destination::StandardOutput,
-        "tar" => Destination::TarFile(to),
+        "tar" => return write_tar_backup(config, to, &to.with_added_extension(PARTIAL_EXTENSION)),
         extension if COMPRESSED_EXTENSIONS.contains(&extension) => {
             return Err(BackupCommandError::CompressedName { path: to.to_owned() });
         }
@@ -61,10 +61,7 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
     }
     token::create_data_directory(directory).map_err(file_error(directory))?;
     let _lock = lock_directory(directory)?;
-    // Nodes of several clusters may share the directory.
-    let genesis = crate::rosters::genesis_hash(config)
-        .map_err(|error| file_error(&config.data)(io::Error::other(error.to_string())))?;
-    let prefix = format!("node-{}-{:.8}-", config.node, hex::encode(genesis));
+    let prefix = name_prefix(config)?;
     let path_at = |time_ms| directory.join(format!("{prefix}{}.tar", format_time(time_ms).replace(['-', ':'], "")));
     let dated_path = || path_at(clocks::wall_ms());
     // A disk that was rolled back does not know of its later backups.
@@ -74,19 +71,11 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
         std::thread::sleep(Duration::from_secs(1));
     }
     let path = dated_path();
-    if path.exists() {
-        return Err(BackupCommandError::Exists { path });
-    }
     for interrupted in dated_files(directory, &prefix, PARTIAL_EXTENSION)? {
         std::fs::remove_file(&interrupted).map_err(file_error(&interrupted))?;
     }
     let partial = path.with_extension(PARTIAL_EXTENSION);
-    let write = || {
-        write_backup(config, &Destination::TarFile(&partial), &path, || {
-            std::fs::rename(&partial, &path).map_err(file_error(&path))?;
-            sync(directory)
-        })
-    };
+    let write = || write_tar_backup(config, &path, &partial);
     let mut summary = match write() {
         Err(BackupCommandError::NoRoom {
             free_mib,
@@ -131,6 +120,21 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
         .take(count_to_remove(&sizes_of(retained), shortage))
         .try_for_each(|old| remove(old))?;
     Ok(summary)
+}
+
+/// Returns how the names of this node's backups begin. Nodes of several clusters may share a directory.
+fn name_prefix(config: &Config) -> Result<String, BackupCommandError> {
+    let genesis = crate::rosters::genesis_hash(config)
+        .map_err(|error| file_error(&config.data)(io::Error::other(error.to_string())))?;
+    Ok(format!("node-{}-{:.8}-", config.node, hex::encode(genesis)))
+}
+
+/// Returns this node's newest backup, if `path` is a directory that [`backup_into`] has filled.
+pub(crate) fn newest_in(config: &Config, path: &Path) -> Result<Option<PathBuf>, BackupCommandError> {
+    match path.is_dir() && !path.join(STORE_DIR).exists() {
+        true => Ok(dated_files(path, &name_prefix(config)?, "tar")?.pop()),
+        false => Ok(None),
+    }
 }
 
 /// Returns whether the store in `data` is known to be older than the file `backup`.
@@ -200,6 +204,27 @@ fn dated_files(directory: &Path, prefix: &str, extension: &str) -> Result<Vec<Pa
     Ok(files)
 }
 
+/// Writes a backup to `partial`, and renames that to `path`, so that a crash leaves no file that passes for a backup.
+fn write_tar_backup(config: &Config, path: &Path, partial: &Path) -> Result<String, BackupCommandError> {
+    require_new(path)?;
+    if partial.is_file() && File::open(partial).is_ok_and(|interrupted| interrupted.try_lock().is_ok()) {
+        std::fs::remove_file(partial).map_err(file_error(partial))?;
+    }
+    write_backup(config, &Destination::TarFile(partial), path, || {
+        require_new(path)?;
+        std::fs::rename(partial, path).map_err(file_error(path))?;
+        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+        sync(parent.unwrap_or(Path::new(".")))
+    })
+}
+
+fn require_new(path: &Path) -> Result<(), BackupCommandError> {
+    match path.symlink_metadata() {
+        Ok(_) => Err(BackupCommandError::Exists { path: path.to_owned() }),
+        Err(_) => Ok(()),
+    }
+}
+
 /// Writes and verifies a backup, runs `publish`, and records the time. `name` is the backup's final name.
 fn write_backup(
     config: &Config,
@@ -209,6 +234,7 @@ fn write_backup(
 ) -> Result<String, BackupCommandError> {
     let room = destination.check(config)?;
     require_usable_keys(config)?;
+    require_usable_rosters(config)?;
     if Mark::Frozen.is_set(&config.data) {
         return Err(BackupCommandError::Frozen);
     }
@@ -225,13 +251,20 @@ fn write_backup(
         None => config.data.join(STORE_DIR),
     };
     let mut contents = Contents::list(&config.data, &store)?;
+    // A stopped node has nothing that the cluster has stored since.
+    let modified = symbolon_store::backup::last_modified(&store)
+        .ok()
+        .filter(|_| live_copy.is_none());
+    let idle_ms = modified.and_then(|time| u64::try_from(time.elapsed().ok()?.as_millis()).ok());
+    let data_ms = taken_ms.min(clocks::wall_ms().saturating_sub(idle_ms.unwrap_or_default()));
 
     let mut copy = || {
         let checked = symbolon_store::backup::check(&store)?;
+        symbolon_store::backup::require_write_ahead_log(&store)?;
         super::require_epoch_key(&config.data, &store)?;
         // Only an intact store may make the caller remove old backups.
         room.as_ref().map_or(Ok(()), |room| room.require(contents.bytes()))?;
-        contents.add_manifest(config.node, taken_ms)?;
+        contents.add_manifest(config.node, data_ms)?;
         destination.write(&contents, config)?;
         Ok(checked)
     };
@@ -279,6 +312,17 @@ fn require_usable_keys(config: &Config) -> Result<(), BackupCommandError> {
     };
     let message = format!("no backup was made, because it could not be opened: {reason}");
     Err(file_error(&path)(io::Error::other(message)))
+}
+
+/// Fails if the saved rosters are damaged. After a loss of the whole cluster, no other node could provide them.
+fn require_usable_rosters(config: &Config) -> Result<(), BackupCommandError> {
+    let message = "no backup was made, because this file is damaged; copy it from another node, or restart this one";
+    match crate::rosters::are_foreign(config, &config.data) {
+        true => Err(file_error(&crate::rosters::path(&config.data))(io::Error::other(
+            message,
+        ))),
+        false => Ok(()),
+    }
 }
 
 /// Formats a time in milliseconds since 1970 as RFC 3339.
@@ -335,9 +379,7 @@ impl Destination<'_> {
             Self::TarFile(path) => (path, vec![path.to_owned()]),
             Self::Directory(path) => (path, top_level_paths(path).into()),
         };
-        if let Some(path) = new_paths.into_iter().find(|path| path.symlink_metadata().is_ok()) {
-            return Err(BackupCommandError::Exists { path });
-        }
+        new_paths.iter().try_for_each(|path| require_new(path))?;
         require_outside_data(config, path)?;
         Room::at(path, config).map(Some)
     }
@@ -354,6 +396,8 @@ impl Destination<'_> {
                 let mut options = File::options();
                 let file = options.write(true).create_new(true).mode(0o600).open(path);
                 let file = file.map_err(file_error(path))?;
+                // This tells it from an interrupted backup. Where locks do not work, no such file is removed.
+                let _ = file.try_lock();
                 let _removal = RemovedOnSignal::new(path).map_err(file_error(path))?;
                 write_tar_file(contents, &file, path).inspect_err(|_| drop(std::fs::remove_file(path)))
             }
@@ -385,8 +429,6 @@ fn write_tar_file(contents: &Contents, file: &File, path: &Path) -> Result<(), B
     contents.write(&mut out, path)?;
     contents.require_unchanged()?;
     file.sync_all().map_err(file_error(path))?;
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    sync(parent.unwrap_or(Path::new(".")))?;
     if archive::hash_file(path)? != out.finish() {
         let reason = io::Error::other("the backup differs from what was written; the disk may be faulty");
         return Err(file_error(path)(reason));

@@ -9,7 +9,7 @@ mod restore;
 mod space;
 pub(crate) mod times;
 
-pub(crate) use create::{backup, backup_into, format_time};
+pub(crate) use create::{backup, backup_into, format_time, newest_in};
 pub(crate) use restore::{OldData, Source, replaced_data, restore, restore_data};
 pub(crate) use space::Room;
 
@@ -116,7 +116,7 @@ pub(crate) enum BackupCommandError {
         data: PathBuf,
     },
     /// The backup's destination already exists.
-    #[error("{} already exists; choose a new path", path.display())]
+    #[error("{} already exists; choose a new path, or remove it if an interrupted backup has left it", path.display())]
     Exists {
         /// The destination.
         path: PathBuf,

@@ -44,6 +44,14 @@ pub enum BackupError {
         /// The path of the database.
         path: PathBuf,
     },
+    /// The store has lost its newest records.
+    #[error(
+        "{path} has lost its write-ahead log, a file that ends in .log; put it back, or restore the node with --replace"
+    )]
+    NoWriteAheadLog {
+        /// The path of the database.
+        path: PathBuf,
+    },
     /// A file could not be read or written.
     #[error("{path}: {source}")]
     File {
@@ -137,6 +145,20 @@ pub fn is_in_use(store: &Path) -> Result<bool, BackupError> {
     is_locked(&store.join(DATABASE_DIRECTORY))
 }
 
+/// Fails if the store in the directory `store` has been used, but has no write-ahead log. Tools that clean up `*.log` files
+/// cause that, and no checksum shows it.
+///
+/// # Errors
+/// [`BackupError::NoWriteAheadLog`] or [`BackupError::File`].
+pub fn require_write_ahead_log(store: &Path) -> Result<(), BackupError> {
+    let path = store.join(DATABASE_DIRECTORY);
+    let is_log = |name: &String| Path::new(name).extension().is_some_and(|extension| extension == "log");
+    match path.join(LOCK_FILE).exists() && !names_in(&path)?.iter().any(is_log) {
+        true => Err(BackupError::NoWriteAheadLog { path }),
+        false => Ok(()),
+    }
+}
+
 /// The amount of data that [`check`] read from a backup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CheckSummary {
@@ -201,9 +223,7 @@ fn check_database(database: &Path) -> Result<CheckSummary, BackupError> {
 pub fn first_local_record(store: &Path, prefix: &[u8]) -> Result<Option<Box<[u8]>>, BackupError> {
     let error = crate::rocks::fault::rocksdb_error("reading a record");
     let prefix = crate::keys::local(prefix);
-    let families = family_descriptors(BLOCK_CACHE_BYTES);
-    let db = DB::open_cf_descriptors_read_only(&Options::default(), existing_database(store)?, families, false);
-    let db = db.map_err(&error)?;
+    let db = open_local_records(store)?;
     let family = db.cf_handle(Space::Local.name());
     let family = family.ok_or_else(|| crate::rocks::fault::missing_family_error(Space::Local))?;
     let mut records = db.iterator_cf(family, IteratorMode::From(&prefix, rocksdb::Direction::Forward));
@@ -211,6 +231,16 @@ pub fn first_local_record(store: &Path, prefix: &[u8]) -> Result<Option<Box<[u8]
     Ok(record
         .filter(|(key, _)| key.starts_with(&prefix))
         .map(|(_, value)| value))
+}
+
+/// Opens only the local records of a closed store, and tolerates as much damage as possible. Reads still verify checksums.
+fn open_local_records(store: &Path) -> Result<DB, BackupError> {
+    let mut options = Options::default();
+    // The default would silently drop everything after damage in the write-ahead log.
+    options.set_wal_recovery_mode(rocksdb::DBRecoveryMode::SkipAnyCorruptedRecord);
+    options.set_paranoid_checks(false);
+    let db = DB::open_cf_for_read_only(&options, existing_database(store)?, [Space::Local.name()], false);
+    Ok(db.map_err(crate::rocks::fault::rocksdb_error("opening the local records"))?)
 }
 
 /// The result of [`copy_local_records`].
@@ -230,13 +260,9 @@ pub struct CopiedRecords {
 pub fn copy_local_records(from: &Path, to: &Path, kinds: &[u8]) -> Result<CopiedRecords, BackupError> {
     let error = crate::rocks::fault::rocksdb_error("copying records");
     let missing_family = || crate::rocks::fault::missing_family_error(Space::Local);
-    let families = || family_descriptors(BLOCK_CACHE_BYTES);
-    // The default would silently drop everything after damage in the write-ahead log.
-    let mut options = Options::default();
-    options.set_wal_recovery_mode(rocksdb::DBRecoveryMode::SkipAnyCorruptedRecord);
-    let source = DB::open_cf_descriptors_read_only(&options, existing_database(from)?, families(), false);
-    let source = source.map_err(&error)?;
-    let target = DB::open_cf_descriptors(&Options::default(), existing_database(to)?, families()).map_err(&error)?;
+    let source = open_local_records(from)?;
+    let families = family_descriptors(BLOCK_CACHE_BYTES);
+    let target = DB::open_cf_descriptors(&Options::default(), existing_database(to)?, families).map_err(&error)?;
     let source_family = source.cf_handle(Space::Local.name()).ok_or_else(missing_family)?;
     let target_family = target.cf_handle(Space::Local.name()).ok_or_else(missing_family)?;
 
@@ -315,32 +341,56 @@ fn file_error(path: &Path) -> impl Fn(std::io::Error) -> BackupError {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_records_after_a_damaged_block_are_copied() {
-        let [from, to] = [256, 0].map(|count| {
-            let store = tempfile::tempdir().unwrap();
-            let mut options = Options::default();
-            options.create_if_missing(true);
-            options.create_missing_column_families(true);
-            let path = store.path().join(DATABASE_DIRECTORY);
-            let db = DB::open_cf_descriptors(&options, path, family_descriptors(BLOCK_CACHE_BYTES)).unwrap();
-            let family = db.cf_handle(Space::Local.name()).unwrap();
-            for byte in (0..=u8::MAX).take(count) {
+    /// Returns a closed store with one table of 256 records for each of `spaces`.
+    fn store_with(spaces: &[Space]) -> tempfile::TempDir {
+        let store = tempfile::tempdir().unwrap();
+        let (options, path) = (crate::rocks::database_options(), store.path().join(DATABASE_DIRECTORY));
+        let db = DB::open_cf_descriptors(&options, path, family_descriptors(BLOCK_CACHE_BYTES)).unwrap();
+        for space in spaces {
+            let family = db.cf_handle(space.name()).unwrap();
+            for byte in 0..=u8::MAX {
                 db.put_cf(family, crate::keys::local(&[1, byte]), [byte; 2_000])
                     .unwrap();
             }
             db.flush_cf(family).unwrap();
-            store
-        });
-        let mut files = from
-            .path()
-            .join(DATABASE_DIRECTORY)
-            .read_dir()
+        }
+        store
+    }
+
+    fn oldest_file(store: &Path, suffix: &str) -> Option<PathBuf> {
+        let database = store.join(DATABASE_DIRECTORY);
+        let name = names_in(&database)
             .unwrap()
-            .map(|entry| entry.unwrap().path());
-        let table = files
-            .find(|path| path.extension().is_some_and(|extension| extension == "sst"))
-            .unwrap();
+            .into_iter()
+            .find(|name| name.ends_with(suffix))?;
+        Some(database.join(name))
+    }
+
+    #[test]
+    fn a_missing_write_ahead_log_is_noticed() {
+        let store = store_with(&[Space::Local]);
+        require_write_ahead_log(store.path()).unwrap();
+        while let Some(log) = oldest_file(store.path(), ".log") {
+            std::fs::remove_file(log).unwrap();
+        }
+        assert!(matches!(
+            require_write_ahead_log(store.path()),
+            Err(BackupError::NoWriteAheadLog { .. })
+        ));
+    }
+
+    #[test]
+    fn a_destroyed_table_of_other_records_costs_no_local_one() {
+        let other = Space::ALL.into_iter().find(|space| *space != Space::Local).unwrap();
+        let (from, to) = (store_with(&[other, Space::Local]), store_with(&[]));
+        std::fs::write(oldest_file(from.path(), ".sst").unwrap(), "").unwrap();
+        assert_eq!(copy_local_records(from.path(), to.path(), &[1]).unwrap().count, 256);
+    }
+
+    #[test]
+    fn the_records_after_a_damaged_block_are_copied() {
+        let (from, to) = (store_with(&[Space::Local]), store_with(&[]));
+        let table = oldest_file(from.path(), ".sst").unwrap();
         let mut bytes = std::fs::read(&table).unwrap();
         bytes[10] ^= 1;
         std::fs::write(table, bytes).unwrap();
