@@ -1,5 +1,7 @@
 //! Tests imports of what was stored or registered in both clusters by hand, or imported to another place.
 
+use symbolon_devcluster::limits::READY_TIMEOUT;
+
 use crate::import_guards::{IMPORT, old_and_new};
 use crate::import_order::add_issuer;
 use crate::on_a_cluster::World;
@@ -123,7 +125,7 @@ async fn copies_and_rule_sets_that_an_import_does_not_update_are_checked() {
     for world in [&old, &new] {
         world.put("team/key", b"leaked");
     }
-    new.ok(&["metadata", "set", "prod/key", "import-checked=1"]);
+    new.ok(&["metadata", "set", "prod/key", "import-keep=1"]);
     old.expect_exit(
         0,
         "for folder in staging team; do symbolon destroy $folder/key --all --yes; done; \
@@ -148,4 +150,108 @@ async fn a_value_that_was_stored_again_is_a_conflict_although_its_copy_is_gone()
     }
     expect_conflicts(&new, IMPORT, &["prod/key"]);
     new.expect_exit(0, &format!("symbolon destroy prod/key --all --yes; {IMPORT}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_operator_can_keep_a_value_that_was_stored_again() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"value");
+    old.ok(&["metadata", "set", "prod/key", "imported-from=vault"]);
+    new.expect_output(0, IMPORT, r#"imported-from="vault" of prod/key is not copied"#);
+    new.put("prod/key", b"value");
+    new.ok(&["metadata", "set", "prod/key", "import-keep=2"]);
+    old.ok(&["destroy", "prod/key", "--all", "--yes"]);
+    new.expect_exit(0, IMPORT);
+    new.expect_exit(7, "symbolon get prod/key --version 1");
+    assert_eq!(new.ok(&["get", "prod/key"]), "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn what_was_repeated_after_a_restore_is_no_conflict_and_gets_later_revocations() {
+    let (mut old, new) = old_and_new().await;
+    old.add_bots(&["bot"]);
+    old.put("prod/rotated", b"first");
+    old.wait_for_replication();
+    (1..=3).for_each(|node| old.back_up(node));
+    let changes = "for name in added rotated; do printf second | symbolon put prod/$name -; done; \
+                   symbolon destroy prod/rotated --versions 1 --yes; symbolon agent change bot --expires 20d";
+    old.expect_exit(0, changes);
+    new.expect_exit(0, IMPORT);
+    (1..=3).for_each(|node| old.restore(node));
+    old.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    old.wait_until_log_time_catches_up().await;
+    old.expect_exit(0, &format!("{changes}; symbolon recover --done"));
+    new.expect_exit(0, IMPORT);
+    for path in ["prod/added", "prod/rotated"] {
+        assert!(new.can_read(&old.path("bot"), path));
+        old.ok(&["destroy", path, "--all", "--yes"]);
+        new.expect_exit(0, IMPORT);
+        new.expect_exit(7, &format!("symbolon get {path}"));
+    }
+    old.ok(&["agent", "change", "bot", "--expires", "2h"]);
+    new.expect_output(0, IMPORT, "change its expiry");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_revoked_value_that_was_stored_again_is_replaced_once_a_conflict_is_resolved() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["bot"]);
+    for value in [b"stale", b"fresh"] {
+        old.put("prod/key", value);
+        new.expect_exit(0, IMPORT);
+    }
+    new.put("prod/key", b"stale");
+    old.expect_exit(
+        0,
+        "symbolon destroy prod/key --versions 1 --yes; symbolon agent change bot --expires 20d",
+    );
+    new.expect_exit(8, &format!("symbolon agent change bot --expires 10d; {IMPORT}"));
+    new.expect_exit(7, "symbolon get prod/key");
+    new.expect_exit(0, &format!("symbolon agent change bot --expires 20d; {IMPORT}"));
+    assert_eq!(new.ok(&["get", "prod/key"]), "fresh");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn keeping_what_a_restore_has_lost_neither_replaces_it_nor_hides_a_revocation() {
+    let (mut old, new) = old_and_new().await;
+    old.put("prod/single", b"first");
+    old.ok(&["metadata", "set", "prod/single", "--max-versions", "1"]);
+    old.wait_for_replication();
+    (1..=3).for_each(|node| old.back_up(node));
+    let provision = |old: &World, hosts: &str| {
+        old.add_patient();
+        old.put("prod/leaked", b"value");
+        old.put("prod/api", b"value");
+        old.ok(&["metadata", "set", "prod/api", hosts]);
+    };
+    provision(&old, "hosts=a.example");
+    old.put("prod/single", b"only copy");
+    old.add_bots(&["forgotten"]);
+    new.expect_exit(0, &format!("{IMPORT}; rm -r .config/symbolon/imports"));
+    (1..=3).for_each(|node| old.restore(node));
+    old.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    old.wait_until_log_time_catches_up().await;
+    provision(&old, "hosts=a.example,b.example");
+    old.put("prod/single", b"other");
+    old.expect_exit(0, "symbolon recover --done; symbolon destroy prod/leaked --all --yes");
+    new.expect_exit(
+        0,
+        "for path in prod/leaked data/clinic/keys; do symbolon metadata set $path import-checked=1; done",
+    );
+
+    let subjects = [
+        "prod/leaked",
+        "prod/api",
+        "prod/single",
+        "data/clinic/keys",
+        "forgotten",
+    ];
+    expect_conflicts(&new, IMPORT, &subjects);
+    assert_eq!(new.ok(&["get", "prod/single"]), "only copy");
+    assert!(!new.ok(&["metadata", "get", "prod/api"]).contains("b.example"));
+    new.expect_exit(7, "symbolon get data/clinic/keys --version 2");
 }

@@ -130,7 +130,7 @@ async fn what_a_restored_cluster_has_forgotten_is_a_conflict() {
     }
     assert!(!new.can_read(&old.path("forgotten"), "prod/key"));
     new.expect_exit(0, "symbolon agent remove forgotten");
-    let check = "symbolon metadata set prod/stored-again import-checked=1";
+    let check = "symbolon metadata set prod/stored-again import-keep=1";
     new.expect_output(8, IMPORT, check);
     new.expect_exit(0, &format!("{check} --remove imported-from"));
     new.expect_exit(0, IMPORT);

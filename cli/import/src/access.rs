@@ -130,6 +130,29 @@ impl AccessImport {
         Ok(())
     }
 
+    /// Leaves out the new issuers that `old` no longer has as they were planned.
+    pub(super) async fn skip_changed_issuers(
+        &mut self,
+        old: &Client,
+        differences: &mut Differences,
+    ) -> Result<(), Error> {
+        if self.issuers.is_empty() {
+            return Ok(());
+        }
+        let originals = issuers::issuers_of(old).await?;
+        let has_changed = |planned: &mut v1::SetIssuer| originals.iter().all(|(original, _)| original != planned);
+        for issuer in self.issuers.extract_if(.., has_changed) {
+            self.last_import.cancel(&issuers::subject(&issuer));
+            let text = format!(
+                "issuers/{} is skipped, because the other cluster has just changed or removed it",
+                issuer.name
+            );
+            say(&format!("warning: {text}"));
+            differences.conflict(text);
+        }
+        Ok(())
+    }
+
     /// Applies the revocations in `differences`, and the changes of permissions that let nobody read more.
     pub(super) async fn restrict(&mut self, client: &Client, differences: &Differences) -> Result<(), Error> {
         // This records the plan, in case the import is interrupted.
@@ -156,11 +179,16 @@ impl AccessImport {
 }
 
 async fn register(client: &Client, agents: Vec<v1::RegisterPrincipal>) -> Result<(), Error> {
-    let agent_count = agents.len();
+    let mut agent_count = 0;
     for agent in agents {
-        let name = agent.name.clone();
-        let result = while_waiting("registering agents", client.register(agent)).await;
-        result.map_err(|error| with_signature_advice(error).because(format!("{name} was not registered")))?;
+        let (name, expires_ms) = (agent.name.clone(), agent.expires_ms);
+        match while_waiting("registering agents", client.register(agent)).await {
+            Ok(_) => agent_count += 1,
+            Err(_) if (1..=revocation::cluster_time_ms(client).await?).contains(&expires_ms) => {
+                say(&format!("note: {name} is skipped, because it has just expired"));
+            }
+            Err(error) => return Err(with_signature_advice(error).because(format!("{name} was not registered"))),
+        }
     }
     if agent_count > 0 {
         say(&format!(

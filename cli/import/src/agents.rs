@@ -215,13 +215,13 @@ impl AgentComparison<'_, '_> {
             _ if self.shared.last_import.has_any(&Part::Keys.subject(agent)) => {
                 self.suspend(agent, &v1::Suspension::default());
                 self.shared.differences.conflict(format!(
-                    "{name} was imported, and the other cluster no longer has it: symbolon agent remove {name}; if it is \
-                     still needed, register it again there"
+                    "{name} was imported, and the other cluster no longer has it. If it is still needed, register it again \
+                     there, and resume it here; otherwise remove it permanently: symbolon agent remove {name}"
                 ));
             }
-            Some(false) if self.shared.may_have_forgotten => self.shared.differences.conflict(format!(
+            Some(false) if self.shared.may_have_lost_removal(name, &Part::Keys.subject(agent)) => self.shared.differences.conflict(format!(
                 "{name} exists only in this cluster, and the other one may have lost its removal in a restore; remove the \
-                 agent if it was imported"
+                 agent, or add --accept {name}"
             )),
             Some(false) => {
                 self.shared.differences.note(format!("{name} exists only in this cluster"));
@@ -244,6 +244,13 @@ impl AgentComparison<'_, '_> {
         let (subject, last_import) = (part.subject(agent), &mut self.shared.last_import);
         let changed = last_import.compare(&subject, &part.value(agent), &part.value(original));
         let changed = match last_import.allow_for_restore(&subject, changed) {
+            // The other cluster has repeated a lost renewal.
+            Changed::MaybeRestored
+                if part == Part::Expiry && agent.expires_ms.abs_diff(original.expires_ms) < SAME_RENEWAL_MS =>
+            {
+                last_import.accept(&subject);
+                if self.may_change { Changed::There } else { Changed::Both }
+            }
             // An operator has registered this agent here.
             Changed::Unknown if original.revision == 1 => Changed::Here,
             Changed::Unknown if last_import.exists => Changed::Both,
@@ -313,6 +320,10 @@ impl AgentComparison<'_, '_> {
         };
         // Earlier builds show only the temporary one of two suspensions from everything.
         let mut needs_full_suspension = original.suspended && self.revoked_there.is_none();
+        if agent.kind != original.kind {
+            let text = format!("{name} is registered as another kind of principal in this cluster, and stays so");
+            self.shared.differences.note(text);
+        }
         let mut parts = Vec::new();
         for part in Part::ATTRIBUTES {
             let text = format!("{name} differs in its {}", part.name());

@@ -113,6 +113,10 @@ pub(super) async fn compare(
             continue;
         }
         let conflict = match candidate.stored.as_ref().filter(|_| change.writes_value()).zip(client) {
+            Some(_) if differences.paths_with_lost_copies.contains(item.path.as_str()) => Some(format!(
+                "{} gets no new value until you have kept or destroyed its copy",
+                item.path
+            )),
             Some((stored, client)) if candidate.origin.source_versions.is_empty() => {
                 describe_rollback(client, &item, stored).await
             }
@@ -207,7 +211,9 @@ fn report_own_rule_set(
 ) -> Option<String> {
     let (path, stored) = (item.path.as_str(), candidate.stored.as_ref()?);
     let name = rule_set_of_keys(path).filter(|_| matches!(change, Change::Changed { .. }))?;
-    if !candidate.origin.source_versions.is_empty() || origin::checked_version(stored) >= stored.latest {
+    if !candidate.origin.source_versions.is_empty()
+        || origin::marked_version(stored, origin::REPLACE_KEY) == stored.latest
+    {
         return None;
     }
     differences.has_outdated_rules = true;
@@ -215,7 +221,7 @@ fn report_own_rule_set(
         "the rule set {name} is skipped, because it has other keys in this cluster, so erase people in both clusters. \
          Replacing the keys would change all tokens here, and bring erased people back; if they are only an older copy: \
          symbolon metadata set {path} {}={}",
-        origin::CHECKED_KEY,
+        origin::REPLACE_KEY,
         stored.latest
     ));
     Some(format!("data/{name}/"))

@@ -54,8 +54,8 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
     match own_position.has_lost_changes() && !import.after_restore {
         true => plan.access_differences.permission_conflict(
             "this cluster was restored, so an import could now bring back what was revoked only here; \
-             repeat in the other cluster each revocation that symbolon recover lists, and then add --after-restore. \
-             Versions have other numbers there, so identify each by its value before you delete or destroy it",
+             repeat in the other cluster each lost revocation that it lacks, and then add --after-restore. \
+             Versions have other numbers there, so follow docs/operations/move.md",
         ),
         false => plan.own_position = Some(own_position),
     }

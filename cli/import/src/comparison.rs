@@ -64,6 +64,17 @@ impl Comparison<'_> {
         self.may_grant(&format!("the import of {name}"))
     }
 
+    /// Returns whether `old` may have removed and forgotten an agent or issuer that only `new` has. That stays so until the
+    /// user accepts it.
+    pub(super) fn may_have_lost_removal(&mut self, name: &str, subject: &str) -> bool {
+        if self.is_accepted(name) {
+            self.last_import.accept(subject);
+        } else if self.may_have_forgotten {
+            self.last_import.note_unchecked(subject);
+        }
+        self.last_import.may_be_restored(subject)
+    }
+
     /// Returns whether the user has passed the agent or issuer `name` to `--accept`.
     pub(super) fn is_accepted(&self, name: &str) -> bool {
         self.accepted

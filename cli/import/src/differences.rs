@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_cli_common::failure::Error;
-use symbolon_cli_common::output::{Record, format_count, printable, say};
+use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_client::MetadataChange;
 use symbolon_recovery::revocation::Revocation;
 use symbolon_wire::Code;
@@ -24,6 +24,10 @@ pub(super) struct Differences {
     pub(super) origins: Vec<(String, String)>,
     /// The path and the version in the other cluster of each value that may be written, by its path here.
     pub(super) originals: BTreeMap<String, (String, u64)>,
+    /// The copies whose originals a restore has lost, and that were stored there again, as versions by path.
+    pub(super) restored_originals: BTreeMap<String, u64>,
+    /// The secrets that have other copies of lost originals, about which an operator must decide.
+    pub(super) paths_with_lost_copies: BTreeSet<String>,
     /// The copies that this machine has imported or is about to.
     pub(super) known_copies: BTreeMap<String, KnownCopy>,
     /// The paths of the rule sets and of the keys that name one. An import of one folder does not know them.
@@ -105,12 +109,9 @@ impl Differences {
         if self.conflicts.is_empty() {
             return Ok(());
         }
-        let conflicts = format_count(self.conflicts.len(), "difference", "differences");
         let message = match self.has_outdated_permissions {
-            true => {
-                format!("no secret is written until permissions are up to date; there is more to resolve: {conflicts}")
-            }
-            false => format!("everything else was imported, but there is more to resolve: {conflicts}"),
+            true => "no secret is written until permissions are up to date",
+            false => "the import is incomplete, because it has left conflicts",
         };
         Err(Error::new(Code::Conflict, message).next("follow the warnings above, and import again"))
     }

@@ -83,6 +83,13 @@ pub(super) async fn add_to_origin(
     }
 }
 
+/// Returns whether this cluster's `version` of `secret` is known to have the other cluster's latest value.
+pub(super) async fn has_same_value(client: &Client, secret: &SourceSecret, version: u64) -> bool {
+    let Some(latest) = &secret.latest else { return false };
+    let own = client.get(secret.target.as_str(), Some(version), READ_PURPOSE).await;
+    own.is_ok_and(|own| own.value.expose() == latest.value.expose())
+}
+
 /// Returns the versions that may have a revoked value, and that no operator has checked or destroyed yet.
 pub(super) fn uncompared_versions(stored: &v1::MetadataReply, origin: &Origin) -> Vec<u64> {
     let numbers = own_versions(stored, origin).into_iter().map(|version| version.version);

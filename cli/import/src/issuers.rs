@@ -31,7 +31,7 @@ pub(super) async fn issuers_of(client: &Client) -> Result<Vec<(v1::SetIssuer, u6
 }
 
 /// Returns the subject under which an import records an issuer.
-fn subject(issuer: &v1::SetIssuer) -> String {
+pub(super) fn subject(issuer: &v1::SetIssuer) -> String {
     format!("issuers/{}", hex::encode(&issuer.id))
 }
 
@@ -214,6 +214,8 @@ async fn may_name_jobs(client: &Client) -> Result<bool, Error> {
 /// Handles an issuer that the other cluster does not list. Returns whether it stays.
 fn stays(issuer: &v1::SetIssuer, is_removed_there: Option<bool>, comparison: &mut Comparison<'_>) -> bool {
     let name = format!("issuers/{}", issuer.name);
+    let may_be_removed =
+        !comparison.last_import.has_any(&subject(issuer)) && comparison.may_have_lost_removal(&name, &subject(issuer));
     let differences = &mut comparison.differences;
     match is_removed_there {
         Some(true) => {
@@ -227,9 +229,9 @@ fn stays(issuer: &v1::SetIssuer, is_removed_there: Option<bool>, comparison: &mu
             "{name} was imported, and the other cluster no longer has it: symbolon issuer remove {}",
             issuer.name
         )),
-        Some(false) if comparison.may_have_forgotten => differences.conflict(format!(
+        Some(false) if may_be_removed => differences.conflict(format!(
             "{name} exists only in this cluster, and the other one may have lost its removal in a restore; remove the \
-             issuer if it was imported"
+             issuer, or add --accept {name}"
         )),
         Some(false) => differences.note(format!("{name} was added in this cluster, and not imported")),
         None => differences.conflict(format!(
@@ -292,6 +294,9 @@ fn should_follow(
                 }
                 return true;
             }
+            comparison.differences.note(format!(
+                "if the change of {name} takes access away, make it here yourself now"
+            ));
             if with_new_keys != *issuer && may_replace_keys {
                 comparison.last_import.note_own_revision(&subject, revision);
                 comparison.last_import.plan(&subject, &with_new_keys.encode_to_vec());

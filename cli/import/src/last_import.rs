@@ -160,8 +160,13 @@ impl LastImport {
         if changed != Changed::Unknown || !self.is_first_after_restore && !self.record.unchecked.contains(subject) {
             return changed;
         }
-        self.record.unchecked.insert(subject.to_owned());
+        self.note_unchecked(subject);
         Changed::MaybeRestored
+    }
+
+    /// Notes that a restore of the other cluster may have lost a revocation of `subject`.
+    pub(super) fn note_unchecked(&mut self, subject: &str) {
+        self.record.unchecked.insert(subject.to_owned());
     }
 
     /// Notes an agent or issuer that only the other cluster has, even if this import skips it.

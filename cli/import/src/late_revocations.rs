@@ -11,16 +11,17 @@ use crate::plan::Plan;
 /// The number of secrets that are checked at a time. Revocations wait for that many if the cluster does not answer.
 const BATCH_SIZE: usize = 16;
 
-/// Takes the values and new agents that `old` has revoked out of `plan`. Its revocations stay, whatever happens.
+/// Takes the values, new agents and new issuers that `old` has revoked out of `plan`. Its revocations stay, whatever happens.
 pub(super) async fn check(old: &Client, plan: &mut Plan) {
     let mut conflicts = Vec::new();
     let mut result = while_waiting("checking", skip_revoked_values(old, plan, &mut conflicts)).await;
     if let (Ok(()), Some(access)) = (&result, &mut plan.access) {
         result = access.skip_changed_agents(old, &mut plan.access_differences).await;
+        result = result.and(access.skip_changed_issuers(old, &mut plan.access_differences).await);
     }
     if let Err(error) = result {
         conflicts.push(format!(
-            "the other cluster cannot be checked for new revocations: {}",
+            "the values are written as planned, but the other cluster cannot be checked for new revocations: {}",
             error.message
         ));
     }

@@ -73,6 +73,12 @@ pub(super) fn merge(
     let checked_restore = origin.restored_ms;
     origin.restored_ms = checked_restore.max(restored_ms);
     let Some(stored) = stored else {
+        for entry in source.custom.iter().filter(|entry| origin::is_user_entry(entry)) {
+            differences.note(format!(
+                "the metadata {}={:?} of {path} is not copied, because imports use that key",
+                entry.key, entry.text
+            ));
+        }
         return Merged {
             change,
             has_conflict: false,

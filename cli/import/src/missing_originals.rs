@@ -12,8 +12,10 @@ use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
+use crate::equal_values::has_same_value;
 use crate::origin::{self, CHECKED_KEY};
 use crate::outside_copies::report_moved_copy;
+use crate::restrictions::is_personal;
 use crate::source_cluster::Source;
 use crate::versions::is_displaced;
 
@@ -62,6 +64,7 @@ pub(super) async fn report(
     };
     let paths: Vec<&str> = listed.iter().map(Path::as_str).collect();
     let metadata = while_waiting("comparing", fetch_metadata(client, &paths)).await;
+    let by_target: BTreeMap<_, _> = source.secrets.iter().map(|secret| (&secret.target, secret)).collect();
     let mut rule_sets = BTreeSet::new();
     for (path, stored) in listed.iter().zip(metadata) {
         let stored = match stored {
@@ -74,7 +77,20 @@ pub(super) async fn report(
             }
             result => result?,
         };
-        let lost = lost_versions(&stored, (&source.cluster, restored_ms), &originals);
+        let mut lost = lost_versions(&stored, (&source.cluster, restored_ms), &originals);
+        let successor = by_target
+            .get(path)
+            .filter(|_| lost.contains(&stored.latest) && !is_personal(path.as_str()));
+        lost.retain(|number| *number > origin::checked_version(&stored));
+        if let Some(secret) = successor
+            && has_same_value(client, secret, stored.latest).await
+        {
+            lost.retain(|number| *number != stored.latest);
+            // The record names only one secret, so it must stay while other copies are unchecked.
+            if lost.is_empty() || !origin::has_other_origin(&stored, &secret.metadata) {
+                differences.restored_originals.insert(path.to_string(), stored.latest);
+            }
+        }
         let (Some(versions), Some(last)) = (describe_versions(&lost), lost.last()) else {
             continue;
         };
@@ -90,6 +106,7 @@ pub(super) async fn report(
                 format!("symbolon destroy {path} --versions {}", numbers.join(","))
             }
         };
+        differences.paths_with_lost_copies.insert(path.to_string());
         differences.restriction_conflict(path.as_str(), format!(
             "the other cluster has lost the original of {versions} of {path} in a restore, perhaps after a revocation: \
              {destruction}; to keep this copy: symbolon metadata set {path} {CHECKED_KEY}={last}"
@@ -126,7 +143,5 @@ fn lost_versions(
     let lost: Vec<u64> = imported.into_iter().filter(is_lost).map(|copy| copy.version).collect();
     let readable = stored.versions.iter().filter(|version| !version.deleted);
     let numbers = readable.map(|version| version.version);
-    numbers
-        .filter(|number| lost.contains(number) && *number > origin::checked_version(stored))
-        .collect()
+    numbers.filter(|number| lost.contains(number)).collect()
 }

@@ -95,6 +95,14 @@ pub(super) fn is_local_key(key: &str) -> bool {
     [METADATA_KEY, CHECKED_KEY, KEEP_KEY, REPLACE_KEY].contains(&key)
 }
 
+/// Returns whether a user has stored something else under a key for which [`is_local_key`] holds.
+pub(super) fn is_user_entry(entry: &v1::MetadataEntry) -> bool {
+    match entry.key.as_str() {
+        METADATA_KEY => entry.text.split(' ').find_map(ImportedVersion::parse).is_none(),
+        key => is_local_key(key) && entry.text.parse::<u64>().is_err(),
+    }
+}
+
 /// Returns the record of `stored` with the hash `after` for its entries, if it has the hash `before`.
 pub(super) fn replace_entries_hash(stored: &v1::MetadataReply, before: &str, after: &str) -> Option<String> {
     let text = &stored.custom.iter().find(|entry| entry.key == METADATA_KEY)?.text;

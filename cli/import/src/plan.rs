@@ -3,7 +3,7 @@
 use symbolon_cli_common::bulk_write::{Change, ImportItem};
 use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error};
-use symbolon_cli_common::output::{Record, format_count, say};
+use symbolon_cli_common::output::{Record, format_count, printable, say};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::timestamp_json;
 use symbolon_client::{Client, Code};
@@ -101,6 +101,12 @@ pub(super) async fn run(mut plan: Plan, client: &Client, import: &Import, settin
     }
     plan.source_position.iter().for_each(Position::save);
     let position = plan.own_position.take();
+    for error in plan.secrets_error.iter().chain(&plan.denial) {
+        say(&format!(
+            "warning: {}; any revocation that is listed above still applies, even if nothing replaces its value",
+            printable(&error.message)
+        ));
+    }
     confirm(&plan, import.yes)?;
     if let Some(old) = plan.source.take() {
         late_revocations::check(&old, &mut plan).await;

@@ -85,6 +85,12 @@ impl PolicyHistory {
             .is_some_and(|(current, earlier)| earlier.contains(current))
     }
 
+    /// Returns whether a file has had `text` since `version`. `None` means that it was absent.
+    fn has_had_since(&self, name: &str, text: Option<Hash>, version: u64) -> bool {
+        let mut recent = self.versions.iter().zip(version..=self.version);
+        recent.any(|(files, _)| files.get(name).copied() == text)
+    }
+
     fn shares_a_file_with(&self, other: &Self) -> bool {
         let own_files: BTreeSet<_> = self.versions.iter().flatten().collect();
         other.versions.iter().flatten().any(|file| own_files.contains(&file))
@@ -277,6 +283,11 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
         };
         // If imports have recorded other files, an operator has added this one, whatever its text.
         let is_own = has_record && changed == Changed::Unknown && !our_texts.is_empty();
+        // If this cluster has changed the file since an import, it can only have copied a later text.
+        let is_own_change = changed == Changed::Both
+            && last_import
+                .source_revision(&subject)
+                .is_some_and(|version| !old.has_had_since(name, our_texts.last().copied().flatten(), version));
         let is_only_here = their_texts.is_empty() && (!old.is_unknown || is_own);
 
         let conflict = format!(
@@ -287,7 +298,7 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
             note_versions(last_import, &subject, [old.version, new.version]);
         } else if changed == Changed::MaybeRestored || is_undone {
             differences.permission_conflict(conflict);
-        } else if changed == Changed::There || may_be_imported && !has_had_theirs && !is_own {
+        } else if changed == Changed::There || may_be_imported && !has_had_theirs && !is_own && !is_own_change {
             last_import.plan(&subject, &theirs);
             note_versions(last_import, &subject, [old.version, new.version]);
             merged.remove(name);
@@ -350,6 +361,7 @@ mod tests {
         };
         let mut history = PolicyHistory {
             current: files(&version(texts.last().unwrap())),
+            version: texts.len() as u64,
             ..PolicyHistory::default()
         };
         for text in texts.iter().rev() {
@@ -384,6 +396,16 @@ mod tests {
             );
             assert_eq!(found, (expected, has_conflict), "{old:?} into {new:?}");
         }
+    }
+
+    #[test]
+    fn a_removal_here_is_not_taken_for_one_from_before_the_import() {
+        let (mut last_import, mut differences) = (LastImport::default(), Differences::default());
+        last_import.compare("policies/a.cedar", b"text 1", b"text 1");
+        note_versions(&mut last_import, "policies/a.cedar", [3, 1]);
+        let histories = [history(&["1", "", "1", "2"]), history(&["1", ""])];
+        assert!(merge(&histories, &mut last_import, &mut differences).is_empty());
+        assert!(differences.has_outdated_permissions);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 use crate::differences::Differences;
 use crate::equal_values;
 use crate::metadata;
-use crate::origin::{CHECKED_KEY, METADATA_KEY, Origin, checked_version, has_other_origin};
+use crate::origin::{KEEP_KEY, METADATA_KEY, Origin, has_other_origin, marked_version};
 use crate::restrictions;
 use crate::source_cluster::SourceSecret;
 use crate::versions::{carry_revocations, is_copy_of, is_superseded};
@@ -120,20 +120,28 @@ impl Selection {
         let is_latest_revoked = stored
             .as_ref()
             .is_some_and(|stored| carry_revocations(secret, stored, &origin, differences));
+        // The keys of rule sets and people have their own checks.
+        let is_key = rule_set_of_keys(path).is_some() || values_folder_of_key(path).is_some();
+        let foreign_copy = stored
+            .as_ref()
+            .filter(|stored| !is_key && has_other_origin(stored, &secret.metadata));
         let Some(latest) = &secret.latest else {
+            if let Some(stored) = foreign_copy.filter(|_| self.restored_ms.is_some() && secret.read_error.is_none()) {
+                report_revoked_successor(path, stored, differences);
+            }
             return self.add_unreadable(secret, stored.as_ref(), &origin, differences);
         };
         let is_own_copy = |stored| is_copy_of(stored, (&secret.metadata, latest.version), path, differences);
         if stored.as_ref().is_some_and(is_own_copy) || self.erased_folders.contains(secret.target.split().0) {
             return;
         }
-        // The keys of rule sets and people have their own checks.
-        let is_key = rule_set_of_keys(path).is_some() || values_folder_of_key(path).is_some();
-        if let Some(stored) = stored
-            .as_ref()
-            .filter(|stored| !is_key && has_other_origin(stored, &secret.metadata))
-        {
-            return report_other_origin(path, stored, differences);
+        match foreign_copy {
+            // This is no first import, so the metadata must not simply be replaced.
+            Some(stored) if differences.restored_originals.contains_key(path) => {
+                origin.entries_hash = Some(metadata::hash(&metadata::comparable_entries(stored)));
+            }
+            Some(stored) => return report_other_origin(path, stored, differences),
+            None => {}
         }
         self.revoked_paths
             .extend(is_latest_revoked.then(|| secret.target.clone()));
@@ -286,13 +294,26 @@ fn report_other_origin(path: &str, stored: &v1::MetadataReply, differences: &mut
         "{path} is skipped, because it was imported from another secret, which a restore may have lost; to replace its \
          value and metadata: symbolon metadata set {path} --remove {METADATA_KEY}"
     );
-    match checked_version(stored) >= stored.latest && !differences.is_comparing_rules {
+    match marked_version(stored, KEEP_KEY) >= stored.latest && !differences.is_comparing_rules {
         true => differences.note(text),
         false if differences.is_comparing_rules => differences.conflict(text),
         false => differences.conflict(format!(
-            "{text}; to keep them: symbolon metadata set {path} {CHECKED_KEY}={}",
+            "{text}; to keep them, and ignore the other secret and its revocations from now on: symbolon metadata set {path} {KEEP_KEY}={}",
             stored.latest
         )),
+    }
+}
+
+/// Handles a copy whose original was lost, if the secret that has taken its path has no value any more.
+fn report_revoked_successor(path: &str, stored: &v1::MetadataReply, differences: &mut Differences) {
+    let is_unchecked = |copy: &v1::VersionInfo| !copy.deleted && copy.version > marked_version(stored, KEEP_KEY);
+    if stored.versions.iter().any(is_unchecked) && !restrictions::is_personal(path) {
+        let text = format!(
+            "the other cluster has stored {path} again and revoked it, perhaps with this cluster's value: symbolon delete \
+             {path} --all; to keep it: symbolon metadata set {path} {KEEP_KEY}={}",
+            stored.latest
+        );
+        differences.restriction_conflict(path, text);
     }
 }
 

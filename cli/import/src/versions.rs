@@ -3,6 +3,7 @@
 
 use symbolon_cli_common::bulk_write::ImportItem;
 use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::marks::ImportedVersion;
 use symbolon_client::{Client, Code, Opened, v1};
 use symbolon_data::erase::values_folder_of_key;
 use symbolon_recovery::revocation::{Revocation, describe_versions};
@@ -12,7 +13,7 @@ use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::metadata;
-use crate::origin::{self, CHECKED_KEY, Origin, REPLACE_KEY};
+use crate::origin::{self, CHECKED_KEY, KEEP_KEY, Origin, REPLACE_KEY};
 use crate::source_cluster::{READ_PURPOSE, SourceSecret};
 
 /// How far the dates of a copy and its original may be off, because each cluster has its own log time.
@@ -128,15 +129,21 @@ pub(super) fn report_possible_copies(
     let is_untraced =
         |version: &u64| origin.source_versions.get(version) == Some(&0) || origin.may_have_dropped(*version);
     let readable = stored.versions.iter().filter(|version| !version.deleted);
-    let untraced: Vec<u64> = readable.map(|version| version.version).filter(is_untraced).collect();
-    if let Some(versions) = describe_versions(&untraced)
+    let mut untraced: Vec<u64> = readable.map(|version| version.version).filter(is_untraced).collect();
+    let (last_kept, stored_again) = (
+        origin::marked_version(stored, KEEP_KEY),
+        differences.restored_originals.get(path),
+    );
+    untraced.retain(|version| *version > last_kept && Some(version) != stored_again);
+    if let Some((versions, last)) = describe_versions(&untraced).zip(untraced.last())
         && source_versions.iter().any(|source| source.deleted)
     {
         differences.restriction_conflict(
             path,
             format!(
                 "versions of {path} were deleted or destroyed in the other cluster, and the originals of this one's \
-             {versions} are no longer known: symbolon delete {path} --versions N, or symbolon destroy"
+             {versions} are no longer known: symbolon delete {path} --versions N, or symbolon destroy; \
+             to keep them whatever is revoked there: symbolon metadata set {path} {KEEP_KEY}={last}"
             ),
         );
     }
@@ -226,7 +233,12 @@ pub(super) fn is_superseded(
     (origin, restored_ms): (&Origin, Option<u64>),
     differences: &mut Differences,
 ) -> bool {
+    // A rollback is dated when an import notices it, which may be after its repair.
+    let record = origin::imported_from(stored, origin.cluster.as_deref().unwrap_or_default());
+    let is_older = |copy: &ImportedVersion| (1..origin.created_ms(latest.version)).contains(&copy.source_created_ms);
+    let is_newest = record.is_some_and(|(_, copies)| copies.iter().all(is_older));
     if origin.source_versions.values().max() > Some(&latest.version)
+        && !is_newest
         && Some(origin.created_ms(latest.version)) < restored_ms
     {
         let text = format!(
@@ -251,7 +263,7 @@ pub(super) fn is_superseded(
             copy.version
         )),
         false => differences.note(format!(
-            "{path} was changed or destroyed in this cluster since its import, and stays so"
+            "{path} was changed or destroyed in this cluster since its import, and stays so; the imported value is version {} there", latest.version
         )),
     }
     true
@@ -268,10 +280,14 @@ fn superseded_copy<'a>(latest: &Opened, stored: &'a v1::MetadataReply, origin: &
     match origin.source_versions.get(&current.version) {
         Some(version) if *version == latest.version => current.deleted.then_some(current),
         // The other cluster was restored to an earlier version, which may have been revoked since.
-        Some(_) => {
+        Some(original) => {
+            // An import has revoked an outdated value that was stored again here.
+            let is_outdated = (1..latest.version).contains(original) && !is_revoked_only_here(current, stored, origin);
             let is_copy = |copy: &&v1::VersionInfo| origin.source_versions.get(&copy.version) == Some(&latest.version);
             let copies = stored.versions.iter().filter(is_copy);
-            copies.chain([current]).find(|version| version.deleted)
+            copies
+                .chain((!is_outdated).then_some(current))
+                .find(|version| version.deleted)
         }
         None => Some(current),
     }

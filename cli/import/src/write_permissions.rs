@@ -43,7 +43,12 @@ pub(super) async fn check(
     let mut denied = Vec::new();
     writes.retain(|(item, change)| {
         let path = item.path.as_str();
-        let lacks_metadata = *change != Change::None && is_denied(Action::WriteMetadata, path);
+        let limits_versions = item
+            .metadata
+            .as_ref()
+            .is_some_and(|metadata| metadata.max_versions > Some(0));
+        let lacks_metadata = *change != Change::None
+            && (is_denied(Action::WriteMetadata, path) || limits_versions && is_denied(Action::Destroy, path));
         if lacks_metadata || change.writes_value() && is_denied(Action::Write, path) {
             denied.push(item.path.clone());
         }
@@ -57,6 +62,6 @@ pub(super) async fn check(
                 "this cluster's policies, with the imported ones, keep you from importing {secrets}, such as {path}"
             ),
         )
-        .next("allow yourself write and writeMetadata until the last import, and import again")
+        .next("allow yourself write and writeMetadata (and destroy, where versions are limited) until the last import, and import again")
     }))
 }
