@@ -59,6 +59,12 @@ impl Versions {
         self.first..=self.last
     }
 
+    /// Returns whether `version` may have been affected.
+    #[must_use]
+    pub fn may_include(self, version: u64) -> bool {
+        self.includes(version) || self.count > 2 && self.range().contains(&version)
+    }
+
     /// Returns whether `version` was certainly affected.
     #[must_use]
     pub fn includes(self, version: u64) -> bool {
@@ -299,6 +305,8 @@ mod tests {
         assert_eq!(included(&[]), [5]);
         assert_eq!(included(&["4 versions from 2 to 5"]), [2, 3, 4, 5]);
         assert_eq!(included(&["3 versions from 2 to 5"]), [2, 5]);
+        let may_include = |line| Versions::of(&leaf("destroy", "", &[line])).may_include(3);
+        assert!(may_include("3 versions from 2 to 5") && !may_include("2 versions from 2 to 5"));
     }
 
     #[test]

@@ -163,6 +163,14 @@ impl Reader<'_> {
         ))
     }
 
+    async fn recorded_gaps(&self) -> Result<Vec<AuditGap>, Error> {
+        Ok(self
+            .client
+            .audit_entries(self.node, AuditRange::Tail { limit: 1 })
+            .await?
+            .gaps)
+    }
+
     async fn begin(&mut self, start: Start) -> Result<(), Error> {
         match start {
             Start::Beginning => self.page.position.restored_ms = Some(0),
@@ -203,6 +211,12 @@ impl Reader<'_> {
         fetched.take_if(|_| last_hash.is_none() && restored_ms.is_some() && self.page.position.boot.is_some());
 
         if let Some(time_ms) = restored_ms {
+            // The node's status names only its last restore.
+            let is_earlier = |gap: &&AuditGap| reported_ms < Some(gap.until_ms) && gap.until_ms < time_ms;
+            for gap in self.recorded_gaps().await?.iter().filter(is_earlier) {
+                let cause = GapCause::Restored { time_ms: gap.until_ms };
+                self.page.gaps.push(Gap::new(self.node, gap.surviving_size, cause));
+            }
             self.page
                 .gaps
                 .push(Gap::new(self.node, next, GapCause::Restored { time_ms }));
@@ -306,11 +320,7 @@ impl Reader<'_> {
             return Ok(end.saturating_sub(AUDIT_PAGE_MAX.into()));
         };
         // A restored node may use boot counters again.
-        let gaps = self
-            .client
-            .audit_entries(self.node, AuditRange::Tail { limit: 1 })
-            .await?
-            .gaps;
+        let gaps = self.recorded_gaps().await?;
         let new_gaps = gaps.iter().filter(|gap| Some(gap.until_ms) > reported_ms);
         let (mut low, mut high) = (0, new_gaps.map(|gap| gap.surviving_size).fold(end, u64::min));
         while low < high {

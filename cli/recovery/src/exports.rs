@@ -102,15 +102,17 @@ impl Exports {
     }
 }
 
-/// Verifies and reads exported logs, and reports up to which time they are complete.
+/// Verifies and reads exported logs, and reports up to which time they are complete. Those from after `restored_ms` do
+/// not count for that, because they lack what that restore has lost.
 pub(crate) fn read(
     client: &Client,
     directories: &[PathBuf],
+    restored_ms: Option<u64>,
     is_wanted: impl Fn(&Change) -> bool,
 ) -> Result<Exports, Error> {
     let threshold = usize::from(client.roster().threshold);
     let (mut tally, mut gaps, mut changes_by_log) = (Tally::default(), Vec::new(), Vec::new());
-    let mut ends: Vec<(u64, u16)> = Vec::new();
+    let (mut ends, mut ends_before_loss) = (Vec::new(), Vec::new());
     let mut first_damage: Option<Error> = None;
     let mut has_secret_change = false;
     let (mut unseal_generation, mut earliest_end_ms) = (0, u64::MAX);
@@ -148,6 +150,7 @@ pub(crate) fn read(
             };
             warn_of_missing_entries(&export.display().to_string(), &counts);
             ends.push((end_ms, node));
+            ends_before_loss.extend((Some(local_end_ms) < restored_ms).then_some((end_ms, node)));
             earliest_end_ms = earliest_end_ms.min(local_end_ms);
             gaps.push((export, counts.gaps));
             changes_by_log.push(changes);
@@ -161,15 +164,12 @@ pub(crate) fn read(
         );
     }
 
-    // Only the longest log of each node counts.
-    ends.sort_unstable_by(|first, second| second.cmp(first));
-    let mut nodes = BTreeSet::new();
-    ends.retain(|(_, node)| nodes.insert(*node));
-    let Some((end_ms, _)) = ends.get(threshold - 1) else {
+    let (ends, ends_before_loss) = (longest_logs(ends), longest_logs(ends_before_loss));
+    let Some(end_ms) = ends.get(threshold - 1) else {
         if let Some(error) = first_damage {
             return Err(error.next("add an earlier export with another --from; nothing was changed"));
         }
-        let found = format_count(nodes.len(), "node", "nodes");
+        let found = format_count(ends.len(), "node", "nodes");
         return Err(usage(format!(
             "these are the logs of {found}, but {threshold} are needed; nothing was changed"
         ))
@@ -179,7 +179,7 @@ pub(crate) fn read(
     say(&format!(
         "the last entry that {threshold} of these logs reach is from {}; changes after the export are unknown, so repeat \
          them from your own records",
-        format_timestamp(*end_ms)
+        format_timestamp(*ends_before_loss.get(threshold - 1).unwrap_or(end_ms))
     ));
     Ok(Exports {
         changes: tally,
@@ -189,6 +189,15 @@ pub(crate) fn read(
         earliest_end_ms,
         unseal_generation,
     })
+}
+
+/// Takes the end and the node of each log, and returns the last end of each node, latest first.
+fn longest_logs(mut ends: Vec<(u64, u16)>) -> Vec<u64> {
+    ends.sort_unstable_by(|first, second| second.cmp(first));
+    let mut nodes = BTreeSet::new();
+    ends.into_iter()
+        .filter_map(|(end_ms, node)| nodes.insert(node).then_some(end_ms))
+        .collect()
 }
 
 fn unseal_generation_in(leaf: &AuditLeaf) -> Option<u64> {

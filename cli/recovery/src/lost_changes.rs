@@ -62,7 +62,8 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
         Loss::Restore { surviving_index, .. } => change.log_index > surviving_index,
         Loss::Since(since_ms) => change.log_time_ms.saturating_add(CLOCK_SKEW_MAX_MS) >= since_ms,
     };
-    let mut exports = exports::read(client, directories, is_wanted)?;
+    let restored_ms = matches!(loss, Loss::Restore { .. }).then_some(since_ms);
+    let mut exports = exports::read(client, directories, restored_ms, is_wanted)?;
     if let Loss::Restore { .. } = loss {
         exports.add_changes_of_other_histories(client).await?;
     }

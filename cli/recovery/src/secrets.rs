@@ -61,7 +61,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             plan.advise(path, format!("versions had been undeleted: {command}"));
         }
         let is_value_lost = newest_write(&lost).is_some_and(|(_, is_readable)| is_readable);
-        let read_error = try_reading_keys(client, path).await;
+        let read_error = try_reading_rule_set(client, path).await;
         // Every version of these keys also holds the key for people's tokens, which nothing can replace.
         if let Some(rule_set) = rule_set_of_keys(path).filter(|_| is_value_lost && !later.iter().any(is_write)) {
             if !lost.iter().any(|change| change.effect() == Effect::Written(1)) {
@@ -95,7 +95,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 path,
                 "this rotation may have been removed, but has run since: symbolon rotation remove PATH",
             );
-        } else if read_error.as_ref().is_some_and(Error::are_fragments_lost) {
+        } else if !holds_rules(path) && read_error.as_ref().is_some_and(Error::are_fragments_lost) {
             let advice = "its latest version has lost its fragments; put its last readable version, run symbolon data \
                  rekey, destroy the version that you have put, and then run this again";
             plan.advise(path, advice);
@@ -208,9 +208,11 @@ fn rotated_paths(changes: &[Change]) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Returns an error if `path` has the keys of a rule set, and an earlier version may be the last one that can be read.
-async fn try_reading_keys(client: &Client, path: &str) -> Option<Error> {
-    rule_set_of_keys(path)?;
+/// Returns an error if `path` has the keys or rules of a rule set, and an earlier version may be the last one that can be read.
+async fn try_reading_rule_set(client: &Client, path: &str) -> Option<Error> {
+    if rule_set_of_keys(path).is_none() && !holds_rules(path) {
+        return None;
+    }
     let result = client.get(path, None, "check before a destruction").await;
     result.err().filter(|error| error.code != Code::NotFound)
 }
@@ -233,7 +235,9 @@ fn advise_on_lost_value(path: &str, (lost, later): (&[&Change], &[&Change]), pla
     let holds_settings = matches!(path.split('/').next(), Some("leases" | "rotation" | "data"));
     let advice = match (written_versions(later).is_empty(), holds_settings) {
         (true, true) => "so it has an older value or none; repeat the command that changed it",
-        (true, false) => "so it has an older value or none; store it again",
+        (true, false) => {
+            "so it has an older value or none; store it again, or delete the secret if that version has expired"
+        }
         (false, true) => "and it was changed since; check that the lost change was repeated",
         (false, false) if written_versions(lost).len() > 1 => {
             "and it was stored since; check that this was no earlier value"
@@ -247,7 +251,7 @@ fn advise_on_lost_value(path: &str, (lost, later): (&[&Change], &[&Change]), pla
 fn advise_on_revoked_values(path: &str, lost: &[&Change], plan: &mut Plan) {
     let is_revoked = |version: &u64| {
         lost.iter().fold(false, |is_revoked, change| match change.effect() {
-            Effect::Deleted(versions) | Effect::Destroyed(versions) => is_revoked || versions.range().contains(version),
+            Effect::Deleted(versions) | Effect::Destroyed(versions) => is_revoked || versions.may_include(*version),
             Effect::Undeleted(versions) => is_revoked && !versions.includes(*version),
             _ => is_revoked,
         })
@@ -280,7 +284,7 @@ fn undeleted_versions(lost: &[&Change], later: &[&Change]) -> BTreeSet<u64> {
                 undeleted.extend(candidates.filter(|version| versions.includes(*version)));
             }
             Effect::Undeleted(versions) | Effect::Deleted(versions) | Effect::Destroyed(versions) => {
-                undeleted.retain(|version| !versions.range().contains(version));
+                undeleted.retain(|version| !versions.may_include(*version));
             }
             _ => {}
         }
@@ -345,10 +349,10 @@ fn fate_of(version: &v1::VersionInfo, limit: u64, lost: &[&Change], later: &[&Ch
     let fate = effects.fold(Fate::Kept, |fate, effect| match effect {
         _ if fate == Fate::Destroyed => fate,
         Effect::Destroyed(versions) if versions.includes(number) => Fate::Destroyed,
-        Effect::Destroyed(versions) if versions.range().contains(&number) => Fate::PossiblyDestroyed,
+        Effect::Destroyed(versions) if versions.may_include(number) => Fate::PossiblyDestroyed,
         Effect::Written(written) if limit != 0 && number + limit <= written => fate.max(Fate::Displaced),
         Effect::Deleted(versions) if versions.includes(number) => fate.max(Fate::Deleted),
-        Effect::Deleted(versions) if versions.range().contains(&number) => fate.max(Fate::PossiblyDeleted),
+        Effect::Deleted(versions) if versions.may_include(number) => fate.max(Fate::PossiblyDeleted),
         Effect::Undeleted(versions) if versions.includes(number) => Fate::Kept,
         _ => fate,
     });

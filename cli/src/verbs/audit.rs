@@ -211,6 +211,7 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
     }
     let client = connect_without_deadline(settings).await?;
     let gaps = audit_gap::warn_of_unrecorded_gaps(&client).await;
+    let incomplete: Vec<u16> = gaps.keys().copied().collect();
     let print_hint = || {
         say(&format!(
             "symbolon audit verify --dir {} checks it again, offline",
@@ -235,7 +236,7 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
             true => print_hint(),
             false => std::fs::remove_dir(to).map_err(|error| file(to, &error))?,
         }
-        return print_verifications(results, settings);
+        return print_verifications(results, &incomplete, settings);
     };
     if replaced_nodes(&client)?.contains(&node) {
         let saved_directory = audit_saved_logs::log_directory(&client, node, settings);
@@ -260,7 +261,7 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
     };
     audit_gap::mark_export(to, gaps.get(&node))?;
     print_hint();
-    print_verification(&result, settings)
+    print_verification(&result, &incomplete, settings)
 }
 
 /// Exports a log whose export has failed with `error`, if its node is frozen. Such a node cannot record a gap, and the
@@ -277,6 +278,7 @@ async fn export_frozen_log(
     }
     std::fs::remove_dir_all(to).map_err(|error| file(to, &error))?;
     let log = while_waiting("fetching", audit::export_unanchored(client, node, to)).await?;
+    audit_gap::mark_unconfirmed_export(to, node)?;
     audit_gap::note_gaps(&log);
     settings.output.one(&verification_record(&log, "unconfirmed"))?;
     Err(error
@@ -379,8 +381,8 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
         };
         let exports = find_exports(dir)?;
         return match exports.is_empty() || exports.contains(dir) {
-            true => print_verification(&verify_export(dir)?, settings),
-            false => print_verifications(exports.iter().map(verify_export), settings),
+            true => print_verification(&verify_export(dir)?, &[], settings),
+            false => print_verifications(exports.iter().map(verify_export), &[], settings),
         };
     }
     if verify.genesis.is_some() {
@@ -401,18 +403,30 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
             *result = Err(error);
         }
     }
-    print_verifications(results.into_iter().map(|(_, result)| result), settings)
+    print_verifications(results.into_iter().map(|(_, result)| result), &[], settings)
 }
 
-fn print_verification(result: &Audited, settings: &Settings) -> Result<u8, Error> {
+/// `incomplete` are the nodes that report a gap which operators have not recorded.
+fn verdict(log: &Audited, incomplete: &[u16]) -> &'static str {
+    if incomplete.contains(&log.node) {
+        "incomplete"
+    } else {
+        "verified"
+    }
+}
+
+fn print_verification(result: &Audited, incomplete: &[u16], settings: &Settings) -> Result<u8, Error> {
     audit_gap::note_gaps(result);
-    settings.output.one(&verification_record(result, "verified"))?;
+    settings
+        .output
+        .one(&verification_record(result, verdict(result, incomplete)))?;
     Ok(DONE)
 }
 
 /// Prints every result, and returns the exit code of the worst. A bad log outweighs an unreachable node.
 fn print_verifications(
     results: impl IntoIterator<Item = Result<Audited, Error>>,
+    incomplete: &[u16],
     settings: &Settings,
 ) -> Result<u8, Error> {
     let mut records = Vec::new();
@@ -421,7 +435,7 @@ fn print_verifications(
         match result {
             Ok(verification) => {
                 audit_gap::note_gaps(&verification);
-                records.push(verification_record(&verification, "verified"));
+                records.push(verification_record(&verification, verdict(&verification, incomplete)));
             }
             Err(error) => {
                 symbolon_cli_common::failure::show(&error);

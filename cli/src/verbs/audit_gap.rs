@@ -150,6 +150,22 @@ async fn unrecorded_gap(client: &Client, node: u16) -> Result<v1::AuditGap, Erro
     Err(Error::new(code, format!("node {node} {problem}; nothing was recorded")).next(next))
 }
 
+/// Fails if a node has extended one of these gaps since it was saved, so that it would need a second one.
+pub(super) async fn require_current(client: &Client, gaps: &[v1::AuditGap]) -> Result<(), Error> {
+    for (node, status) in while_waiting("querying every node", client.status()).await {
+        let current = status.ok().and_then(|status| status.unrecorded_gap);
+        let saved = gaps.iter().find(|gap| gap.node == u32::from(node));
+        if let Some((saved, current)) = saved.zip(current)
+            && saved.number == current.number
+            && saved.until_ms != current.until_ms
+        {
+            let message = format!("node {node} has restarted since this command was saved, which has extended its gap");
+            return Err(Error::new(Code::Conflict, message).next("create it again: symbolon audit gap record"));
+        }
+    }
+    Ok(())
+}
+
 /// Describes gaps for the operators who sign them.
 pub(super) fn describe(gaps: &[v1::AuditGap]) -> String {
     let describe_gap = |gap: &v1::AuditGap| match gap.anchored_size {
@@ -213,6 +229,13 @@ pub(super) fn mark_export(directory: &Path, gap: Option<&v1::AuditGap>) -> Resul
         return Ok(());
     };
     std::fs::write(&path, describe_loss(gap)).map_err(|error| file(&path, &error))
+}
+
+/// Notes in an exported log that the other nodes do not confirm it.
+pub(super) fn mark_unconfirmed_export(directory: &Path, node: u16) -> Result<(), Error> {
+    let path = directory.join(UNRECORDED_GAP_FILE);
+    let text = format!("node {node} was frozen, and the others did not confirm its log, so it may lack entries");
+    std::fs::write(&path, text).map_err(|error| file(&path, &error))
 }
 
 /// Fails if [`mark_export`] has stored a gap in `directory`.

@@ -85,7 +85,7 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
             }
             check_may_sign(&parsed, &identity, &roster, operators.as_ref())?;
             check_not_expired(&parsed, settings).await?;
-            check_nodes_still_down(&parsed.payload, settings).await?;
+            check_still_applies(&parsed.payload, settings).await?;
             print_operator_changes(&parsed, settings).await;
             warn_if_resuming(&parsed);
             confirm_signing(&parsed, file, body_hash.as_deref(), settings)?;
@@ -101,7 +101,7 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
             let message = decode(&bytes)?;
             let parsed = parse(&bytes)?;
             let (kind, description) = describe_command(&parsed);
-            check_nodes_still_down(&parsed.payload, settings).await?;
+            check_still_applies(&parsed.payload, settings).await?;
             let client = connect(settings).await?;
             if let Payload::SetSigningKeys(set) = &parsed.payload {
                 symbolon_token::keys::check_saved_command(&client, set).await?;
@@ -185,10 +185,9 @@ async fn check_not_expired(command: &ParsedCommand, settings: &Settings) -> Resu
     Err(Error::new(Code::Expired, message).next(next))
 }
 
-/// Checks an operator command that declares nodes lost, or that lets the cluster continue without them. Fails if those
-/// nodes have come back since the command was created. If the cluster is unreachable from here, the check is left to
-/// the nodes.
-async fn check_nodes_still_down(payload: &Payload, settings: &Settings) -> Result<(), Error> {
+/// Fails if a saved command is about nodes that have changed since: lost ones have come back, or restored ones have
+/// restarted. If the cluster is unreachable from here, the check is left to the nodes.
+async fn check_still_applies(payload: &Payload, settings: &Settings) -> Result<(), Error> {
     let nodes: Vec<u16> = match payload {
         Payload::LoseNode(lose) => u16::try_from(lose.node).into_iter().collect(),
         Payload::GoOn(go_on) => go_on
@@ -196,11 +195,20 @@ async fn check_nodes_still_down(payload: &Payload, settings: &Settings) -> Resul
             .iter()
             .filter_map(|node| u16::try_from(*node).ok())
             .collect(),
+        Payload::RecordGaps(record) => {
+            let Ok(client) = connect(settings).await else {
+                return Ok(());
+            };
+            return super::audit_gap::require_current(&client, &record.gaps).await;
+        }
         _ => return Ok(()),
     };
     match connect(settings).await {
         Ok(client) => {
             let answers = while_waiting("querying every node", client.status()).await;
+            if let Payload::LoseNode(lose) = payload {
+                super::lost_versions::warn_before_loss(lose.node, &answers);
+            }
             match payload {
                 Payload::GoOn(_) => super::operators::check_overridable(&nodes, &answers),
                 _ => super::operators::check_unreachable(&nodes, &answers),

@@ -194,8 +194,7 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
         return Err(error);
     }
 
-    let roster = client.roster();
-    let tolerated_losses = roster.nodes.len() - usize::from(roster.threshold);
+    let tolerated_losses = super::lost_versions::tolerated_losses(&client, &statuses);
     let unreadable_count = versions.values().filter(|nodes| nodes.len() > tolerated_losses).count();
     let has_person_key = versions.keys().any(|(path, _)| values_folder_of_key(path).is_some());
     let records: Vec<Record> = versions
@@ -216,6 +215,7 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
             Some(node) => say(&format!(
                 "warning: the repair may need the frozen node {node}, so keep its disk: docs/operations/frozen-node.md"
             )),
+            None if unreadable_count == records.len() => {}
             None => say("the other nodes repair these fragments automatically; symbolon status shows the progress"),
         }
         if unreadable_count > 0 {

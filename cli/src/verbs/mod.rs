@@ -38,6 +38,7 @@ pub(crate) mod join;
 pub(crate) mod lease;
 mod least_privilege;
 pub(crate) mod list;
+mod lost_versions;
 pub(crate) mod metadata;
 pub(crate) mod node;
 mod node_checks;

@@ -430,7 +430,7 @@ async fn submit(client: &Client, change: &RosterChange, settings: &Settings) -> 
         let answers = while_waiting("querying every node", client.status()).await;
         for (node, answer) in answers.iter().filter(|(node, _)| leaving.contains(node)) {
             match answer {
-                Ok(status) if status.unrecorded_gap.is_some() && !status.audit_fault.is_empty() => {
+                Ok(status) if status.unrecorded_gap.is_some() => {
                     let message =
                         format!("the audit log of node {node} cannot be saved, because its gap is not recorded");
                     return Err(Error::new(Code::Conflict, message).next(format!(
@@ -440,7 +440,7 @@ async fn submit(client: &Client, change: &RosterChange, settings: &Settings) -> 
                 }
                 Ok(_) => audit_saved_logs::save(client, *node, settings).await?,
                 Err(_) => say(&format!(
-                    "note: the audit log of node {node} cannot be saved, because that node does not answer; keep its backups"
+                    "note: the audit log of node {node} cannot be saved, because that node does not answer; keep its last export and its archive"
                 )),
             }
         }
@@ -452,10 +452,11 @@ async fn submit(client: &Client, change: &RosterChange, settings: &Settings) -> 
 /// Waits until a roster is active and its nodes have their fragments, and reports the progress.
 async fn wait_for_roster(client: &Client, version: u64, settings: &Settings) -> Result<u8, Error> {
     let steps = StepProgress::new("Ctrl-C stops only this display; the change continues");
-    let answers = loop {
-        let answers = client.status().await;
+    let (answers, lost_count) = loop {
+        let mut answers = client.status().await;
+        let lost_count = super::lost_versions::leave_out(client, &mut answers).await;
         match describe_progress(&answers, version) {
-            None => break answers,
+            None => break (answers, lost_count),
             Some(progress) => steps.show_step(&progress),
         }
         tokio::time::sleep(PROGRESS_POLL_INTERVAL).await;
@@ -474,6 +475,9 @@ async fn wait_for_roster(client: &Client, version: u64, settings: &Settings) -> 
         ),
     };
     say(&match unproven {
+        0 if lost_count > 0 => {
+            format!("done, but some versions cannot be repaired: symbolon list --lost-fragments. {backup_advice}")
+        }
         0 => format!("done: every node has its fragments. {backup_advice}"),
         unproven => format!(
             "done: {} fragments cannot be proven: store these values again (symbolon list --unproven). {backup_advice}",

@@ -38,8 +38,9 @@ pub(super) async fn check(client: &Client, answers: &[Answer], next: &[v1::Roste
         .await;
         answers = client.status().await;
     }
-    check_enough_remain(&answers, &leaving, roster.threshold.into())?;
     let mut warnings = risk_warnings(&answers, &leaving);
+    super::lost_versions::leave_out(client, &mut answers).await;
+    check_enough_remain(&answers, &leaving, roster.threshold.into())?;
     for entry in next {
         let member = roster.nodes.iter().find(|node| u32::from(node.index) == entry.index);
         match member {

@@ -237,6 +237,7 @@ pub(super) fn check_overridable(nodes: &[u16], answers: &[Answer]) -> Result<(),
 async fn declare_lost(client: &Client, node: u16, saving: &SaveOptions, settings: &Settings) -> Result<u8, Error> {
     let mut answers = while_waiting("querying every node", client.status()).await;
     check_unreachable(&[node], &answers)?;
+    super::lost_versions::warn_before_loss(node.into(), &answers);
     if !saving.is_saved() && std::io::stdin().is_terminal() {
         confirmation::confirm(&format!(
             "Node {node} can never come back after this. If it may return: symbolon operator override {node}. \
@@ -246,9 +247,7 @@ async fn declare_lost(client: &Client, node: u16, saving: &SaveOptions, settings
     let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     let others_wait = statuses.clone().any(|status| status.state == "booting");
     let needed = match others_wait {
-        // Waiting nodes have not yet agreed on later changes of operators, so use the roster's number. They report it
-        // if more operators must sign.
-        true => client.roster().operators_needed,
+        true => signatures_for_waiting_nodes(client, &answers),
         false => while_waiting("fetching operators", client.operators()).await?.needed,
     };
     loop {
@@ -316,14 +315,24 @@ async fn override_unreachable(client: &Client, args: &OverrideArgs, settings: &S
     let without = args.nodes.iter().map(|node| u32::from(*node)).collect();
     let change = SignedChange {
         payload: Payload::GoOn(v1::GoOn { without, boots }),
-        // Waiting nodes have not yet agreed on later changes of operators, so use the roster's number. They report it
-        // if more operators must sign.
-        signatures_needed: client.roster().operators_needed,
+        signatures_needed: signatures_for_waiting_nodes(client, &answers),
         success_message: format!("node {} continues", waiting.join(" and ")),
         record: Record::new().with("without", args.nodes.clone()),
         next_step: "symbolon status".to_owned(),
     };
     submit_or_save(client, change, &args.saving, settings).await
+}
+
+/// Returns how many signatures the waiting nodes ask for. Earlier builds do not say, and the roster may be outdated.
+fn signatures_for_waiting_nodes(client: &Client, answers: &[Answer]) -> u32 {
+    let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let counts = statuses
+        .filter(|status| status.state == "booting")
+        .map(|status| status.operators_needed);
+    counts
+        .filter(|count| *count > 0)
+        .max()
+        .unwrap_or(client.roster().operators_needed)
 }
 
 /// Returns whether any restarted node is waiting for other nodes.
@@ -339,8 +348,13 @@ pub(super) async fn resume_waiting_nodes(client: &Client, command: &v1::Command)
     let answers = client.go_on(command).await;
     if answers.iter().all(|(_, answer)| answer.is_err()) {
         let errors = answers.into_iter().filter_map(|(_, answer)| answer.err());
-        // Prefer the error of a node that answered, because it is more informative.
-        let best_error = errors.max_by_key(|error| error.code != Code::Unreachable);
+        // The error of a waiting node is the most informative one.
+        let best_error = errors.max_by_key(|error| {
+            (
+                error.code != Code::Unreachable,
+                !error.message.contains("is not waiting"),
+            )
+        });
         return Err(best_error.unwrap_or_else(|| usage("the roster has no nodes")));
     }
     let start = Instant::now();

@@ -1,7 +1,5 @@
 //! Recovers from a history that has lost a revocation, which a frozen node still has.
 
-use std::net::UdpSocket;
-
 use symbolon_devcluster::Spec;
 use symbolon_devcluster::limits::READY_TIMEOUT;
 
@@ -40,15 +38,7 @@ async fn recover_from_a_false_leader(is_node_2_leader: bool) {
     world.back_up(1);
     world.copy_disk(3).await;
 
-    // A paused node would get the revocation later from its socket's buffer, so fill that.
-    world.cluster.pause(2).unwrap();
-    let address = operator.roster().node(2).unwrap().address.clone();
-    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    for size in [1200, 1] {
-        for _ in 0..20_000 {
-            socket.send_to(&vec![0; size], &address).unwrap();
-        }
-    }
+    world.cut_off(2).await;
     world.ok(&["agent", "suspend", "thief"]);
     eventually("node 1 has logged the revocation", async || {
         let entries = world.run(&["audit", "tail", "--node", "1", "-o", "jsonl"]);
@@ -126,6 +116,7 @@ async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_eras
     let export = "symbolon audit export --node 1 --to frozen-1";
     world.wait_for_warning(export).await;
     world.expect_output(9, export, "unconfirmed");
+    world.expect_output(9, "symbolon audit verify --dir frozen-1", "did not confirm");
     world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "this person was erased");
     assert!(!world.can_read(&world.path("thief"), "prod/key"));
 }

@@ -57,4 +57,13 @@ async fn lost_keys_names_and_rotation_records_can_be_repaired() {
     );
     world.expect_output(1, "symbolon rotation run", "rotation add prod/a again");
     assert_ne!(world.ok(&["get", "prod/b"]), "first");
+
+    // The lost versions stay listed, and must not keep a node from being replaced.
+    world.expect_exit(0, "symbolon audit gap record 1 2 3");
+    let entry = crate::replaced_node::create_node(&mut world, 4, "local-3").await;
+    world.expect_output(
+        0,
+        &format!("timeout 300 symbolon node replace 3 {entry} --yes"),
+        "cannot be repaired",
+    );
 }

@@ -489,3 +489,57 @@ async fn an_export_with_an_unrecorded_gap_does_not_verify() {
     world.ok(&["audit", "export", "--to", "export"]);
     world.expect_output(9, "symbolon audit verify --dir export", "must record this gap");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn each_restore_is_one_gap_in_the_list_and_in_the_siem() {
+    let mut world = World::with_a_bot().await;
+    for _ in 0..2 {
+        world.back_up(3);
+        world.put("prod/key", b"value");
+        world.wait_for_replication();
+        world.wait_until_anchored(3).await;
+        world.restore_and_start(3).await;
+        world.wait_for_warning("symbolon audit gap record 3").await;
+        world.expect_exit(0, "symbolon audit gap record 3 --save gap.command --force");
+        world.cluster.stop(3).await.unwrap();
+        world.cluster.start(3).unwrap();
+        world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+        world.expect_output(8, "symbolon command submit gap.command", "has restarted");
+        world.expect_exit(0, "symbolon audit gap record 3");
+        world.wait_for_replication();
+    }
+    assert_eq!(world.records(&["audit", "gap", "list"]).len(), 2);
+    let events = world.ok(&["audit", "export", "--format", "ocsf"]);
+    let gaps = events
+        .lines()
+        .filter(|event| event.contains("Gap in the audit log of node 3"));
+    assert_eq!(gaps.count(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_node_with_missing_or_damaged_files_displaces_no_backup() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(3);
+    world.cluster.stop(3).await.unwrap();
+    let (data, backups) = (world.cluster.paths().data(3), world.expect_exit(0, "ls backups"));
+    let back_up = world.node_line(3, "backup --into backups --keep 1");
+    world.expect_output(1, &format!("rm {data:?}/db/db/*.log; {back_up}"), "write-ahead log");
+    world.expect_output(1, &format!("echo damage >{data:?}/rosters; {back_up}"), "is damaged");
+    assert_eq!(world.expect_exit(0, "ls backups"), backups);
+    world.expect_output(0, &world.node_line(3, "drill --from backups"), "would come back");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_later_node_gets_damaged_rosters_again_from_the_others() {
+    let mut world = World::with_a_bot().await;
+    let entry = crate::replaced_node::create_node(&mut world, 4, "local-3").await;
+    world.expect_exit(0, &format!("symbolon node replace 3 {entry} --yes"));
+    world.cluster.stop(4).await.unwrap();
+    std::fs::write(world.cluster.paths().data(4).join("rosters"), "damage").unwrap();
+    world.cluster.start(4).unwrap();
+    world.wait_until_serving(&[4]).await;
+    world.back_up(4);
+}

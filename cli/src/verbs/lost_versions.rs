@@ -1,0 +1,68 @@
+//! Finds the versions of secrets that have too few fragments to be repaired, or that would have without one more node.
+
+use std::collections::BTreeMap;
+
+use symbolon_cli_common::output::{say, with_thousands_separators};
+use symbolon_client::Client;
+use symbolon_monitor::nodes::{Answer, lost_nodes};
+
+/// Returns how many of the remaining nodes may lack a fragment of a readable version.
+pub(super) fn tolerated_losses(client: &Client, answers: &[Answer]) -> usize {
+    let roster = client.roster();
+    (roster.nodes.len() - usize::from(roster.threshold)).saturating_sub(lost_nodes(answers).len())
+}
+
+/// Returns each node that lacks fragments, with their number.
+fn missing_counts(answers: &[Answer]) -> impl Iterator<Item = (u16, u64)> {
+    let counts = answers
+        .iter()
+        .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?.fragments_missing)));
+    counts.filter(|(_, count)| *count > 0)
+}
+
+/// Takes the versions that no repair can bring back out of the missing fragments in `answers`, so that nothing waits for
+/// them. Returns their number.
+pub(super) async fn leave_out(client: &Client, answers: &mut [Answer]) -> usize {
+    let tolerated = tolerated_losses(client, answers);
+    if missing_counts(answers).count() <= tolerated {
+        return 0;
+    }
+    let mut lacking_nodes: BTreeMap<_, Vec<u16>> = BTreeMap::new();
+    for (node, answer) in client.lost_fragments().await {
+        // What a node does not list still counts as missing.
+        for lost in answer.unwrap_or_default().versions {
+            let nodes = lacking_nodes.entry((lost.path, lost.version)).or_default();
+            nodes.push(node);
+            nodes.dedup();
+        }
+    }
+    lacking_nodes.retain(|_, nodes| nodes.len() > tolerated);
+    for (node, answer) in answers {
+        let Ok(status) = answer else { continue };
+        let count = lacking_nodes.values().filter(|nodes| nodes.contains(node)).count();
+        status.fragments_missing = status.fragments_missing.saturating_sub(count as u64);
+    }
+    lacking_nodes.len()
+}
+
+/// Warns if the other nodes may need `lost` to repair their fragments.
+pub(super) fn warn_before_loss(lost: u32, answers: &[Answer]) {
+    let is_rejoining = |(_, answer): &&Answer| {
+        answer.as_ref().is_ok_and(|status| {
+            status
+                .restore
+                .is_some_and(|restore| !restore.rejoined || status.counting)
+        })
+    };
+    let restored = answers
+        .iter()
+        .filter(is_rejoining)
+        .map(|(node, _)| format!("node {node} was restored, and may lack fragments"));
+    let lacking = missing_counts(answers)
+        .map(|(node, count)| format!("node {node} lacks {} fragments", with_thousands_separators(count)));
+    for risk in restored.chain(lacking) {
+        say(&format!(
+            "warning: {risk}. Without node {lost}, those values may be lost permanently: symbolon list --lost-fragments"
+        ));
+    }
+}
