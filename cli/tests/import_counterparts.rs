@@ -255,3 +255,60 @@ async fn keeping_what_a_restore_has_lost_neither_replaces_it_nor_hides_a_revocat
     assert!(!new.ok(&["metadata", "get", "prod/api"]).contains("b.example"));
     new.expect_exit(7, "symbolon get data/clinic/keys --version 2");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn what_operators_have_repaired_after_a_restore_of_this_cluster_is_not_overwritten() {
+    let (old, mut new) = old_and_new().await;
+    new.expect_exit(0, IMPORT);
+    (1..=3).for_each(|node| new.back_up(node));
+    old.add_bots(&["demoted"]);
+    old.put("prod/key", b"leaked");
+    new.expect_exit(0, IMPORT);
+    (1..=3).for_each(|node| new.restore(node));
+    new.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    new.put("prod/key", b"fresh");
+    let file = old.path("demoted.pub");
+    new.expect_exit(
+        0,
+        &format!("symbolon agent register {file:?} --owner me --purpose test --expires 1d"),
+    );
+
+    expect_conflicts(&new, &format!("{IMPORT} --after-restore"), &["demoted"]);
+    assert!(!new.can_read(&old.path("demoted"), "prod/key"));
+    old.ok(&["agent", "change", "demoted", "--leave", "bots"]);
+    expect_conflicts(&new, IMPORT, &["prod/key"]);
+    assert_eq!(new.ok(&["get", "prod/key"]), "fresh");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_key_whose_replacement_the_other_cluster_has_forgotten_stops_working() {
+    let (mut old, new) = old_and_new().await;
+    old.put("prod/key", b"value");
+    old.wait_for_replication();
+    (1..=3).for_each(|node| old.back_up(node));
+    old.add_bots(&["bot"]);
+    new.expect_exit(0, IMPORT);
+    old.rekey_bot("bot");
+    (1..=3).for_each(|node| old.restore(node));
+    old.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    old.expect_exit(0, "symbolon agent register bot-2.pub --group bots --owner me --purpose test --expires 1d; symbolon recover --done");
+    expect_conflicts(&new, IMPORT, &["acme/bot"]);
+    assert!(!new.can_read(&old.path("bot"), "prod/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_permit_that_only_an_import_has_removed_may_return_in_another_file() {
+    let (old, new) = old_and_new().await;
+    for edit in [
+        r#"echo 'permit(principal in Group::"oncall", action, resource);' >policies/first.cedar"#,
+        "mv policies/first.cedar .",
+        "mv first.cedar policies/second.cedar",
+    ] {
+        old.expect_exit(0, &format!("{edit}; symbolon policy apply policies"));
+        new.expect_exit(0, IMPORT);
+    }
+    assert!(new.ok(&["policy", "show", "--text"]).contains("oncall"));
+}

@@ -29,6 +29,8 @@ struct AgentComparison<'a, 'b> {
     revoked_here: BTreeSet<Bytes>,
     /// Whether one signature is enough to change an agent.
     may_change: bool,
+    /// Whether this cluster has policies, which an import writes before any agent.
+    has_policies: bool,
     /// The policy files of both clusters.
     policy_files: Vec<v1::PolicySource>,
     /// The subjects of the parts in which this cluster may have taken back what the other one has, and the reverse.
@@ -50,14 +52,15 @@ pub(super) struct MissingAgents {
 pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents, Error> {
     let (old, new) = (shared.old, shared.new);
     let (originals, agents) = (agents_of(old).await?, agents_of(new).await?);
-    let operators = new.operators().await?;
+    let (operators, policies) = (new.operators().await?, new.policies().await?);
     let mut comparison = AgentComparison {
         revoked_there: revoked(old, agents.values().flat_map(id_and_key_hashes).collect()).await?,
         revoked_here: revoked(new, originals.values().flat_map(id_and_key_hashes).collect())
             .await?
             .unwrap_or_default(),
         may_change: operators.identity_signatures <= 1,
-        policy_files: [old.policies().await?.sources, new.policies().await?.sources].concat(),
+        has_policies: policies.version > 0,
+        policy_files: [old.policies().await?.sources, policies.sources].concat(),
         undone_here: undone_parts(
             new,
             [&agents, &originals],
@@ -240,7 +243,41 @@ impl AgentComparison<'_, '_> {
         self.shared.differences.revocations.extend(revocation);
     }
 
+    /// Returns whether a part of `agent` may be from an operator's registration in this cluster, instead of an import's.
+    fn may_be_registered_by_hand(&self, part: Part, agent: &v1::Principal, original: &v1::Principal) -> bool {
+        if let Some(is_known) = self
+            .shared
+            .last_import
+            .has_had(&part.subject(agent), &part.value(agent))
+        {
+            let adds_key = original.keys.iter().any(|key| !agent.keys.contains(key))
+                && agent.keys.iter().all(|key| original.keys.contains(key));
+            let may_grant = if part == Part::Keys {
+                adds_key
+            } else {
+                self.may_restrict(part, original, agent)
+            };
+            return !is_known || may_grant && self.shared.last_import.may_be_lost(&part.subject(agent));
+        }
+        let is_own = |key: &Bytes| {
+            !original.keys.contains(key)
+                && self
+                    .revoked_there
+                    .as_ref()
+                    .is_some_and(|revoked| !revoked.contains(&key_hash(key)))
+        };
+        !self.has_policies
+            || agent.keys.iter().any(is_own)
+            || part == Part::Groups && self.may_restrict(part, original, agent)
+    }
+
     fn compare_part(&mut self, part: Part, agent: &v1::Principal, original: &v1::Principal) -> Changed {
+        // The first revision then proves nothing, like an uncounted one.
+        let revision = if self.may_be_registered_by_hand(part, agent, original) {
+            0
+        } else {
+            agent.revision
+        };
         let (subject, last_import) = (part.subject(agent), &mut self.shared.last_import);
         let changed = last_import.compare(&subject, &part.value(agent), &part.value(original));
         let changed = match last_import.allow_for_restore(&subject, changed) {
@@ -254,7 +291,7 @@ impl AgentComparison<'_, '_> {
             // An operator has registered this agent here.
             Changed::Unknown if original.revision == 1 => Changed::Here,
             Changed::Unknown if last_import.exists => Changed::Both,
-            changed => changed.refined_by(agent.revision, original.revision),
+            changed => changed.refined_by(revision, original.revision),
         };
         // Both clusters may have granted the same, and only one has taken it back.
         if changed == Changed::Here && self.undone_there.contains(&subject) && self.may_restrict(part, agent, original)
@@ -359,7 +396,7 @@ impl AgentComparison<'_, '_> {
             Some(keys) if keys.is_empty() => {
                 needs_full_suspension = true;
                 self.shared.differences.conflict(format!(
-                    "each key of {name} was replaced in one of the clusters; give it a new one in both: symbolon agent rekey"
+                    "each key of {name} may have been replaced in one of the clusters; give it the same new one in both: symbolon agent rekey"
                 ));
             }
             Some(_) if self.shared.may_have_lost_rekeys => needs_full_suspension = true,
@@ -466,6 +503,12 @@ impl AgentComparison<'_, '_> {
         let text = format!("{} has other keys in this cluster, and keeps them", agent.name);
         match changed {
             Changed::Nowhere => {}
+            // The restore may have lost that our key was replaced.
+            Changed::MaybeRestored
+                if their_keys.count() > 0 && agent.keys.iter().any(|key| !original.keys.contains(key)) =>
+            {
+                return Some(Vec::new());
+            }
             Changed::Both | Changed::MaybeRestored if lacks_keys || self.revoked_there.is_none() => {
                 let reason = changed.describe_conflict();
                 let text = format!("{text}; {reason}, so give it the same new key in both: symbolon agent rekey");

@@ -1,4 +1,6 @@
-//! Names the differences in operators, token audiences and CAs, which are not migrated.
+//! Names the differences in operators, refusals, token audiences and CAs, which are not migrated.
+
+use std::collections::BTreeSet;
 
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{printable, say};
@@ -28,10 +30,44 @@ pub(super) async fn warn_of_differences(old: &Client, new: &Client) -> Result<()
             ));
         }
     }
+    warnings.extend(refusal_warnings(old, new).await?);
     for warning in warnings.into_iter().chain(ca_warning(old, new).await?) {
         say(&printable(&format!("warning: {warning}")));
     }
     Ok(())
+}
+
+/// Names the refusals that `new` lacks. Only their approvers can sign them.
+async fn refusal_warnings(old: &Client, new: &Client) -> Result<Vec<String>, Error> {
+    let refusals_in = async |client: &Client| {
+        let holders = match client.holders("").await {
+            // Nodes of an earlier build have no approvals.
+            Err(error) if error.is_unknown_request() => Vec::new(),
+            result => result?,
+        };
+        let refusals = holders.iter().flat_map(|holder| {
+            let describe = |refusal: &v1::Approval| {
+                format!(
+                    "{} has refused {} to {}",
+                    refusal.approver_name,
+                    holder.name,
+                    v1::Approved::in_words(&refusal.what)
+                )
+            };
+            holder
+                .approvals
+                .iter()
+                .filter(|approval| approval.refused)
+                .map(describe)
+        });
+        Ok::<BTreeSet<String>, Error>(refusals.collect())
+    };
+    let (theirs, ours) = (refusals_in(old).await?, refusals_in(new).await?);
+    let advice = "that is not migrated, so they must repeat it here: symbolon approve --refuse";
+    Ok(theirs
+        .difference(&ours)
+        .map(|refusal| format!("{refusal}; {advice}"))
+        .collect())
 }
 
 fn audience_warnings(theirs: &[v1::Audience], ours: &[v1::Audience]) -> Vec<String> {
@@ -72,6 +108,9 @@ async fn ca_warning(old: &Client, new: &Client) -> Result<Option<String>, Error>
     let Some(key) = theirs.signing_key() else {
         return Ok(None);
     };
+    say(
+        "note: the other cluster's certificates stay valid, so revoke agents there too, until no verifier trusts its CA",
+    );
     let (domain, lifetime_s) = (&theirs.trust_domain, theirs.lifetime_s);
     let lacks_chain = !key.chain.is_empty() && ours.signing_key().is_none_or(|own| own.chain.is_empty());
     let chain = if lacks_chain {

@@ -313,6 +313,14 @@ fn record_origin((item, change): (&mut ImportItem, &mut Change), candidate: Cand
     let stored_keys = stored.custom.iter().map(|entry| &entry.key);
     let other_keys: BTreeSet<&String> = stored_keys.chain(metadata.set.keys()).collect();
     if other_keys.iter().filter(|key| **key != origin::METADATA_KEY).count() >= METADATA_ENTRIES_MAX {
+        if other_keys.len() > METADATA_ENTRIES_MAX {
+            *change = Change::None;
+            let text = format!(
+                "{} is skipped, because its metadata does not fit; remove an entry in both clusters",
+                item.path
+            );
+            return differences.restriction_conflict(item.path.as_str(), text);
+        }
         return differences.note(format!(
             "{} has no room for more metadata, so a later import cannot replace, delete or destroy it",
             item.path

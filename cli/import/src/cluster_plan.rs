@@ -17,10 +17,12 @@ use crate::access::AccessImport;
 use crate::comparison::Comparison;
 use crate::differences::Differences;
 use crate::last_import::LastImport;
+use crate::origin::{KnownCopy, Origin};
 use crate::plan::{Plan, first_error};
 use crate::record_file::RecordFile;
-use crate::restrictions::{defines_rule_set, lacks_rule_set, rule_set_of_new_key};
+use crate::restrictions::{defines_rule_set, is_personal, lacks_rule_set, rule_set_of_new_key};
 use crate::rollback::Position;
+use crate::source_cluster::Source;
 use crate::{
     Import, access, cluster, missing_originals, outside_copies, source_cluster, visibility, write_permissions,
 };
@@ -51,6 +53,9 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
     let own_statuses = while_waiting("querying every node", client.status()).await;
     let own_position = Position::check(client, &own_statuses, record_file("own-position.json")).await?;
     let own_restored_ms = own_position.last_loss_ms();
+    if own_position.has_lost_changes() {
+        position.known_copies().clear();
+    }
     match own_position.has_lost_changes() && !import.after_restore {
         true => plan.access_differences.permission_conflict(
             "this cluster was restored, so an import could now bring back what was revoked only here; \
@@ -222,6 +227,9 @@ impl Planner<'_> {
             }
             let (folder, differences) = (to.unwrap_or(folder), &mut plan.secret_differences);
             differences.known_copies = position.known_copies().clone();
+            if self.own_restored_ms > 0 {
+                note_lost_copies(&source, differences);
+            }
             position.skip_revived_values(&mut source, differences);
             let tokenized = source
                 .secrets
@@ -259,6 +267,19 @@ impl Planner<'_> {
             result => plan.secrets_error = result.err(),
         }
         Ok(())
+    }
+}
+
+/// Notes that a restore of this cluster may have lost the copies that this machine does not remember.
+fn note_lost_copies(source: &Source, differences: &mut Differences) {
+    let copies = &mut differences.known_copies;
+    for secret in source
+        .secrets
+        .iter()
+        .filter(|secret| !is_personal(secret.target.as_str()))
+    {
+        let key = Origin::of(None, &secret.metadata).copy_key(secret.target.as_str());
+        copies.entry(key).or_insert(KnownCopy::LOST);
     }
 }
 

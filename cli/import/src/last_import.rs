@@ -252,6 +252,11 @@ impl LastImport {
         self.subjects(prefix).next().is_some()
     }
 
+    /// Returns whether both clusters have had `value`, or `None` if no import has recorded `subject`.
+    pub(super) fn has_had(&self, subject: &str, value: &[u8]) -> Option<bool> {
+        Some(self.record.shared.get(subject)?.contains(&hash(value)))
+    }
+
     /// Compares this cluster's value, `ours`, and the other one's with the record.
     pub(super) fn compare(&mut self, subject: &str, ours: &[u8], theirs: &[u8]) -> Changed {
         let (ours, theirs) = (hash(ours), hash(theirs));

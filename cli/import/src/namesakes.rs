@@ -22,7 +22,7 @@ pub(super) fn compare(agent: &v1::Principal, namesake: Option<&v1::Principal>, c
         _ if !is_known && last_import.has_had_counterpart(&subject) => {
             is_missing(&v1::Suspension::default()).then_some("removed")
         }
-        Some(other) if is_valid(other) => {
+        Some(other) if is_known || is_valid(other) => {
             let other_subject = Part::Keys.subject(other);
             let mut suspensions = active_suspensions(other);
             suspensions.retain(is_missing);

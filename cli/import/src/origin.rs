@@ -29,12 +29,20 @@ pub(super) const VERSIONS_RECORDED_MIN: usize = 15;
 
 /// What the importing machine remembers of a copy. Earlier clients remove the metadata entry when they replace all entries,
 /// and the next import must not take itself for the first one then.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KnownCopy {
     /// The newest version that is known to be imported.
     pub(super) version: u64,
     /// A version of the metadata that has the entry.
     pub(super) metadata_version: u64,
+}
+
+impl KnownCopy {
+    /// A copy that this cluster may have lost in a restore. Whatever is at its path may be an operator's repair.
+    pub(super) const LOST: Self = Self {
+        version: 0,
+        metadata_version: 0,
+    };
 }
 
 /// The versions of a secret that were imported from one secret of another cluster.
@@ -188,7 +196,10 @@ impl Origin {
                     metadata_version,
                 },
             );
-        } else if let Some(copy) = copies.get(&key).filter(|copy| copy.metadata_version < metadata_version) {
+        } else if let Some(copy) = copies
+            .get(&key)
+            .filter(|copy| **copy == KnownCopy::LOST || copy.metadata_version < metadata_version)
+        {
             self.forgotten_copy = Some(copy.version);
             self.entries_hash.get_or_insert_with(|| "unknown".to_owned());
         }

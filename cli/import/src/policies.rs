@@ -22,6 +22,9 @@ const VERSIONS_COMPARED_MAX: usize = 1_000;
 /// How the subjects of policy files begin in [`LastImport`].
 const SUBJECT_PREFIX: &str = "policies/";
 
+/// The subject under which [`LastImport`] has the last versions at which both clusters had the same files.
+const SAME_FILES_SUBJECT: &str = "same-policies";
+
 /// The texts of policy files, by name.
 type Files = BTreeMap<String, String>;
 
@@ -167,6 +170,13 @@ pub(super) async fn compare(
         comparison.last_import.cancel(SUBJECT_PREFIX);
         return Ok(None);
     }
+    if merged == files(&old_policies.sources) {
+        note_versions(
+            &mut comparison.last_import,
+            SAME_FILES_SUBJECT,
+            [old_policies.version, previous + 1],
+        );
+    }
     let sources = merged.into_iter().map(|(name, text)| v1::PolicySource { name, text });
     Ok(Some(v1::SetPolicies {
         previous,
@@ -279,6 +289,12 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
             Changed::Here => last_import
                 .source_revision(&subject)
                 .is_some_and(|version| old.has_changed_back(name, version)),
+            Changed::Unknown => {
+                has_had_theirs
+                    && their_texts
+                        .split_last()
+                        .is_some_and(|(last, earlier)| earlier.contains(last))
+            }
             _ => false,
         };
         // If imports have recorded other files, an operator has added this one, whatever its text.
@@ -313,6 +329,9 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
             differences.permission_conflict(conflict);
         }
     }
+    if is_unchanged_copy([old, new], last_import) {
+        return merged;
+    }
     // Both clusters may have begun with the first policy of the installation guide.
     let is_first_policy = |name: &String, text: &String| {
         new.versions.last().and_then(|files| files.get(name)) == Some(&sha256(text.as_bytes()))
@@ -322,6 +341,15 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
         report_withdrawn_permits([old, new], (name, text), differences);
     }
     merged
+}
+
+/// Returns whether an import has given `new` exactly the files of `old`, and nobody has changed them in `new` since.
+fn is_unchanged_copy([old, new]: [&PolicyHistory; 2], last_import: &LastImport) -> bool {
+    let age = last_import
+        .source_revision(SAME_FILES_SUBJECT)
+        .and_then(|version| old.version.checked_sub(version));
+    let copied = age.and_then(|age| old.versions.get(usize::try_from(age).ok()?));
+    last_import.own_revision(SAME_FILES_SUBJECT) == Some(new.version) && copied == new.versions.first()
 }
 
 /// Reports a merged file with a permit that one cluster has withdrawn, and that the other one has moved or copied there.
@@ -385,6 +413,7 @@ mod tests {
             (&["1", "2"], &["1", ""], "", true),
             (&["1", "2", "1"], &["1", "2"], "2", true),
             (&["1", "", "1"], &["1", ""], "", true),
+            (&["1", "2", "1"], &["1", "2", "own"], "own", true),
             (&["1", "2", "3"], &["2", "1"], "1", true),
             (&["1", "2", "3"], &["1", "2", "1"], "1", true),
         ] {
