@@ -307,6 +307,7 @@ pub(crate) async fn from_frozen_node(
         is_exported: exported.contains(&change),
         is_only_missing_in_gaps: !is_lacking(&change, &holders),
         is_in_a_gap: gaps.values().any(|omissions| omissions.has_gap_at(&change)),
+        is_skipped: skipped.iter().any(|indices| indices.contains(&change.log_index)),
         holder_count: holders.len(),
         change,
     });
@@ -344,6 +345,8 @@ struct ComparedChange {
     change: Change,
     /// Whether the frozen node has applied it.
     is_exported: bool,
+    /// Whether the frozen node has skipped its index with a snapshot.
+    is_skipped: bool,
     /// The number of the cluster's logs that have it.
     holder_count: usize,
     /// Whether each of the other logs that lacks it has a gap at that time, or has skipped it.
@@ -356,7 +359,13 @@ struct ComparedChange {
 fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
     let is_common = |compared: &ComparedChange| compared.is_exported && compared.holder_count >= threshold;
     let last_common = compared.iter().rposition(is_common);
-    let common = compared.iter().filter(|compared| is_common(compared));
+    let is_undisputed = |compared: &ComparedChange| {
+        is_common(compared) || compared.is_exported && compared.holder_count > 0 && compared.is_only_missing_in_gaps
+    };
+    let last_undisputed = compared.iter().rposition(is_undisputed);
+    let common = compared
+        .iter()
+        .filter(|compared| is_common(compared) || compared.is_skipped);
     let common: BTreeSet<Change> = common.map(|compared| compared.change.clone()).collect();
     let mut changes = LostChanges::default();
     let mut only_in_cluster = Vec::new();
@@ -364,6 +373,7 @@ fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
         // A node that catches up from a snapshot logs none of its changes. But a false leader can also append its own
         // history to the true one, so a later change that all have does not prove that an earlier one has survived.
         let may_have_survived = match compared.holder_count {
+            0 if compared.is_only_missing_in_gaps => Some(position) < last_undisputed,
             0 => Some(position) < last_common && compared.is_in_a_gap,
             _ => Some(position) < last_common || compared.is_only_missing_in_gaps,
         };
@@ -376,7 +386,9 @@ fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
             let is_earlier = |other: &Change| other.subject == compared.change.subject && common.contains(other);
             changes.later.retain(|other| !is_earlier(other));
             changes.lost.push(compared.change);
-        } else if compared.is_exported && (compared.holder_count == 0 || !is_addition(&compared.change)) {
+        } else if compared.is_exported
+            && (compared.holder_count == 0 && !compared.is_only_missing_in_gaps || !is_addition(&compared.change))
+        {
             changes.unconfirmed.push(compared.change);
         }
     }
@@ -440,6 +452,19 @@ mod tests {
     }
 
     #[test]
+    fn a_change_that_all_other_logs_have_skipped_has_survived_if_a_later_one_has() {
+        let changes = [("write", 0), ("delete", 0), ("undelete", 1), ("destroy", 0)];
+        assert_eq!(sorted_indices(&changes, true), [vec![4], vec![2], vec![]]);
+    }
+
+    #[test]
+    fn a_change_that_the_frozen_node_has_skipped_cancels_no_later_revocation() {
+        let mut changes = compared(&[("delete", 0), ("write", 2), ("destroy", 0)], false);
+        (changes[1].is_exported, changes[1].is_skipped) = (false, true);
+        assert!(sort_out(changes, 2).later.is_empty());
+    }
+
+    #[test]
     fn a_version_that_both_histories_have_written_is_later_whatever_its_date() {
         let write = |(state_index, version, is_exported): (u64, u64, bool)| {
             let leaf = AuditLeaf {
@@ -456,6 +481,7 @@ mod tests {
                 holder_count: if is_exported { 0 } else { 2 },
                 is_only_missing_in_gaps: false,
                 is_in_a_gap: false,
+                is_skipped: false,
             }
         };
         let changes = sort_out([(1, 1, false), (2, 2, false), (3, 2, true)].map(write).into(), 2);
@@ -463,8 +489,8 @@ mod tests {
         assert_eq!(later, [Effect::Written(2)]);
     }
 
-    /// Takes actions with the numbers of their holders, and returns the positions of the lost, unconfirmed and later ones.
-    fn sorted_indices(changes: &[(&str, usize)], is_only_missing_in_gaps: bool) -> [Vec<u64>; 3] {
+    /// Takes actions with the numbers of their holders.
+    fn compared(changes: &[(&str, usize)], is_only_missing_in_gaps: bool) -> Vec<ComparedChange> {
         let compared = (1..).zip(changes).map(|(state_index, &(action, holder_count))| {
             let leaf = AuditLeaf {
                 state_index,
@@ -477,11 +503,17 @@ mod tests {
                 change: Change::of(&leaf).unwrap(),
                 is_in_a_gap: is_only_missing_in_gaps,
                 is_exported: true,
+                is_skipped: false,
                 holder_count,
                 is_only_missing_in_gaps,
             }
         });
-        let changes = sort_out(compared.collect(), 2);
+        compared.collect()
+    }
+
+    /// Returns the positions of the lost, unconfirmed and later changes.
+    fn sorted_indices(changes: &[(&str, usize)], is_only_missing_in_gaps: bool) -> [Vec<u64>; 3] {
+        let changes = sort_out(compared(changes, is_only_missing_in_gaps), 2);
         let indices = |changes: Vec<Change>| changes.iter().map(|change| change.log_index).collect::<Vec<_>>();
         [changes.lost, changes.unconfirmed, changes.later].map(indices)
     }

@@ -418,6 +418,12 @@ fn plan_versions(
                 plan.advise(path, advice);
             }
             Fate::Destroyed if certainty.of_changes => {
+                if number == stored.latest && newest_write(lost).is_some_and(|(_, is_readable)| is_readable) {
+                    let advice = format!(
+                        "this destroys its last value; if the lost version only repeated it, first store version {number} again"
+                    );
+                    plan.advise(path, advice);
+                }
                 to_destroy.push(number);
                 continue;
             }
