@@ -37,7 +37,14 @@ pub(crate) fn unprivileged_owner(config: &Config) -> Option<(Uid, Gid)> {
     let has_root_keys = KeyFile::path(&config.data)
         .symlink_metadata()
         .is_ok_and(|keys| keys.uid() == 0);
-    if !geteuid().is_root() || has_root_keys {
+    // Root may have copied the keys back, but only the node replaces this file, at each start.
+    let was_run_by_user = config
+        .data
+        .join(STORE_DIR)
+        .join("db/CURRENT")
+        .metadata()
+        .is_ok_and(|file| file.uid() != 0);
+    if !geteuid().is_root() || has_root_keys && !was_run_by_user {
         return None;
     }
     let pin_file = match &config.token {

@@ -60,6 +60,10 @@ async fn lost_keys_names_and_rotation_records_can_be_repaired() {
 
     // The lost versions stay listed, and must not keep a node from being replaced.
     world.expect_exit(0, "symbolon audit gap record 1 2 3");
+    // A node lists only 3,000 of them.
+    world.expect_exit(0, "seq 0 499 | xargs -P4 -I{} symbolon destroy load/{} --all --yes");
+    world.cluster.stop_all().await.unwrap();
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
     let entry = crate::replaced_node::create_node(&mut world, 4, "local-3").await;
     world.expect_output(
         0,

@@ -543,3 +543,25 @@ async fn a_later_node_gets_damaged_rosters_again_from_the_others() {
     world.wait_until_serving(&[4]).await;
     world.back_up(4);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_isolated_node_keeps_its_earlier_backup_and_a_drill_skips_a_misdated_one() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(3);
+    let first = world.expect_exit(0, "ls backups");
+    world.cluster.stop_all().await.unwrap();
+    world.cluster.start(3).unwrap();
+    eventually("the log of node 3 stands still", async || {
+        let backup = world.line(&world.node_line(3, "backup --to - >/dev/null")).output();
+        backup.unwrap().status.success() && world.cluster.paths().data(3).join("stalled").exists()
+    })
+    .await;
+    for _ in 0..3 {
+        world.expect_exit(0, &world.node_line(3, "backup --into backups --keep 3"));
+    }
+    assert!(world.expect_exit(0, "ls backups").contains(&first));
+    let (prefix, _) = first.rsplit_once('-').unwrap();
+    std::fs::write(world.path(&format!("backups/{prefix}-29990101T000000Z.tar")), "damage").unwrap();
+    world.expect_exit(0, &world.node_line(3, "drill --from backups"));
+}

@@ -2,7 +2,7 @@
 //! is written to the data directory, and the database is never opened for writing.
 
 use super::archive::{self, Contents, HashingWriter, MANIFEST_FILE, Manifest};
-use super::marks::Mark;
+use super::marks::{Mark, is_stalled_since};
 use super::times::Event;
 use super::{BackupCommandError, KEY_FILE, Room, STORE_DIR, file_error, is_stream, sync};
 use crate::config::Config;
@@ -12,7 +12,7 @@ use crate::{clocks, live_copy, ownership, token};
 use std::fs::{File, TryLockError};
 use std::io::{self, IsTerminal};
 use std::num::NonZeroUsize;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -62,15 +62,14 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
     token::create_data_directory(directory).map_err(file_error(directory))?;
     let _lock = lock_directory(directory)?;
     let prefix = name_prefix(config)?;
-    let path_at = |time_ms| directory.join(format!("{prefix}{}.tar", format_time(time_ms).replace(['-', ':'], "")));
-    let dated_path = || path_at(clocks::wall_ms());
+    let path_at = |time_ms| dated_path(directory, &prefix, time_ms);
     // A disk that was rolled back does not know of its later backups.
     let last_known = path_at(Event::Backup.time_ms(&config.data));
     // The previous backup may be from the same second.
-    if dated_path().exists() {
+    if path_at(clocks::wall_ms()).exists() {
         std::thread::sleep(Duration::from_secs(1));
     }
-    let path = dated_path();
+    let path = path_at(clocks::wall_ms());
     for interrupted in dated_files(directory, &prefix, PARTIAL_EXTENSION)? {
         std::fs::remove_file(&interrupted).map_err(file_error(&interrupted))?;
     }
@@ -95,12 +94,15 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
         );
     }
     earlier.retain(|other| *other < path);
-    // A node that is down for a week may need a backup from before it stopped, so its copies replace each other.
-    let is_stopped = !live_copy::is_running(config).map_err(file_error(&config.data))?;
-    if is_stopped
-        && earlier
-            .last()
-            .is_some_and(|newest| *newest <= last_known && is_unchanged_since(&config.data, newest))
+    // A node that is down or cut off for a week may need a backup from before, so its copies replace each other.
+    let is_running = live_copy::is_running(config).map_err(file_error(&config.data))?;
+    let is_repeated = |newest: &PathBuf| match is_running {
+        true => is_stalled_since(&config.data, newest),
+        false => is_unchanged_since(&config.data, newest),
+    };
+    if earlier
+        .last()
+        .is_some_and(|newest| *newest <= last_known && is_repeated(newest))
     {
         earlier.rotate_right(1);
     }
@@ -131,10 +133,19 @@ fn name_prefix(config: &Config) -> Result<String, BackupCommandError> {
 
 /// Returns this node's newest backup, if `path` is a directory that [`backup_into`] has filled.
 pub(crate) fn newest_in(config: &Config, path: &Path) -> Result<Option<PathBuf>, BackupCommandError> {
-    match path.is_dir() && !path.join(STORE_DIR).exists() {
-        true => Ok(dated_files(path, &name_prefix(config)?, "tar")?.pop()),
-        false => Ok(None),
+    if !path.is_dir() {
+        return Ok(None);
     }
+    let prefix = name_prefix(config)?;
+    let now = dated_path(path, &prefix, clocks::wall_ms());
+    // A backup that is dated in the future would be tested every time.
+    Ok(dated_files(path, &prefix, "tar")?
+        .into_iter()
+        .max_by_key(|file| *file <= now))
+}
+
+fn dated_path(directory: &Path, prefix: &str, time_ms: u64) -> PathBuf {
+    directory.join(format!("{prefix}{}.tar", format_time(time_ms).replace(['-', ':'], "")))
 }
 
 /// Returns whether the store in `data` is known to be older than the file `backup`.
@@ -234,7 +245,6 @@ fn write_backup(
 ) -> Result<String, BackupCommandError> {
     let room = destination.check(config)?;
     require_usable_keys(config)?;
-    require_usable_rosters(config)?;
     if Mark::Frozen.is_set(&config.data) {
         return Err(BackupCommandError::Frozen);
     }
@@ -246,6 +256,8 @@ fn write_backup(
         .filter(|time_ms| *time_ms != 0)
         .unwrap_or_else(clocks::wall_ms);
     let live_copy = live_copy::request_copy(config).map_err(file_error(&config.data))?;
+    // A running node has just repaired them.
+    require_usable_rosters(config)?;
     let store = match &live_copy {
         Some(copy) => copy.store.clone(),
         None => config.data.join(STORE_DIR),
@@ -264,6 +276,9 @@ fn write_backup(
         super::require_epoch_key(&config.data, &store)?;
         // Only an intact store may make the caller remove old backups.
         room.as_ref().map_or(Ok(()), |room| room.require(contents.bytes()))?;
+        if room.is_none() && Room::at(&config.data, config)?.require(contents.bytes()).is_err() {
+            eprintln!("warning: this backup would stop the node if it ends up on the node's own disk");
+        }
         contents.add_manifest(config.node, data_ms)?;
         destination.write(&contents, config)?;
         Ok(checked)
@@ -302,6 +317,10 @@ fn write_backup(
 /// Fails if the key file is damaged. A running node no longer reads it, but no backup would open without it.
 fn require_usable_keys(config: &Config) -> Result<(), BackupCommandError> {
     let path = KeyFile::path(&config.data);
+    if ownership::unprivileged_owner(config).is_some() && path.metadata().is_ok_and(|keys| keys.uid() == 0) {
+        let (data, path) = (config.data.display(), path.display());
+        eprintln!("warning: the node may not start again, because root owns its keys: chown --reference={data} {path}");
+    }
     let reason = match KeyFile::read(&config.data) {
         Err(error) => error.to_string(),
         Ok(keys) if !keys.can_open_store() => "it lacks a key".to_owned(),
@@ -316,7 +335,7 @@ fn require_usable_keys(config: &Config) -> Result<(), BackupCommandError> {
 
 /// Fails if the saved rosters are damaged. After a loss of the whole cluster, no other node could provide them.
 fn require_usable_rosters(config: &Config) -> Result<(), BackupCommandError> {
-    let message = "no backup was made, because this file is damaged; copy it from another node, or restart this one";
+    let message = "no backup was made, because this file is damaged; copy it from another node, or start this one";
     match crate::rosters::are_foreign(config, &config.data) {
         true => Err(file_error(&crate::rosters::path(&config.data))(io::Error::other(
             message,

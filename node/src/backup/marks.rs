@@ -11,6 +11,8 @@ use tokio::sync::watch;
 pub(super) enum Mark {
     Frozen,
     Restored,
+    /// Its log stood still at its last backup. The file has the log index.
+    Stalled,
 }
 
 impl Mark {
@@ -18,6 +20,7 @@ impl Mark {
         data.join(match self {
             Self::Frozen => "was-frozen",
             Self::Restored => "restored-unused",
+            Self::Stalled => "stalled",
         })
     }
 
@@ -38,7 +41,26 @@ impl Mark {
     }
 }
 
-/// Sets a mark whenever other nodes contradict this one, and removes all marks whenever it serves.
+/// Returns whether the log has stood still since before `backup` was written.
+pub(super) fn is_stalled_since(data: &Path, backup: &Path) -> bool {
+    let modified = |path: &Path| path.metadata()?.modified();
+    matches!((modified(&Mark::Stalled.path(data)), modified(backup)), (Ok(marked), Ok(taken)) if marked <= taken)
+}
+
+/// Notes at the start of a backup at which index the log stands still, if it does.
+pub(crate) fn note_stall(data: &Path, index: Option<u64>) {
+    let path = Mark::Stalled.path(data);
+    let result = match index.map(|index| index.to_string()) {
+        Some(index) if std::fs::read_to_string(&path).is_ok_and(|marked| marked == index) => Ok(()),
+        Some(index) => super::times::replace_file(&path, index.as_bytes()),
+        None => Mark::Stalled.remove(data),
+    };
+    if let Err(reason) = result {
+        tracing::warn!(%reason, "failed to record for backups whether the log advances");
+    }
+}
+
+/// Sets a mark whenever other nodes contradict this one, and removes it and that of a restore whenever it serves.
 pub(crate) async fn maintain(mut states: watch::Receiver<ServingState>, data: PathBuf) {
     loop {
         let state = states.borrow_and_update().clone();

@@ -124,7 +124,7 @@ pub(crate) enum BackupCommandError {
     /// The destination's name promises a format that `backup` does not write.
     #[error(
         "{} would not be compressed, because a backup is a plain .tar file or a directory. Its data is encrypted, so \
-         it would hardly shrink; to compress it anyway: symbolon-node backup --to - | gzip > FILE", path.display()
+         it would hardly shrink; to compress it anyway: symbolon-node backup --to - | gzip > FILE-ON-ANOTHER-DISK", path.display()
     )]
     CompressedName {
         /// The destination.
