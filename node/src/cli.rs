@@ -280,6 +280,15 @@ fn prepare_for_backup_files() {
 fn restore(path: &Path, from: &Path, old_data: OldData<'_>) -> Result<(), Box<dyn std::error::Error>> {
     prepare_for_backup_files();
     let config = Config::read(path)?;
+    if !from.join(backup::STORE_DIR).exists()
+        && let Some(newest) = backup::newest_in(&config, from)?
+    {
+        return Err(format!(
+            "choose one of the backups in this directory; the newest is {}",
+            newest.display()
+        )
+        .into());
+    }
     let source = Source::open(from)?;
     if service::must_run_as_service(&config) {
         let directory = old_data.directory.map(std::path::absolute).transpose()?;

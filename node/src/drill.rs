@@ -2,7 +2,7 @@
 //! token, and reads every fragment and audit entry in it. The node may run meanwhile, and the test leaves nothing
 //! behind.
 
-use crate::backup::{self, BackupCommandError, Room, Source};
+use crate::backup::{self, BackupCommandError, OPEN_STORE_BYTES, Room, Source};
 use crate::config::Config;
 use crate::rosters;
 use crate::run::{self, RunError};
@@ -19,8 +19,6 @@ use symbolon_wire::rosters::Rosters;
 
 /// The name of the temporary directory into which the backup is restored.
 const SCRATCH_DIR: &str = "drill";
-/// The space that opening the restored database takes, which RocksDB allocates in advance for its logs.
-const OPEN_STORE_BYTES: u64 = 32 << 20;
 /// The number of secret versions that are read at a time.
 const PAGE_SIZE: usize = 256;
 

@@ -2,13 +2,27 @@
 //! pass for a backup.
 
 use nix::sys::signal::Signal;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use signal_hook::iterator::Signals;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The files and directories to remove. It is `None` until the signals are handled.
 static PATHS: Mutex<Option<Vec<PathBuf>>> = Mutex::new(None);
+
+/// The extension that a path gets while a signal removes it.
+pub(crate) const DISCARDED_EXTENSION: &str = "discarded";
+
+/// Locked for reading during each step that a signal must not interrupt.
+static CRITICAL_STEPS: RwLock<()> = RwLock::new(());
+/// How long a signal waits for those steps, which may hang.
+const CRITICAL_STEP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Makes the signals that [`RemovedOnSignal`] handles wait until the result is dropped.
+pub(crate) fn delay_signals() -> RwLockReadGuard<'static, ()> {
+    CRITICAL_STEPS.read()
+}
 
 /// While this value exists, SIGINT, SIGTERM and SIGHUP remove a file or directory before they end the process.
 #[must_use]
@@ -55,9 +69,10 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 
 fn remove_all_and_exit(signal: i32) {
     let paths = PATHS.lock();
+    let _no_critical_step = CRITICAL_STEPS.try_write_for(CRITICAL_STEP_TIMEOUT);
     for path in paths.iter().flatten() {
         // The new name keeps the command from moving a partly removed store into place.
-        let discarded = path.with_added_extension("discarded");
+        let discarded = path.with_added_extension(DISCARDED_EXTENSION);
         match std::fs::rename(path, &discarded).and_then(|()| remove(&discarded)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 eprintln!("warning: could not remove {}: {error}", discarded.display());

@@ -184,6 +184,8 @@ impl Token {
 
     /// Opens the HSM token that the node's configuration names.
     pub(crate) fn open(config: &Config) -> Result<Self, TokenError> {
+        // SoftHSM rewrites its token file at each login, and an interruption would leave it empty.
+        let _delay = crate::temporary::delay_signals();
         let root: Arc<dyn RootOfTrust> = match &config.token {
             TokenConfig::Pkcs11 {
                 module,

@@ -4,7 +4,7 @@
 use super::archive::{self, Contents, HashingWriter, MANIFEST_FILE, Manifest};
 use super::marks::{Mark, is_stalled_since};
 use super::times::Event;
-use super::{BackupCommandError, KEY_FILE, Room, STORE_DIR, file_error, is_stream, sync};
+use super::{BackupCommandError, KEY_FILE, OPEN_STORE_BYTES, Room, STORE_DIR, file_error, is_stream, sync};
 use crate::config::Config;
 use crate::key_file::KeyFile;
 use crate::temporary::{self, RemovedOnSignal};
@@ -275,7 +275,14 @@ fn write_backup(
         symbolon_store::backup::require_write_ahead_log(&store)?;
         super::require_epoch_key(&config.data, &store)?;
         // Only an intact store may make the caller remove old backups.
-        room.as_ref().map_or(Ok(()), |room| room.require(contents.bytes()))?;
+        if let Some(room) = &room {
+            let margin = if room.shares_disk_with_node() {
+                OPEN_STORE_BYTES
+            } else {
+                0
+            };
+            room.require(contents.bytes() + margin)?;
+        }
         if room.is_none() && Room::at(&config.data, config)?.require(contents.bytes()).is_err() {
             eprintln!("warning: this backup would stop the node if it ends up on the node's own disk");
         }

@@ -14,7 +14,7 @@ pub(crate) use restore::{OldData, Source, replaced_data, restore, restore_data};
 pub(crate) use space::Room;
 
 use crate::key_file::KeyFile;
-use crate::temporary::RemovedOnSignal;
+use crate::temporary::{DISCARDED_EXTENSION, RemovedOnSignal};
 use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
@@ -25,6 +25,8 @@ use symbolon_store::backup::{BackupError, first_local_record};
 
 /// The name of the store's directory, in a backup and in the data directory.
 pub(crate) const STORE_DIR: &str = "db";
+/// The space that RocksDB allocates in advance for the logs of an open store. A backup frees it for a moment.
+pub(crate) const OPEN_STORE_BYTES: u64 = 32 << 20;
 /// The name of the key file, in a backup and in the data directory.
 const KEY_FILE: &str = "keys";
 
@@ -210,10 +212,17 @@ pub(crate) fn remove_abandoned_directories(parent: &Path) -> Result<(), BackupCo
     };
     for entry in entries.into_iter().flatten() {
         let directory = entry.map_err(file_error(parent))?.path();
-        let has_name = directory
+        let name = match directory
+            .extension()
+            .is_some_and(|extension| extension == DISCARDED_EXTENSION)
+        {
+            true => directory.with_extension(""),
+            false => directory.clone(),
+        };
+        let has_name = name
             .file_stem()
             .is_some_and(|stem| stem.to_string_lossy().ends_with(WORKING_DIR_SUFFIX));
-        let process = directory.extension().and_then(|id| id.to_str()?.parse().ok());
+        let process = name.extension().and_then(|id| id.to_str()?.parse().ok());
         if let Some(process) = process.filter(|_| has_name)
             && kill(Pid::from_raw(process), None) == Err(Errno::ESRCH)
             && let Err(error) = remove_working_directory(&directory)
@@ -230,5 +239,24 @@ pub(crate) fn remove_working_directory(staging: &Path) -> Result<(), BackupComma
     match std::fs::remove_dir_all(staging) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error(staging)(error)),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_directories_of_dead_processes_are_removed() {
+        let parent = tempfile::tempdir().unwrap();
+        let endings = [
+            i32::MAX.to_string(),
+            format!("{}.discarded", i32::MAX),
+            std::process::id().to_string(),
+        ];
+        let paths = endings.map(|ending| parent.path().join(format!("drill{WORKING_DIR_SUFFIX}.{ending}")));
+        paths.iter().for_each(|path| std::fs::create_dir(path).unwrap());
+        remove_abandoned_directories(parent.path()).unwrap();
+        assert_eq!(paths.map(|path| path.exists()), [false, false, true]);
     }
 }
