@@ -251,6 +251,7 @@ async fn keeping_what_a_restore_has_lost_neither_replaces_it_nor_hides_a_revocat
         "forgotten",
     ];
     expect_conflicts(&new, IMPORT, &subjects);
+    expect_conflicts(&new, &format!("{IMPORT} web"), &["the original of prod/api"]);
     assert_eq!(new.ok(&["get", "prod/single"]), "only copy");
     assert!(!new.ok(&["metadata", "get", "prod/api"]).contains("b.example"));
     new.expect_exit(7, "symbolon get data/clinic/keys --version 2");
@@ -311,4 +312,21 @@ async fn a_permit_that_only_an_import_has_removed_may_return_in_another_file() {
         new.expect_exit(0, IMPORT);
     }
     assert!(new.ok(&["policy", "show", "--text"]).contains("oncall"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_renamed_or_unrelated_rule_set_does_not_pass_for_a_current_copy() {
+    let (old, new) = old_and_new().await;
+    new.expect_exit(0, IMPORT);
+    old.add_patient();
+    new.add_patient();
+    new.expect_exit(0, "symbolon import --from old data/clinic --to data/hospital --yes");
+    old.put("prod/api", b"value");
+    old.expect_exit(
+        0,
+        "symbolon metadata set prod/api data=clinic; symbolon data erase clinic 55 --yes",
+    );
+    expect_conflicts(&new, "symbolon import --from old prod --yes", &["prod/api"]);
+    expect_conflicts(&new, IMPORT, &["data/hospital/rules"]);
 }

@@ -117,7 +117,8 @@ impl Planner<'_> {
     async fn check_outside(&self, folder: &str, differences: &mut Differences) -> Result<(), Error> {
         if !folder.is_empty()
             && self.client.policies().await?.version > 0
-            && let Err(error) = outside_copies::report_outside((self.old, self.client), folder, differences).await
+            && let Err(error) =
+                outside_copies::report_outside((self.old, self.client), (folder, self.restored_ms), differences).await
         {
             differences.permission_conflict(format!(
                 "the secrets outside {folder} cannot be compared: {}",

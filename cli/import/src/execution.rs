@@ -68,7 +68,7 @@ pub(super) async fn execute(mut plan: Plan, client: &Client) -> Result<(), Error
         write_result = first_error(write_result, result);
     }
     let write_result = first_error(access_result, write_result);
-    let revocation_result = revocation_result.map_err(|error| match write_result.is_ok() {
+    let revocation_result = revocation_result.map_err(|error| match write_result.is_ok() && plan.counts()[0] > 0 {
         true => error.because("the other secrets were imported"),
         false => error,
     });

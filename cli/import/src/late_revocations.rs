@@ -5,6 +5,8 @@ use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
+use symbolon_data::erase::{is_erased, values_folder_of_key};
+use symbolon_recovery::revocation::Revocation;
 
 use crate::plan::Plan;
 
@@ -41,19 +43,29 @@ async fn skip_revoked_values(old: &Client, plan: &mut Plan, conflicts: &mut Vec<
         .zip(&mut plan.changes)
         .filter(|(_, change)| change.writes_value());
     let mut writes: Vec<_> = writes
-        .filter_map(|(item, change)| Some((originals.get(item.path.as_str())?, change)))
+        .filter_map(|(item, change)| Some((originals.get(item.path.as_str())?, item.path.as_str(), change)))
         .collect();
     for batch in writes.chunks_mut(BATCH_SIZE) {
-        let paths: Vec<&str> = batch.iter().map(|((path, _), _)| path.as_str()).collect();
+        let paths: Vec<&str> = batch.iter().map(|((path, _), ..)| path.as_str()).collect();
         let results = fetch_metadata(old, &paths).await;
-        for ((original, change), secret) in batch.iter_mut().zip(results) {
+        for ((original, target, change), secret) in batch.iter_mut().zip(results) {
             let (path, version) = *original;
-            if secret?
+            let secret = secret?;
+            if secret
                 .versions
                 .iter()
                 .all(|info| info.version != *version || info.deleted)
             {
                 **change = Change::None;
+                // A rule set shows a person who has no key.
+                if values_folder_of_key(target).is_some() {
+                    let revoke = if is_erased(&secret) {
+                        Revocation::erase
+                    } else {
+                        Revocation::hide
+                    };
+                    plan.secret_differences.revocations.push(revoke(target));
+                }
                 conflicts.push(format!(
                     "{path} is skipped, because the other cluster has just revoked that value"
                 ));

@@ -14,7 +14,7 @@ use symbolon_wire::path::Path;
 use crate::differences::Differences;
 use crate::equal_values::has_same_value;
 use crate::origin::{self, CHECKED_KEY};
-use crate::outside_copies::report_moved_copy;
+use crate::outside_copies::{report_moved_copy, report_moved_rule_set};
 use crate::restrictions::is_personal;
 use crate::source_cluster::Source;
 use crate::versions::is_displaced;
@@ -49,7 +49,10 @@ pub(super) async fn report(
         .zip(while_waiting("comparing", fetch_metadata(client, &unmatched)).await)
     {
         match stored {
-            Ok(stored) => report_moved_copy((path, &stored), (source, &originals), differences),
+            Ok(stored) => {
+                report_moved_copy((path, &stored), (source, &originals), differences);
+                report_moved_rule_set((path, &stored), source, &listed, differences);
+            }
             Err(error) if error.code != Code::Denied => return Err(error),
             Err(_) => {}
         }
@@ -123,7 +126,7 @@ pub(super) async fn report(
 
 /// Returns the readable versions of `stored` that were imported from `cluster` before its restore, and that none of
 /// `originals`, which are keyed by their ids, still has.
-fn lost_versions(
+pub(super) fn lost_versions(
     stored: &v1::MetadataReply,
     (cluster, restored_ms): (&str, u64),
     originals: &BTreeMap<String, &v1::MetadataReply>,

@@ -1,6 +1,6 @@
 //! Checks the copies that an import does not update: those outside its folder, and those that `--to` has put elsewhere.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_cli_common::bulk_write::fetch_metadata;
 use symbolon_cli_common::failure::Error;
@@ -14,8 +14,9 @@ use symbolon_wire::path::Path;
 use crate::differences::Differences;
 use crate::equal_values::uncompared_versions;
 use crate::metadata::comparable_entries;
+use crate::missing_originals::lost_versions;
 use crate::origin::{self, Origin};
-use crate::restrictions::{defines_rule_set, has_withdrawn_hosts, lacks_rule_set};
+use crate::restrictions::{defines_rule_set, has_withdrawn_hosts, is_personal, lacks_rule_set};
 use crate::source_cluster::{Source, short_id};
 use crate::versions::{is_displaced, report_possible_copies};
 
@@ -34,10 +35,51 @@ pub(super) fn report_moved_copy(
     }
 }
 
+/// Adds a conflict if `copy` holds the rules or keys of a renamed rule set that lacks a change or an erasure. `listed` are
+/// this cluster's paths. [`report_moved_copy`] checks the people among them.
+pub(super) fn report_moved_rule_set(
+    (path, copy): (&str, &v1::MetadataReply),
+    source: &Source,
+    listed: &[Path],
+    differences: &mut Differences,
+) {
+    let is_in_use = defines_rule_set(path) && copy.versions.last().is_some_and(|latest| !latest.deleted);
+    let Some((id, imported)) = origin::imported_from(copy, &source.cluster).filter(|_| is_in_use) else {
+        return;
+    };
+    let original = source
+        .secrets
+        .iter()
+        .find(|secret| hex::encode(&secret.metadata.secret) == id);
+    let Some((original, (folder, _))) = original.zip(path.rsplit_once('/')) else {
+        return;
+    };
+    let (people, listed): (_, BTreeSet<&str>) = (
+        format!("{}/people", original.path.split().0),
+        listed.iter().map(Path::as_str).collect(),
+    );
+    let lacks_erasure = source.secrets.iter().any(|key| {
+        let (parent, person) = key.path.split();
+        parent == people
+            && (is_erased(&key.metadata) || is_hidden(&key.metadata))
+            && !listed.contains(format!("{folder}/people/{person}").as_str())
+    });
+    if lacks_erasure
+        || imported
+            .iter()
+            .all(|copy| copy.source_version != original.metadata.latest)
+    {
+        differences.restriction_conflict(
+            path,
+            format!("{path} belongs to an outdated rule set; repeat its import with --to"),
+        );
+    }
+}
+
 /// Reports the copies outside `folder` whose originals in `old` are revoked. Imported agents could read those too.
 pub(super) async fn report_outside(
     (old, client): (&Client, &Client),
-    folder: &str,
+    (folder, restored_ms): (&str, Option<u64>),
     differences: &mut Differences,
 ) -> Result<(), Error> {
     let listed = match while_waiting("listing", client.secrets_below("")).await {
@@ -56,7 +98,14 @@ pub(super) async fn report_outside(
     let originals = while_waiting("comparing", fetch_metadata(old, &paths)).await;
     let copies = while_waiting("comparing", fetch_metadata(client, &paths)).await;
     let (cluster, now_ms, mut moved) = (short_id(old), cluster_time_ms(old).await?, Vec::new());
+    let mut maybe_lost = Vec::new();
     for (path, results) in paths.iter().zip(originals.into_iter().zip(copies)) {
+        if let Ok(copy) = &results.1
+            && restored_ms.is_some()
+            && !is_personal(path)
+        {
+            maybe_lost.push((*path, copy.clone()));
+        }
         if let Ok(copy) = &results.1
             && origin::imported_from(copy, &cluster).is_some()
             && results
@@ -84,11 +133,20 @@ pub(super) async fn report_outside(
             ));
         }
     }
-    if moved.is_empty() {
+    if moved.is_empty() && maybe_lost.is_empty() {
         return Ok(());
     }
     // A copy that was imported with --to names only the id of its original.
     let originals = metadata_by_id(old).await?;
+    let by_id = originals.iter().map(|(id, original)| (id.clone(), original)).collect();
+    for (path, copy) in maybe_lost {
+        let lost = lost_versions(&copy, (&cluster, restored_ms.unwrap_or_default()), &by_id);
+        if lost.last() > Some(&origin::checked_version(&copy)) {
+            differences.permission_conflict(format!(
+                "the other cluster has lost the original of {path} in a restore; import its folder too"
+            ));
+        }
+    }
     for (path, copy) in moved {
         match origin::imported_from(&copy, &cluster).and_then(|(id, _)| originals.get(id)) {
             Some(original) => report_outdated_copy(path, (original, &copy), now_ms, differences),
@@ -154,15 +212,14 @@ fn describe_outdated(
     may_lack_restriction.then_some("may lack a restriction of the other cluster")
 }
 
-/// Returns whether the rule set `name` was imported, and has changed since.
+/// Returns whether the rule set `name` exists in both clusters, and this one's is not a current copy.
 pub(super) async fn has_outdated_rule_set((old, client): (&Client, &Client), name: &str) -> Result<bool, Error> {
     for path in ["keys", "rules"].map(|part| format!("data/{name}/{part}")) {
         let (original, copy) = match (old.metadata(&path).await, client.metadata(&path).await) {
             (Err(error), _) | (_, Err(error)) if error.code == Code::NotFound => continue,
             (original, copy) => (original?, copy?),
         };
-        let was_imported = !Origin::of(Some(&copy), &original).source_versions.is_empty();
-        if was_imported && is_rule_set_outdated((old, client), &path, (&original, &copy)).await? {
+        if original.secret != copy.secret && is_rule_set_outdated((old, client), &path, (&original, &copy)).await? {
             return Ok(true);
         }
     }

@@ -58,7 +58,7 @@ pub(super) fn carry_revocations(
     differences.revocations.extend(Revocation::delete(path, to_delete));
     report_possible_copies(path, (&secret.metadata, stored), origin, differences);
     let unknown = unknown_versions(stored, origin);
-    if unknown.contains(&stored.latest) && !origin.source_versions.is_empty() {
+    if unknown.contains(&stored.latest) {
         report_missing_expiry(secret, (stored, &unknown), differences);
     }
     is_latest_revoked

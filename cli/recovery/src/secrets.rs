@@ -354,6 +354,7 @@ fn fate_of(version: &v1::VersionInfo, limit: u64, lost: &[&Change], later: &[&Ch
         Effect::Deleted(versions) if versions.includes(number) => fate.max(Fate::Deleted),
         Effect::Deleted(versions) if versions.may_include(number) => fate.max(Fate::PossiblyDeleted),
         Effect::Undeleted(versions) if versions.includes(number) => Fate::Kept,
+        Effect::Undeleted(versions) if versions.may_include(number) && fate == Fate::Deleted => Fate::PossiblyDeleted,
         _ => fate,
     });
     // After a restore from older backups, another value may have had this number.
@@ -438,8 +439,8 @@ fn plan_versions(
     plan.revocations.extend(Revocation::delete(path, to_delete));
     if let Some(versions) = describe_versions(&perhaps_kept) {
         let advice = format!(
-            "the logs name only the first and the last of the deleted versions, so {versions} may not have been among \
-             them: symbolon undelete {path} --versions N"
+            "the logs name only the first and the last version of a change, so {versions} may have been \
+             readable: symbolon undelete {path} --versions N"
         );
         plan.advise(path, advice);
     }
