@@ -190,7 +190,7 @@ impl Planner<'_> {
             };
             let reason = match is_outdated {
                 Ok(false) => continue,
-                Ok(true) => "may be outdated here; import the folder data until that succeeds".to_owned(),
+                Ok(true) => "may be outdated here; import the folder data until that succeeds, or if this cluster has its own, store the key here by hand".to_owned(),
                 Err(error) => format!("cannot be compared: {}", error.message),
             };
             for (item, _) in writes.extract_if(.., |write| rule_set(write).as_ref() == Some(&name)) {

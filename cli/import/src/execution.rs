@@ -142,7 +142,7 @@ async fn grant(
 }
 
 /// Returns how many writes it has dropped.
-fn drop_writes(plan: &mut Plan, is_unsafe: impl Fn(&ImportItem, &Change) -> bool) -> usize {
+pub(super) fn drop_writes(plan: &mut Plan, is_unsafe: impl Fn(&ImportItem, &Change) -> bool) -> usize {
     let mut count = 0;
     for (item, change) in plan.items.iter().zip(&mut plan.changes) {
         if *change != Change::None && is_unsafe(item, change) {

@@ -1,6 +1,6 @@
 //! Finds what the other cluster has revoked while an import was planned, or waited for its confirmation.
 
-use symbolon_cli_common::bulk_write::{Change, fetch_metadata};
+use symbolon_cli_common::bulk_write::{Change, ImportItem, fetch_metadata};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
@@ -8,6 +8,7 @@ use symbolon_client::Client;
 use symbolon_data::erase::{is_erased, values_folder_of_key};
 use symbolon_recovery::revocation::Revocation;
 
+use crate::execution::drop_writes;
 use crate::plan::Plan;
 
 /// The number of secrets that are checked at a time. Revocations wait for that many if the cluster does not answer.
@@ -15,8 +16,11 @@ const BATCH_SIZE: usize = 16;
 
 /// Takes the values, new agents and new issuers that `old` has revoked out of `plan`. Its revocations stay, whatever happens.
 pub(super) async fn check(old: &Client, plan: &mut Plan) {
-    let mut conflicts = Vec::new();
-    let mut result = while_waiting("checking", skip_revoked_values(old, plan, &mut conflicts)).await;
+    let (mut conflicts, mut people) = (Vec::new(), Vec::new());
+    let mut result = while_waiting("checking", skip_revoked_values(old, plan, &mut conflicts, &mut people)).await;
+    for (key_path, is_erased) in people {
+        conflicts.extend(leave_out_person(plan, &key_path, is_erased));
+    }
     if let (Ok(()), Some(access)) = (&result, &mut plan.access) {
         result = access.skip_changed_agents(old, &mut plan.access_differences).await;
         result = result.and(access.skip_changed_issuers(old, &mut plan.access_differences).await);
@@ -35,7 +39,34 @@ pub(super) async fn check(old: &Client, plan: &mut Plan) {
     }
 }
 
-async fn skip_revoked_values(old: &Client, plan: &mut Plan, conflicts: &mut Vec<String>) -> Result<(), Error> {
+/// Handles a person whose key is skipped, because a rule set shows whoever has none. Returns a further conflict, if any.
+fn leave_out_person(plan: &mut Plan, key_path: &str, is_erased: bool) -> Option<String> {
+    if is_erased {
+        plan.secret_differences.revocations.push(Revocation::erase(key_path));
+        return None;
+    }
+    let (folder, _) = key_path.rsplit_once("people/")?;
+    let creates_keys =
+        |item: &ImportItem| item.path.as_str() == format!("{folder}keys") && item.expected_version == Some(0);
+    if plan.items.iter().any(creates_keys) {
+        drop_writes(plan, |item, _| item.path.as_str().starts_with(folder));
+        return Some(format!(
+            "{folder} is skipped, because the other cluster has just deleted a person's key"
+        ));
+    }
+    plan.secret_differences.revocations.push(Revocation::hide(key_path));
+    Some(format!(
+        "{key_path} gets a deleted key of its own here, which no import can replace"
+    ))
+}
+
+/// Adds each skipped key of a person to `people`, with whether that person is erased.
+async fn skip_revoked_values(
+    old: &Client,
+    plan: &mut Plan,
+    conflicts: &mut Vec<String>,
+    people: &mut Vec<(String, bool)>,
+) -> Result<(), Error> {
     let originals = &plan.secret_differences.originals;
     let writes = plan
         .items
@@ -57,15 +88,7 @@ async fn skip_revoked_values(old: &Client, plan: &mut Plan, conflicts: &mut Vec<
                 .all(|info| info.version != *version || info.deleted)
             {
                 **change = Change::None;
-                // A rule set shows a person who has no key.
-                if values_folder_of_key(target).is_some() {
-                    let revoke = if is_erased(&secret) {
-                        Revocation::erase
-                    } else {
-                        Revocation::hide
-                    };
-                    plan.secret_differences.revocations.push(revoke(target));
-                }
+                people.extend(values_folder_of_key(target).map(|_| ((*target).to_owned(), is_erased(&secret))));
                 conflicts.push(format!(
                     "{path} is skipped, because the other cluster has just revoked that value"
                 ));

@@ -98,13 +98,20 @@ pub(super) async fn report_outside(
     let originals = while_waiting("comparing", fetch_metadata(old, &paths)).await;
     let copies = while_waiting("comparing", fetch_metadata(client, &paths)).await;
     let (cluster, now_ms, mut moved) = (short_id(old), cluster_time_ms(old).await?, Vec::new());
-    let mut maybe_lost = Vec::new();
+    let (mut maybe_lost, mut visible) = (Vec::new(), BTreeMap::new());
     for (path, results) in paths.iter().zip(originals.into_iter().zip(copies)) {
         if let Ok(copy) = &results.1
             && restored_ms.is_some()
             && !is_personal(path)
+            && !matches!(&results.0, Err(error) if error.code == Code::Denied)
         {
             maybe_lost.push((*path, copy.clone()));
+            visible.extend(
+                results
+                    .0
+                    .iter()
+                    .map(|original| (hex::encode(&original.secret), original.clone())),
+            );
         }
         if let Ok(copy) = &results.1
             && origin::imported_from(copy, &cluster).is_some()
@@ -138,7 +145,11 @@ pub(super) async fn report_outside(
     }
     // A copy that was imported with --to names only the id of its original.
     let originals = metadata_by_id(old).await?;
-    let by_id = originals.iter().map(|(id, original)| (id.clone(), original)).collect();
+    let by_id = originals
+        .iter()
+        .chain(&visible)
+        .map(|(id, original)| (id.clone(), original))
+        .collect();
     for (path, copy) in maybe_lost {
         let lost = lost_versions(&copy, (&cluster, restored_ms.unwrap_or_default()), &by_id);
         if lost.last() > Some(&origin::checked_version(&copy)) {
