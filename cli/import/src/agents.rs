@@ -272,7 +272,7 @@ impl AgentComparison<'_, '_> {
     }
 
     fn compare_part(&mut self, part: Part, agent: &v1::Principal, original: &v1::Principal) -> Changed {
-        // The first revision then proves nothing, like an uncounted one.
+        // Revision 1 would pass for an untouched import, whereas 0 means unknown.
         let revision = if self.may_be_registered_by_hand(part, agent, original) {
             0
         } else {

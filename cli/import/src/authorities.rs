@@ -48,7 +48,7 @@ async fn refusal_warnings(old: &Client, new: &Client) -> Result<Vec<String>, Err
         let refusals = holders.iter().flat_map(|holder| {
             let describe = |refusal: &v1::Approval| {
                 format!(
-                    "{} has refused {} to {}",
+                    "{} has refused to let {} {}",
                     refusal.approver_name,
                     holder.name,
                     v1::Approved::in_words(&refusal.what)

@@ -39,7 +39,8 @@ pub(super) async fn check(old: &Client, plan: &mut Plan) {
     }
 }
 
-/// Handles a person whose key is skipped, because a rule set shows whoever has none. Returns a further conflict, if any.
+/// Keeps a person hidden whose key is skipped. A rule set would otherwise treat them as new, and show their records.
+/// Returns a further conflict, if there is one.
 fn leave_out_person(plan: &mut Plan, key_path: &str, is_erased: bool) -> Option<String> {
     if is_erased {
         plan.secret_differences.revocations.push(Revocation::erase(key_path));

@@ -18,7 +18,7 @@ use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{self, command_body::Payload, response};
 
 /// The maximum number of changes of operators in one answer.
-const OPERATOR_CHANGES_MAX: usize = 256;
+const CHANGES_PER_ANSWER_MAX: usize = 256;
 
 /// What a node knows about overrides, and what it needs to check them.
 #[derive(Default)]
@@ -80,13 +80,8 @@ pub(crate) async fn continue_without_nodes(
 
     let is_repeated = pending(member).iter().any(|accepted| accepted.body == message.body);
     if !is_repeated {
-        record_continuation(
-            member,
-            &command,
-            &member.newest_operators(),
-            &Vec::from_iter(skipped.clone()),
-        )
-        .await;
+        let skipped_nodes: Vec<u16> = skipped.iter().copied().collect();
+        record_continuation(member, &command, &member.newest_operators(), &skipped_nodes).await;
         member.overrides.lock().accepted.push(message);
         member.lost.send_modify(|lost| lost.extend(skipped));
     }
@@ -198,7 +193,7 @@ pub(crate) fn record_answer(member: &Member, node: u16, answer: &v1::AdmissionAn
     overrides.answers.insert(node, answer.clone());
 }
 
-/// Returns the changes of operators that a booting node lacks, whose last one has the hash `head`.
+/// Returns the changes of operators that a booting node lacks. `head` is the hash of the last one that it has.
 pub(crate) fn operator_changes(member: &Member, head: &[u8]) -> Result<Vec<v1::Command>, Fault> {
     if head.is_empty() || head == member.published.load().operators(&member.roster).head {
         return Ok(Vec::new());
@@ -215,7 +210,7 @@ fn changes_after(changes: &[v1::Command], head: &[u8]) -> Vec<v1::Command> {
     let follows_head =
         |change: &v1::Command| matches!(payload_of(change), Some(Payload::SetOperators(set)) if set.previous == head);
     let later = changes.iter().skip_while(|change| !follows_head(change));
-    later.take(OPERATOR_CHANGES_MAX).cloned().collect()
+    later.take(CHANGES_PER_ANSWER_MAX).cloned().collect()
 }
 
 /// Returns the commands that this boot has accepted, until it has joined consensus.

@@ -138,7 +138,7 @@ pub(crate) fn newest_in(config: &Config, path: &Path) -> Result<Option<PathBuf>,
     }
     let prefix = name_prefix(config)?;
     let now = dated_path(path, &prefix, clocks::wall_ms());
-    // A backup that is dated in the future would be tested every time.
+    // A backup that is dated in the future would be tested every time. Of the others, this takes the last.
     Ok(dated_files(path, &prefix, "tar")?
         .into_iter()
         .max_by_key(|file| *file <= now))
