@@ -39,6 +39,14 @@ async fn recover_from_a_false_leader(is_node_2_leader: bool) {
     world.copy_disk(3).await;
 
     world.cut_off(2).await;
+    // A revocation that was forwarded to node 2 could still arrive there, and become part of the false history too.
+    for node in [1, 3] {
+        eventually("another node leads", async || {
+            let status = operator.node_status(node).await;
+            status.is_ok_and(|status| [1, 3].contains(&status.leader))
+        })
+        .await;
+    }
     world.ok(&["agent", "suspend", "thief"]);
     eventually("node 1 has logged the revocation", async || {
         let entries = world.run(&["audit", "tail", "--node", "1", "-o", "jsonl"]);
