@@ -161,7 +161,7 @@ async fn serve_copy(
     let loan = (!was_in_reserve).then(|| member.store.lend_reserve());
     let store = Arc::clone(&member.store);
     let copy = data.join(COPY_DIR);
-    // A copy first flushes the database's memory to disk, and a failed flush would stop the node until it is restarted.
+    // A copy may flush the database's memory to disk, and a failed flush would stop the node until it is restarted.
     let make_copy = move || {
         store
             .check_writable(WriteKind::Replicated)
@@ -190,14 +190,14 @@ async fn serve_copy(
     result
 }
 
-/// Waits until the node needs the space that a copy holds. The copy shares the database's files, so it takes space only
+/// Waits until the node needs the space that a copy holds. The copy shares the database's tables, so it grows
 /// as the database replaces them, for example while its reader is stalled.
 async fn wait_until_space_runs_short(member: &Member, was_in_reserve: bool) {
     loop {
         tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
         let has_room = match was_in_reserve {
             true => member.store.check_writable(WriteKind::Replicated).is_ok(),
-            false => matches!(member.store.is_in_reserve(), Ok(false)),
+            false => matches!(member.store.has_room_for_copy(), Ok(true)),
         };
         if !has_room {
             return;

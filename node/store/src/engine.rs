@@ -123,8 +123,9 @@ pub(crate) trait Engine: Read + 'static {
     /// this index exists, returns that copy.
     fn freeze(&self, index: u64) -> Result<Arc<dyn Read>, StoreFault>;
 
-    /// Copies the current database and its frozen states into the empty directory `to`, through hard links.
-    fn copy(&self, to: &Path) -> Result<(), StoreFault>;
+    /// Copies the current database and its frozen states into the empty directory `to`, through hard links. A
+    /// write-ahead log of less than `log_bytes_max` is copied, and a larger one is first flushed into tables.
+    fn copy(&self, to: &Path, log_bytes_max: u64) -> Result<(), StoreFault>;
 
     /// Returns all read-only copies of the database that are kept for Raft snapshots, in ascending order of log index.
     fn frozen_states(&self) -> Result<Vec<RetainedState>, StoreFault>;

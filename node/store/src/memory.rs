@@ -416,7 +416,7 @@ impl Engine for MemoryEngine {
         }
     }
 
-    fn copy(&self, _to: &Path) -> Result<(), StoreFault> {
+    fn copy(&self, _to: &Path, _log_bytes_max: u64) -> Result<(), StoreFault> {
         Err(StoreFault::Io {
             operation: "copying the store",
             detail: "it is in memory".into(),

@@ -208,7 +208,30 @@ impl Store {
     /// Returns the error that the database reports.
     pub fn copy(&self, to: &Path) -> Result<(), StoreFault> {
         std::fs::create_dir_all(to).map_err(crate::rocks::fault::filesystem_error("copying the store"))?;
-        self.inner.engine.copy(to)
+        self.inner.engine.copy(to, self.copied_log_bytes_max()?)
+    }
+
+    /// Returns the size up to which a copy takes the write-ahead log as it is. A flush makes the copy smaller, but can
+    /// cause a compaction, and frozen states then keep the replaced tables. So it needs room for all tables again.
+    fn copied_log_bytes_max(&self) -> Result<u64, StoreFault> {
+        let sizes = Space::ALL.into_iter().map(|space| self.inner.engine.space_bytes(space));
+        let compaction_bytes = sizes
+            .sum::<Result<u64, _>>()?
+            .saturating_add(crate::limits::WAL_BYTES_MAX);
+        let (free_bytes, reserve_bytes) = (self.free_bytes()?, self.inner.reserve_bytes);
+        Ok(match free_bytes.saturating_sub(reserve_bytes) < compaction_bytes {
+            // Replicated writes need half of the reserve, so the copy gets at most half of what exceeds that.
+            true => free_bytes.saturating_sub(reserve_bytes / 2) / 2,
+            false => 0,
+        })
+    }
+
+    /// Returns whether a copy may stay. It may use a quarter of the reserve, which is half of a [`ReserveLoan`].
+    ///
+    /// # Errors
+    /// [`StoreFault::Io`].
+    pub fn has_room_for_copy(&self) -> Result<bool, StoreFault> {
+        Ok(self.free_bytes()? >= self.inner.reserve_bytes / 4 * 3)
     }
 
     /// Keeps the store writable while a copy takes space that will soon be free again.

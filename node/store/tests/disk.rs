@@ -211,3 +211,24 @@ fn a_loan_halves_the_reserve_until_it_ends() {
     drop(loan);
     assert_eq!(reserve(), 1 << 62);
 }
+
+#[tokio::test]
+async fn near_the_reserve_a_copy_is_complete_and_adds_no_table_to_the_store() {
+    let directory = tempfile::tempdir().unwrap();
+    let (path, copy) = (directory.path().join("store"), directory.path().join("copy"));
+    let mut options = options(1);
+    options.reserve_bytes = symbolon_store::free_bytes(directory.path()).unwrap() / 2 * 3;
+    let store = Store::open(&path, options).unwrap();
+    let record = LocalOp::Put(b"own".to_vec(), LOCAL_RECORD.into());
+    store
+        .local()
+        .write_from_reserve(vec![record], Durability::Synced)
+        .await
+        .unwrap();
+    store.copy(&copy).unwrap();
+
+    let mut files = path.join("db").read_dir().unwrap();
+    assert!(files.all(|file| file.unwrap().path().extension() != Some("sst".as_ref())));
+    check(&copy).unwrap();
+    assert!(open(&copy, 1).local().get(b"own").unwrap().is_some());
+}

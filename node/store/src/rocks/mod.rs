@@ -308,10 +308,12 @@ impl Engine for RocksEngine {
         self.frozen_databases.freeze(&self.db, index)
     }
 
-    fn copy(&self, to: &Path) -> Result<(), StoreFault> {
+    fn copy(&self, to: &Path, log_bytes_max: u64) -> Result<(), StoreFault> {
         self.frozen_databases.copy_with(to, || {
             Checkpoint::new(&self.db)
-                .and_then(|checkpoint| checkpoint.create_checkpoint(to.join(DATABASE_DIRECTORY)))
+                .and_then(|checkpoint| {
+                    checkpoint.create_checkpoint_with_log_size(to.join(DATABASE_DIRECTORY), log_bytes_max)
+                })
                 .map_err(fault::rocksdb_error("copying the store"))
         })
     }
