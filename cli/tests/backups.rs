@@ -413,6 +413,15 @@ async fn the_backups_of_a_stopped_node_displace_only_each_other() {
     }
     let listing = world.expect_exit(0, "ls backups");
     assert!(listing.starts_with(&first) && listing.lines().count() == 2, "{listing}");
+
+    // Each failing start changes the store's files.
+    let operator = world.cluster.operator().await.unwrap();
+    let _taken_port = std::net::UdpSocket::bind(&operator.roster().node(2).unwrap().address).unwrap();
+    for _ in 0..2 {
+        world.expect_exit(0, &format!("! {}", world.node_line(2, "run")));
+        world.expect_exit(0, &world.node_line(2, "backup --into backups --keep 3"));
+    }
+    assert!(world.expect_exit(0, "ls backups").starts_with(&first));
     world.expect_exit(0, &format!("! {}", world.node_line(2, "backup --to nas1:2027.tar")));
 
     world.expect_exit(
@@ -424,4 +433,24 @@ async fn the_backups_of_a_stopped_node_displace_only_each_other() {
         &world.node_line(2, "drill --from mixed"),
         "is not part of this backup",
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_signal_during_a_login_does_not_empty_the_token() {
+    const SIGNAL_AFTER_TRUNCATION: &str = "
+        #include <signal.h>
+        #include <sys/syscall.h>
+        #include <unistd.h>
+        int ftruncate(int file, off_t size) {
+            int result = syscall(SYS_ftruncate, file, size);
+            kill(getpid(), SIGTERM);
+            usleep(100000);
+            return result;
+        }";
+    let world = World::with(Spec::default()).await;
+    std::fs::write(world.path("signal.c"), SIGNAL_AFTER_TRUNCATION).unwrap();
+    world.expect_exit(0, "cc -shared -fPIC -o signal.so signal.c");
+    let login = world.node_line(1, "check-token");
+    world.expect_exit(143, &format!("LD_PRELOAD=$PWD/signal.so {login} || exit $?"));
+    world.expect_exit(0, &login);
 }

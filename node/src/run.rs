@@ -521,6 +521,7 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     };
     let is_just_restored = backup::times::claim_unopened(&config.data)?;
     let store = Arc::new(Store::open(&config.data.join(backup::STORE_DIR), options)?);
+    backup::marks::note_start(&config.data);
     if is_just_restored {
         record_restore(
             &store,

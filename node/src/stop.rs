@@ -23,6 +23,7 @@ pub(crate) struct Stop {
 impl Stop {
     /// Installs the handlers for SIGTERM and SIGINT, which request that the node stop.
     pub(crate) fn listen() -> std::io::Result<Self> {
+        crate::temporary::leave_signals_to_caller();
         let requested = Arc::new(AtomicBool::new(false));
         for signal in [SIGTERM, SIGINT] {
             signal_hook::flag::register(signal, Arc::clone(&requested))?;

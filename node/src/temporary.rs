@@ -19,9 +19,26 @@ static CRITICAL_STEPS: RwLock<()> = RwLock::new(());
 /// How long a signal waits for those steps, which may hang.
 const CRITICAL_STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Makes the signals that [`RemovedOnSignal`] handles wait until the result is dropped.
-pub(crate) fn delay_signals() -> RwLockReadGuard<'static, ()> {
-    CRITICAL_STEPS.read()
+/// Makes SIGINT, SIGTERM and SIGHUP wait until the result is dropped.
+pub(crate) fn delay_signals() -> io::Result<RwLockReadGuard<'static, ()>> {
+    handle_signals()?;
+    Ok(CRITICAL_STEPS.read())
+}
+
+/// Keeps this module from handling signals, in a process that shuts down by itself when it gets one.
+pub(crate) fn leave_signals_to_caller() {
+    PATHS.lock().get_or_insert_default();
+}
+
+fn handle_signals() -> io::Result<()> {
+    let mut paths = PATHS.lock();
+    if paths.is_none() {
+        let signals = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP].map(|signal| signal as i32);
+        let mut signals = Signals::new(signals.into_iter().filter(|signal| !is_ignored(*signal)))?;
+        std::thread::spawn(move || signals.forever().for_each(remove_all_and_exit));
+        *paths = Some(Vec::new());
+    }
+    Ok(())
 }
 
 /// While this value exists, SIGINT, SIGTERM and SIGHUP remove a file or directory before they end the process.
@@ -31,13 +48,8 @@ pub(crate) struct RemovedOnSignal(PathBuf);
 impl RemovedOnSignal {
     /// Protects `path`, which need not exist yet.
     pub(crate) fn new(path: &Path) -> io::Result<Self> {
-        let mut paths = PATHS.lock();
-        if paths.is_none() {
-            let signals = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP].map(|signal| signal as i32);
-            let mut signals = Signals::new(signals.into_iter().filter(|signal| !is_ignored(*signal)))?;
-            std::thread::spawn(move || signals.forever().for_each(remove_all_and_exit));
-        }
-        paths.get_or_insert_default().push(path.to_owned());
+        handle_signals()?;
+        PATHS.lock().get_or_insert_default().push(path.to_owned());
         Ok(Self(path.to_owned()))
     }
 }

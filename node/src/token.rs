@@ -29,6 +29,9 @@ use symbolon_hsm::{
 /// An error in using the HSM token or the key file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenError {
+    /// The signal handlers that protect a login could not be installed.
+    #[error("cannot handle signals: {0}")]
+    Signals(std::io::Error),
     #[error(transparent)]
     Root(#[from] RootError),
     /// The label of one of this node's keys is invalid.
@@ -185,7 +188,7 @@ impl Token {
     /// Opens the HSM token that the node's configuration names.
     pub(crate) fn open(config: &Config) -> Result<Self, TokenError> {
         // SoftHSM rewrites its token file at each login, and an interruption would leave it empty.
-        let _delay = crate::temporary::delay_signals();
+        let _delay = crate::temporary::delay_signals().map_err(TokenError::Signals)?;
         let root: Arc<dyn RootOfTrust> = match &config.token {
             TokenConfig::Pkcs11 {
                 module,

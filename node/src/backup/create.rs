@@ -2,7 +2,7 @@
 //! is written to the data directory, and the database is never opened for writing.
 
 use super::archive::{self, Contents, HashingWriter, MANIFEST_FILE, Manifest};
-use super::marks::{Mark, is_stalled_since};
+use super::marks::Mark;
 use super::times::Event;
 use super::{BackupCommandError, KEY_FILE, OPEN_STORE_BYTES, Room, STORE_DIR, file_error, is_stream, sync};
 use crate::config::Config;
@@ -97,8 +97,8 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
     // A node that is down or cut off for a week may need a backup from before, so its copies replace each other.
     let is_running = live_copy::is_running(config).map_err(file_error(&config.data))?;
     let is_repeated = |newest: &PathBuf| match is_running {
-        true => is_stalled_since(&config.data, newest),
-        false => is_unchanged_since(&config.data, newest),
+        true => Mark::Stalled.is_older_than(&config.data, newest),
+        false => is_unchanged_since(&config.data, newest) || Mark::Started.is_older_than(&config.data, newest),
     };
     if earlier
         .last()

@@ -13,6 +13,8 @@ pub(super) enum Mark {
     Restored,
     /// Its log stood still at its last backup. The file has the log index.
     Stalled,
+    /// It has opened its store.
+    Started,
 }
 
 impl Mark {
@@ -21,11 +23,18 @@ impl Mark {
             Self::Frozen => "was-frozen",
             Self::Restored => "restored-unused",
             Self::Stalled => "stalled",
+            Self::Started => "started-unused",
         })
     }
 
     pub(super) fn is_set(self, data: &Path) -> bool {
         self.path(data).exists()
+    }
+
+    /// Returns whether this mark has been set since before `backup` was written.
+    pub(super) fn is_older_than(self, data: &Path, backup: &Path) -> bool {
+        let modified = |path: &Path| path.metadata()?.modified();
+        matches!((modified(&self.path(data)), modified(backup)), (Ok(marked), Ok(taken)) if marked <= taken)
     }
 
     pub(super) fn set(self, data: &Path) -> Result<(), BackupCommandError> {
@@ -41,10 +50,13 @@ impl Mark {
     }
 }
 
-/// Returns whether the log has stood still since before `backup` was written.
-pub(super) fn is_stalled_since(data: &Path, backup: &Path) -> bool {
-    let modified = |path: &Path| path.metadata()?.modified();
-    matches!((modified(&Mark::Stalled.path(data)), modified(backup)), (Ok(marked), Ok(taken)) if marked <= taken)
+/// Notes the first start since the node last served. Even a start that fails changes the store's files.
+pub(crate) fn note_start(data: &Path) {
+    if !Mark::Started.is_set(data)
+        && let Err(reason) = Mark::Started.set(data)
+    {
+        tracing::warn!(%reason, "failed to record for backups that this node starts");
+    }
 }
 
 /// Notes at the start of a backup at which index the log stands still, if it does.
@@ -60,13 +72,15 @@ pub(crate) fn note_stall(data: &Path, index: Option<u64>) {
     }
 }
 
-/// Sets a mark whenever other nodes contradict this one, and removes it and that of a restore whenever it serves.
+/// Sets a mark whenever other nodes contradict this one, and removes it and those of a restore and a start when it serves.
 pub(crate) async fn maintain(mut states: watch::Receiver<ServingState>, data: PathBuf) {
     loop {
         let state = states.borrow_and_update().clone();
         let result = match state {
             _ if state.is_contradicted() => Mark::Frozen.set(&data),
-            ServingState::Serving => Mark::Frozen.remove(&data).and(Mark::Restored.remove(&data)),
+            ServingState::Serving => [Mark::Frozen, Mark::Restored, Mark::Started]
+                .into_iter()
+                .try_for_each(|mark| mark.remove(&data)),
             _ => Ok(()),
         };
         if let Err(reason) = result {

@@ -266,6 +266,7 @@ fn move_into_place(backup: &Path, data: &Path, taken_ms: Option<u64>) -> Result<
     let now_ms = clocks::wall_ms();
     Event::Restore.record(data, now_ms)?;
     Mark::Frozen.remove(data)?;
+    Mark::Started.remove(data)?;
     Mark::Restored.set(data)?;
     times::mark_unopened(data, &backup.join(STORE_DIR))?;
     Event::Backup.record(data, taken_ms.unwrap_or_default())?;
