@@ -268,7 +268,16 @@ pub(crate) fn follow(member: &Arc<Member>, (node, boot): (u16, &v1::BootKeys), c
     if !member.consensus.is_admitted() || logged_counter >= Some(boot.boot_counter) {
         return;
     }
-    for command in commands.iter().take(member.roster.nodes.len()) {
+    let is_within_rate_limit = |command: &&v1::Command| {
+        member
+            .signature_check_limit
+            .take_many(node.into(), command.signatures.len())
+    };
+    for command in commands
+        .iter()
+        .take(member.roster.nodes.len())
+        .filter(is_within_rate_limit)
+    {
         let (command, mut skipped) = match check(member, command, boot) {
             Ok(checked) => checked,
             Err(rejection) => {
