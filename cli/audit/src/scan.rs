@@ -1,6 +1,7 @@
 //! Reads one node's audit log from a given time on. Entries that the node has archived elsewhere are read from their
 //! files; each is compared with its hash in the node's log.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
@@ -15,7 +16,6 @@ use symbolon_settings::errors::{file, local, usage};
 use symbolon_wire::audit::LEAF_BYTES_MAX;
 use symbolon_wire::framed::read_framed;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
-use symbolon_wire::roster::Roster;
 use symbolon_wire::rosters::Rosters;
 use symbolon_wire::v1::{AuditGap, AuditLeaf};
 
@@ -63,6 +63,8 @@ pub struct ScanCounts {
     pub unavailable: u64,
     /// The gaps that restores have left in the log, as far as they overlap the time range.
     pub gaps: Vec<AuditGap>,
+    /// For an exported log, the result of [`unrecorded_gap_of_export`].
+    pub unrecorded_gap: Option<String>,
 }
 
 /// A file with archived audit entries.
@@ -146,13 +148,19 @@ fn read_archive_file(path: &Path, limit: usize) -> Result<Vec<Bytes>, Error> {
 
 /// Returns the nodes that earlier rosters name, and the current one does not.
 pub fn replaced_nodes(client: &Client) -> Result<Vec<u16>, Error> {
+    Ok(replacements(client)?.into_keys().collect())
+}
+
+/// Returns each replaced node with the version of the first roster that no longer names it.
+pub fn replacements(client: &Client) -> Result<BTreeMap<u16, u64>, Error> {
     let rosters = Rosters::known(client.rosters(), client.endpoint().genesis(), &AwsLc);
     let rosters = rosters.map_err(|error| local(error.to_string()))?;
-    let mut nodes: Vec<u16> = rosters.all().flat_map(Roster::indices).collect();
-    nodes.retain(|node| client.roster().node(*node).is_none());
-    nodes.sort_unstable();
-    nodes.dedup();
-    Ok(nodes)
+    let mut versions = BTreeMap::new();
+    for roster in rosters.all() {
+        versions.extend(roster.indices().into_iter().map(|node| (node, roster.version + 1)));
+    }
+    versions.retain(|node, _| client.roster().node(*node).is_none());
+    Ok(versions)
 }
 
 /// Passes each entry of a node's audit log within the time range `span` to `on_entry`, oldest first.
@@ -226,6 +234,7 @@ pub fn scan_export(
     let gaps = verified.gaps.into_iter().map(|signed| signed.gap);
     let mut counts = ScanCounts {
         gaps: gaps.filter(|gap| gap.overlaps(span.since_ms, span.until_ms)).collect(),
+        unrecorded_gap: unrecorded_gap_of_export(directory)?,
         ..ScanCounts::default()
     };
     let path = directory.join("leaves");
@@ -244,6 +253,20 @@ pub fn scan_export(
         }
     }
     Ok((node, counts))
+}
+
+/// The file in which `node replace` notes when it has saved a log, in Unix milliseconds. An idle node's log ends earlier.
+pub const SAVED_AT_FILE: &str = "saved-at";
+/// The file in an exported log that describes a gap which operators had not recorded.
+pub const UNRECORDED_GAP_FILE: &str = "unrecorded-gap";
+
+/// Returns the description of the unrecorded gap of the exported log in `directory`, if it has one. Nobody signs that text.
+pub fn unrecorded_gap_of_export(directory: &Path) -> Result<Option<String>, Error> {
+    let path = directory.join(UNRECORDED_GAP_FILE);
+    match std::fs::read_to_string(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some).map_err(|error| file(&path, &error)),
+    }
 }
 
 /// Returns the exported logs that `directory` is or directly contains, or those of the report that it is.

@@ -7,7 +7,7 @@ use symbolon_audit::changes::{Change, Tally};
 use symbolon_audit::gap::describe_loss;
 use symbolon_audit::scan::{ScanCounts, ScanRange, find_exports, scan_export};
 use symbolon_cli_common::failure::{Error, usage};
-use symbolon_cli_common::output::{format_count, say};
+use symbolon_cli_common::output::{format_count, printable, say};
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{AuditRange, Client};
 use symbolon_monitor::nodes::median;
@@ -212,7 +212,12 @@ pub(crate) fn warn_of_missing_entries(name: &str, counts: &ScanCounts) {
             counts.unavailable
         ));
     }
-    for gap in &counts.gaps {
-        say(&format!("note: in {name}, {}", describe_loss(gap)));
+    for gap in counts
+        .gaps
+        .iter()
+        .map(describe_loss)
+        .chain(counts.unrecorded_gap.clone())
+    {
+        say(&printable(&format!("note: in {name}, {gap}")));
     }
 }

@@ -176,8 +176,8 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
     secrets::plan(client, changes, &mut plan).await?;
     for indices in &changes.skipped {
         let advice = format!(
-            "the frozen node got them in a snapshot, so its log lacks their revocations; repeat those from an earlier export \
-             (--from) or your own records, and restore a backup that ends before entry {}",
+            "the frozen node got them in a snapshot, so its log lacks their revocations, and any lifting of those above; \
+             repeat both from an earlier export (--from) or your own records, and restore a backup that ends before entry {}",
             indices.start()
         );
         plan.advise(&format!("log entries {} to {}", indices.start(), indices.end()), advice);

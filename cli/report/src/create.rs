@@ -6,6 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use symbolon_audit::gap::describe_loss;
+use symbolon_audit::scan::replacements;
 use symbolon_baseline::limits::DAY_MS;
 use symbolon_baseline::{Detector, NetworkNames, Status};
 use symbolon_cli_common::failure::{Error, file, local};
@@ -26,6 +27,7 @@ use crate::logs::{self, Gap};
 use crate::manifest::{CHANGES_FILE, FORMAT, MANIFEST_FILE, Manifest, Period, USE_FILE, log_directory, proof_file};
 use crate::metrics::{Metrics, share};
 use crate::page::{DailyRequests, Page};
+use crate::replaced_logs;
 use crate::uses::{self, UseTable};
 
 /// What to put into a report.
@@ -243,6 +245,9 @@ async fn copy_logs(client: &Client, report: &Path, options: &Options<'_>) -> Res
         }
     }
     nodes.sort_unstable();
+    for gap in replaced_logs::gaps(report, &nodes, &replacements(client)?, period)? {
+        add_gap(gap.description, gap.span);
+    }
     let mut postdated = Vec::new();
     for node in &nodes {
         postdated.extend(logs::trim(report, *node, period)?);

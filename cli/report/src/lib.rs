@@ -13,6 +13,7 @@ mod logs;
 mod manifest;
 mod metrics;
 mod page;
+mod replaced_logs;
 mod uses;
 mod verify;
 

@@ -1,12 +1,11 @@
 //! `audit gap`: lists the gaps that restores have left in the audit logs, and lets operators record them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
 use std::path::Path;
 
 use clap::Subcommand;
 use symbolon_audit::gap::describe_loss;
-use symbolon_audit::scan::{CLOCK_SKEW_MAX_MS, replaced_nodes};
+use symbolon_audit::scan::{CLOCK_SKEW_MAX_MS, UNRECORDED_GAP_FILE, replaced_nodes, unrecorded_gap_of_export};
 use symbolon_cli_common::failure::{DONE, Error, file, usage};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -19,9 +18,6 @@ use symbolon_wire::Code;
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use super::command::{SaveOptions, SignedChange, submit_or_save};
-
-/// The file in an exported log that describes a gap which none of its entries records.
-const UNRECORDED_GAP_FILE: &str = "unrecorded-gap";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AuditGap {
@@ -240,11 +236,9 @@ pub(super) fn mark_unconfirmed_export(directory: &Path, node: u16) -> Result<(),
 
 /// Fails if [`mark_export`] has stored a gap in `directory`.
 pub(super) fn require_unmarked_export(directory: &Path) -> Result<(), Error> {
-    let path = directory.join(UNRECORDED_GAP_FILE);
-    match std::fs::read_to_string(&path) {
-        Ok(loss) => Err(Error::new(Code::AuditBroken, printable(&loss))
+    match unrecorded_gap_of_export(directory)? {
+        Some(loss) => Err(Error::new(Code::AuditBroken, printable(&loss))
             .next("operators must record this gap, and export the log again: symbolon audit gap list")),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(file(&path, &error)),
+        None => Ok(()),
     }
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use symbolon_audit::follow::Entry;
-use symbolon_audit::scan::{ScanCounts, ScanRange, scan_export};
+use symbolon_audit::scan::{SAVED_AT_FILE, ScanCounts, ScanRange, scan_export};
 use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
@@ -30,8 +30,11 @@ pub(super) async fn save(client: &Client, node: u16, settings: &Settings) -> Res
         result.map_err(|error| file(parent, &error))?;
     }
     remove_directory(&partial_directory)?;
+    let saved_ms = client.ask_the_time().await;
     match while_waiting("saving the audit log", audit::export(client, node, &partial_directory)).await {
         Ok(_) => {
+            let time_file = partial_directory.join(SAVED_AT_FILE);
+            std::fs::write(&time_file, saved_ms.to_string()).map_err(|error| file(&time_file, &error))?;
             remove_directory(&target)?;
             std::fs::rename(&partial_directory, &target).map_err(|error| file(&target, &error))?;
             say(&format!(

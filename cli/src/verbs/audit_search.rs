@@ -12,7 +12,7 @@ use symbolon_audit::labels::resource;
 use symbolon_audit::requests::{Request, describe_decisions, group_by_request, grouping_key, is_lookup};
 use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanCounts, ScanRange, scan};
 use symbolon_cli_common::failure::{DONE, Error, usage};
-use symbolon_cli_common::output::{Output, Record, format_count, say};
+use symbolon_cli_common::output::{Output, Record, format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
@@ -253,8 +253,9 @@ pub(super) async fn scan_all_nodes(
 /// Prints a note if entries of a node's audit log could not be read, because the node has lost them in a restore, or has
 /// archived them elsewhere.
 pub(super) fn note_missing_entries(node: u16, scanned: &ScanCounts) {
-    for gap in &scanned.gaps {
-        say(&format!("note: {}", symbolon_audit::gap::describe_loss(gap)));
+    let recorded = scanned.gaps.iter().map(symbolon_audit::gap::describe_loss);
+    for gap in recorded.chain(scanned.unrecorded_gap.clone()) {
+        say(&printable(&format!("note: {gap}")));
     }
     if scanned.unavailable > 0 {
         let entries = format_count(
