@@ -329,4 +329,9 @@ async fn a_renamed_or_unrelated_rule_set_does_not_pass_for_a_current_copy() {
     );
     expect_conflicts(&new, "symbolon import --from old prod --yes", &["prod/api"]);
     expect_conflicts(&new, IMPORT, &["data/hospital/rules"]);
+    expect_conflicts(
+        &new,
+        "symbolon import --from old prod --access --yes",
+        &["data/hospital/rules"],
+    );
 }

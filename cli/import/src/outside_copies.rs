@@ -43,8 +43,8 @@ pub(super) fn report_moved_rule_set(
     listed: &[Path],
     differences: &mut Differences,
 ) {
-    let is_in_use = defines_rule_set(path) && copy.versions.last().is_some_and(|latest| !latest.deleted);
-    let Some((id, imported)) = origin::imported_from(copy, &source.cluster).filter(|_| is_in_use) else {
+    let Some((id, imported)) = origin::imported_from(copy, &source.cluster).filter(|_| is_rule_set_in_use(path, copy))
+    else {
         return;
     };
     let original = source
@@ -69,11 +69,16 @@ pub(super) fn report_moved_rule_set(
             .iter()
             .all(|copy| copy.source_version != original.metadata.latest)
     {
-        differences.restriction_conflict(
-            path,
-            format!("{path} belongs to an outdated rule set; repeat its import with --to"),
-        );
+        differences.restriction_conflict(path, describe_moved_rule_set(path));
     }
+}
+
+fn is_rule_set_in_use(path: &str, copy: &v1::MetadataReply) -> bool {
+    defines_rule_set(path) && copy.versions.last().is_some_and(|latest| !latest.deleted)
+}
+
+fn describe_moved_rule_set(path: &str) -> String {
+    format!("{path} belongs to an outdated rule set; repeat its import with --to")
 }
 
 /// Reports the copies outside `folder` whose originals in `old` are revoked. Imported agents could read those too.
@@ -134,7 +139,7 @@ pub(super) async fn report_outside(
             (original, copy) => (original?, copy?),
         };
         report_outdated_copy(path, (&original, &copy), now_ms, differences);
-        if defines_rule_set(path) && is_rule_set_outdated((old, client), path, (&original, &copy)).await? {
+        if defines_rule_set(path) && is_rule_set_outdated((old, client), (path, path), (&original, &copy)).await? {
             differences.permission_conflict(format!(
                 "the rule set of {path} differs in the other cluster; use --access without a folder"
             ));
@@ -147,6 +152,7 @@ pub(super) async fn report_outside(
     let originals = metadata_by_id(old).await?;
     let by_id = originals
         .iter()
+        .map(|(id, (_, original))| (id, original))
         .chain(&visible)
         .map(|(id, original)| (id.clone(), original))
         .collect();
@@ -160,15 +166,22 @@ pub(super) async fn report_outside(
     }
     for (path, copy) in moved {
         match origin::imported_from(&copy, &cluster).and_then(|(id, _)| originals.get(id)) {
-            Some(original) => report_outdated_copy(path, (original, &copy), now_ms, differences),
+            Some((original_path, original)) => {
+                report_outdated_copy(path, (original, &copy), now_ms, differences);
+                if is_rule_set_in_use(path, &copy)
+                    && is_rule_set_outdated((old, client), (original_path, path), (original, &copy)).await?
+                {
+                    differences.permission_conflict(describe_moved_rule_set(path));
+                }
+            }
             None => differences.note(format!("you cannot see the original of {path} in the other cluster")),
         }
     }
     Ok(())
 }
 
-/// Returns the metadata of all secrets that the user may see, by their ids.
-async fn metadata_by_id(client: &Client) -> Result<BTreeMap<String, v1::MetadataReply>, Error> {
+/// Returns the paths and the metadata of all secrets that the user may see, by their ids.
+async fn metadata_by_id(client: &Client) -> Result<BTreeMap<String, (String, v1::MetadataReply)>, Error> {
     let listed = match while_waiting("listing", client.secrets_below("")).await {
         Err(error) if error.code == Code::Denied => Vec::new(),
         result => result?,
@@ -178,8 +191,9 @@ async fn metadata_by_id(client: &Client) -> Result<BTreeMap<String, v1::Metadata
         .await
         .into_iter();
     results
-        .filter(|result| !result.as_ref().is_err_and(|error| error.code == Code::Denied))
-        .map(|result| result.map(|secret| (hex::encode(&secret.secret), secret)))
+        .zip(paths)
+        .filter(|(result, _)| !result.as_ref().is_err_and(|error| error.code == Code::Denied))
+        .map(|(result, path)| result.map(|secret| (hex::encode(&secret.secret), (path.to_owned(), secret))))
         .collect()
 }
 
@@ -223,24 +237,33 @@ fn describe_outdated(
     may_lack_restriction.then_some("may lack a restriction of the other cluster")
 }
 
-/// Returns whether the rule set `name` exists in both clusters, and this one's is not a current copy.
+/// Returns whether this cluster has the rule set `name`, and that is not a current copy of its namesake in `old`, or of
+/// the one from which `--to` has copied it.
 pub(super) async fn has_outdated_rule_set((old, client): (&Client, &Client), name: &str) -> Result<bool, Error> {
     for path in ["keys", "rules"].map(|part| format!("data/{name}/{part}")) {
-        let (original, copy) = match (old.metadata(&path).await, client.metadata(&path).await) {
-            (Err(error), _) | (_, Err(error)) if error.code == Code::NotFound => continue,
-            (original, copy) => (original?, copy?),
+        let copy = match client.metadata(&path).await {
+            Err(error) if error.code == Code::NotFound => continue,
+            result => result?,
         };
-        if original.secret != copy.secret && is_rule_set_outdated((old, client), &path, (&original, &copy)).await? {
+        let found = match (old.metadata(&path).await, origin::imported_from(&copy, &short_id(old))) {
+            (Err(error), Some((id, _))) if error.code == Code::NotFound => metadata_by_id(old).await?.remove(id),
+            (Err(error), None) if error.code == Code::NotFound => None,
+            (result, _) => Some((path.clone(), result?)),
+        };
+        if let Some((original_path, original)) = found
+            && original.secret != copy.secret
+            && is_rule_set_outdated((old, client), (&original_path, &path), (&original, &copy)).await?
+        {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Returns whether the latest rules or keys at `path`, or an erasure in their rule set, have not been imported.
+/// Returns whether the latest rules or keys at `original_path`, or an erasure in their rule set, have not been imported.
 async fn is_rule_set_outdated(
     (old, client): (&Client, &Client),
-    path: &str,
+    (original_path, copy_path): (&str, &str),
     (original, copy): (&v1::MetadataReply, &v1::MetadataReply),
 ) -> Result<bool, Error> {
     if Origin::of(Some(copy), original)
@@ -250,7 +273,7 @@ async fn is_rule_set_outdated(
     {
         return Ok(true);
     }
-    let Some(folder) = path.strip_suffix("rules") else {
+    let Some((folder, copy_folder)) = original_path.strip_suffix("rules").zip(copy_path.strip_suffix("rules")) else {
         return Ok(false);
     };
     let people = old.secrets_below(&format!("{folder}people")).await?;
@@ -258,7 +281,7 @@ async fn is_rule_set_outdated(
     let is_left_out = |key: &v1::MetadataReply| is_erased(key) || is_hidden(key);
     for (person, original) in people.iter().zip(fetch_metadata(old, &people).await) {
         if is_left_out(&original?) {
-            match client.metadata(person).await {
+            match client.metadata(&person.replacen(folder, copy_folder, 1)).await {
                 Ok(copy) if is_left_out(&copy) => {}
                 Err(error) if error.code != Code::NotFound => return Err(error),
                 _ => return Ok(true),
