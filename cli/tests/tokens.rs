@@ -110,7 +110,7 @@ async fn the_page_about_tokens_works_as_printed() {
 
     world.expect_output(
         0,
-        "symbolon token rekey --leaked; symbolon token publish site",
+        "symbolon token rekey --leaked; symbolon token publish site --also site/jwks.json",
         "no longer published",
     );
     assert_eq!(world.verify(&new_token), Err("unknown key".to_owned()));

@@ -105,6 +105,7 @@ async fn run(verb: &Token, client: &Client, settings: &Settings) -> Result<u8, E
         Token::Get(get) => symbolon_token::get(get, client, settings).await,
         Token::Publish(options) => output.one(&publish::publish(
             options,
+            &client.roster().cluster.to_string(),
             &existing.await?,
             client.ask_the_time().await,
         )?),

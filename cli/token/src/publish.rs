@@ -20,6 +20,9 @@ use crate::platforms::Platform;
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024;
 /// The time limit for fetching one hosted document.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The member of the discovery document that names the cluster of each key which was published beside it. A cluster
+/// forgets a leaked key, and could otherwise take it for another cluster's. Verifiers ignore unknown members.
+const KEY_OWNERS_MEMBER: &str = "symbolon_key_owners";
 
 /// The options of `symbolon token publish`.
 #[derive(Debug, Args)]
@@ -39,8 +42,8 @@ impl TokenSettings {
     }
 }
 
-/// Writes the discovery document and the key set, and returns the command's result.
-pub fn publish(publish: &Publish, settings: &TokenSettings, now_ms: u64) -> Result<Record, Error> {
+/// Writes the discovery document and the key set, and returns the command's result. `cluster` is this cluster's id.
+pub fn publish(publish: &Publish, cluster: &str, settings: &TokenSettings, now_ms: u64) -> Result<Record, Error> {
     let issuer = &settings.authority.issuer;
     let [discovery_path, key_set_path] = [DISCOVERY_PATH, KEY_SET_PATH].map(|name| publish.directory.join(name));
     let old_discovery = read_json(&discovery_path)?;
@@ -58,9 +61,25 @@ pub fn publish(publish: &Publish, settings: &TokenSettings, now_ms: u64) -> Resu
     let old_keys = read_json(&key_set_path)?.as_ref().and_then(keys_of).unwrap_or_default();
 
     let mut keys = settings.web_keys(now_ms);
+    let owners = old_discovery
+        .as_ref()
+        .and_then(|old| old.get(KEY_OWNERS_MEMBER)?.as_object());
+    let mut owners = owners.cloned().unwrap_or_default();
+    owners.extend(keys.iter().map(|key| (text(key, "kid").to_owned(), cluster.into())));
     for key in publish.also.as_deref().map_or(Ok(Vec::new()), read_public_keys)? {
         if !keys.iter().any(|known| is_same_key(known, &key)) {
             let key_id = printable(text(&key, "kid"));
+            let is_kept = settings
+                .authority
+                .keys
+                .iter()
+                .any(|own| is_same_key(&web_key(own), &key));
+            if !is_kept && owners.get(&key_id).is_some_and(|owner| owner == cluster) {
+                say(&format!(
+                    "warning: left out the key {key_id}, because this cluster has destroyed or lost it"
+                ));
+                continue;
+            }
             say(&format!(
                 "warning: anyone who has the key {key_id} can sign tokens too; never add a key that has leaked"
             ));
@@ -74,6 +93,7 @@ pub fn publish(publish: &Publish, settings: &TokenSettings, now_ms: u64) -> Resu
         "subject_types_supported": ["public"],
         "id_token_signing_alg_values_supported": ["RS256"],
         "claims_supported": ["iss", "sub", "aud", "iat", "exp", "registration", "owner", "groups", "act"],
+        KEY_OWNERS_MEMBER: owners,
     });
     write_json(&key_set_path, &json!({ "keys": keys }))?;
     write_json(&discovery_path, &discovery)?;
