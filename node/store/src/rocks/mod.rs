@@ -41,6 +41,8 @@ pub(crate) struct RocksEngine {
     db: Arc<Database>,
     path: PathBuf,
     frozen_databases: FrozenDatabases,
+    /// The number of the file with which the write-ahead log began when the database was opened.
+    first_log_number: u64,
 }
 
 impl RocksEngine {
@@ -57,8 +59,34 @@ impl RocksEngine {
             db,
             path: path.to_owned(),
             frozen_databases,
+            first_log_number: log_numbers(&database)?.into_iter().max().unwrap_or_default(),
         })
     }
+
+    /// Returns whether the oldest file of the write-ahead log still exists. Tools that clean up `*.log` files remove it.
+    fn has_whole_log(&self) -> Result<bool, StoreFault> {
+        let oldest = self.db.property_int_value(properties::MIN_LOG_NUMBER_TO_KEEP);
+        let oldest = oldest.map_err(rocksdb_error("querying the log"))?.unwrap_or_default();
+        Ok(log_numbers(self.db.path())?.contains(&oldest.max(self.first_log_number)))
+    }
+}
+
+/// Returns the numbers of the files of a database's write-ahead log.
+fn log_numbers(database: &Path) -> Result<Vec<u64>, StoreFault> {
+    let mut numbers = Vec::new();
+    for entry in database
+        .read_dir()
+        .map_err(fault::filesystem_error("reading a directory"))?
+    {
+        let name = entry
+            .map_err(fault::filesystem_error("reading a directory"))?
+            .file_name();
+        numbers.extend(
+            name.to_str()
+                .and_then(|name| name.strip_suffix(".log")?.parse::<u64>().ok()),
+        );
+    }
+    Ok(numbers)
 }
 
 /// Returns the options of the database itself. They are tuned for little memory, because a node's data is a few hundred
@@ -309,6 +337,7 @@ impl Engine for RocksEngine {
     }
 
     fn copy(&self, to: &Path, log_bytes_max: u64) -> Result<(), StoreFault> {
+        let log_bytes_max = if self.has_whole_log()? { log_bytes_max } else { 0 };
         self.frozen_databases.copy_with(to, || {
             Checkpoint::new(&self.db)
                 .and_then(|checkpoint| {
@@ -352,6 +381,24 @@ impl Engine for RocksEngine {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_copy_has_the_records_of_a_write_ahead_log_that_was_deleted() {
+        let [store, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let engine = RocksEngine::open(store.path()).unwrap();
+        let [state, local] = [Space::State, Space::Local].map(|space| family(&engine.db, space).unwrap());
+        engine.db.put_cf(state, "flushed", "value").unwrap();
+        engine.db.flush_cf(state).unwrap();
+        engine.db.put_cf(local, "only in the older file", "value").unwrap();
+        let older = log_numbers(engine.db.path()).unwrap().into_iter().max().unwrap();
+        engine.db.put_cf(state, "flushed too", "value").unwrap();
+        engine.db.flush_cf(state).unwrap();
+        assert!(engine.has_whole_log().unwrap());
+
+        std::fs::remove_file(engine.db.path().join(format!("{older:06}.log"))).unwrap();
+        engine.copy(copy.path(), u64::MAX).unwrap();
+        assert_eq!(crate::backup::check(copy.path()).unwrap().records, 3);
+    }
 
     /// If the index stores each key whole, it takes 1.4 per cent here, and becomes most of the growth of a node's
     /// memory.
