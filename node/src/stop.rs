@@ -23,7 +23,7 @@ pub(crate) struct Stop {
 impl Stop {
     /// Installs the handlers for SIGTERM and SIGINT, which request that the node stop.
     pub(crate) fn listen() -> std::io::Result<Self> {
-        crate::temporary::leave_signals_to_caller();
+        crate::temporary::handle_only_hangups()?;
         let requested = Arc::new(AtomicBool::new(false));
         for signal in [SIGTERM, SIGINT] {
             signal_hook::flag::register(signal, Arc::clone(&requested))?;

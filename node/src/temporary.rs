@@ -8,6 +8,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+const ENDING_SIGNALS: [Signal; 3] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP];
+
 /// The files and directories to remove. It is `None` until the signals are handled.
 static PATHS: Mutex<Option<Vec<PathBuf>>> = Mutex::new(None);
 
@@ -21,20 +23,21 @@ const CRITICAL_STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Makes SIGINT, SIGTERM and SIGHUP wait until the result is dropped.
 pub(crate) fn delay_signals() -> io::Result<RwLockReadGuard<'static, ()>> {
-    handle_signals()?;
+    handle_signals(&ENDING_SIGNALS)?;
     Ok(CRITICAL_STEPS.read())
 }
 
-/// Keeps this module from handling signals, in a process that shuts down by itself when it gets one.
-pub(crate) fn leave_signals_to_caller() {
-    PATHS.lock().get_or_insert_default();
+/// Leaves SIGINT and SIGTERM to a process that shuts down by itself. Call this before anything else in this module.
+pub(crate) fn handle_only_hangups() -> io::Result<()> {
+    handle_signals(&[Signal::SIGHUP])
 }
 
-fn handle_signals() -> io::Result<()> {
+/// Installs the handler, unless there is one.
+fn handle_signals(signals: &[Signal]) -> io::Result<()> {
     let mut paths = PATHS.lock();
     if paths.is_none() {
-        let signals = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP].map(|signal| signal as i32);
-        let mut signals = Signals::new(signals.into_iter().filter(|signal| !is_ignored(*signal)))?;
+        let signals = signals.iter().map(|signal| *signal as i32);
+        let mut signals = Signals::new(signals.filter(|signal| !is_ignored(*signal)))?;
         std::thread::spawn(move || signals.forever().for_each(remove_all_and_exit));
         *paths = Some(Vec::new());
     }
@@ -48,7 +51,7 @@ pub(crate) struct RemovedOnSignal(PathBuf);
 impl RemovedOnSignal {
     /// Protects `path`, which need not exist yet.
     pub(crate) fn new(path: &Path) -> io::Result<Self> {
-        handle_signals()?;
+        handle_signals(&ENDING_SIGNALS)?;
         PATHS.lock().get_or_insert_default().push(path.to_owned());
         Ok(Self(path.to_owned()))
     }

@@ -178,6 +178,7 @@ impl Token {
         else {
             return Ok(());
         };
+        let _delay = crate::temporary::delay_signals().map_err(TokenError::Signals)?;
         let pin = || read_pin(pin_file.as_deref(), pin_credential.as_deref());
         match init_token(module, label, &pin()?, &pin()?) {
             Ok(_) | Err(RootError::TokenExists { .. }) => Ok(()),
