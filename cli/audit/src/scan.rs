@@ -148,19 +148,23 @@ fn read_archive_file(path: &Path, limit: usize) -> Result<Vec<Bytes>, Error> {
 
 /// Returns the nodes that earlier rosters name, and the current one does not.
 pub fn replaced_nodes(client: &Client) -> Result<Vec<u16>, Error> {
-    Ok(replacements(client)?.into_keys().collect())
+    Ok(replacements(&known_rosters(client)?).into_keys().collect())
+}
+
+/// Returns all rosters that `client` knows.
+pub fn known_rosters(client: &Client) -> Result<Rosters, Error> {
+    Rosters::known(client.rosters(), client.endpoint().genesis(), &AwsLc).map_err(|error| local(error.to_string()))
 }
 
 /// Returns each replaced node with the version of the first roster that no longer names it.
-pub fn replacements(client: &Client) -> Result<BTreeMap<u16, u64>, Error> {
-    let rosters = Rosters::known(client.rosters(), client.endpoint().genesis(), &AwsLc);
-    let rosters = rosters.map_err(|error| local(error.to_string()))?;
+#[must_use]
+pub fn replacements(rosters: &Rosters) -> BTreeMap<u16, u64> {
     let mut versions = BTreeMap::new();
     for roster in rosters.all() {
         versions.extend(roster.indices().into_iter().map(|node| (node, roster.version + 1)));
     }
-    versions.retain(|node, _| client.roster().node(*node).is_none());
-    Ok(versions)
+    versions.retain(|node, _| rosters.newest().node(*node).is_none());
+    versions
 }
 
 /// Passes each entry of a node's audit log within the time range `span` to `on_entry`, oldest first.

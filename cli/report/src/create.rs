@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use symbolon_audit::gap::describe_loss;
-use symbolon_audit::scan::replacements;
+use symbolon_audit::scan::{known_rosters, replacements};
 use symbolon_baseline::limits::DAY_MS;
 use symbolon_baseline::{Detector, NetworkNames, Status};
 use symbolon_cli_common::failure::{Error, file, local};
@@ -245,7 +245,7 @@ async fn copy_logs(client: &Client, report: &Path, options: &Options<'_>) -> Res
         }
     }
     nodes.sort_unstable();
-    for gap in replaced_logs::gaps(report, &nodes, &replacements(client)?, period)? {
+    for gap in replaced_logs::gaps(report, &nodes, &replacements(&known_rosters(client)?), period)? {
         add_gap(gap.description, gap.span);
     }
     let mut postdated = Vec::new();

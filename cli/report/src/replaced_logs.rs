@@ -20,7 +20,7 @@ struct Proposal {
     previous_entry_ms: u64,
 }
 
-/// Returns the gaps that no entry of those logs records. `nodes` have untrimmed logs in `report`. `replacements` has the
+/// Returns the gaps that no entry of those logs records. `nodes` have logs in `report`. `replacements` has the
 /// version of the roster that removed each replaced node.
 pub(crate) fn gaps(
     report: &Path,

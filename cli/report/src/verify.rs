@@ -95,6 +95,12 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
         verification.logs.push((node, extent.last_ms));
         extents.push(extent);
     }
+    let nodes: Vec<u16> = verification.logs.iter().map(|(node, _)| *node).collect();
+    let unrecorded = crate::replaced_logs::gaps(report, &nodes, &symbolon_audit::scan::replacements(&rosters), period)?;
+    let unrecorded = unrecorded.into_iter().map(|gap| gap.description);
+    verification
+        .gaps
+        .extend(unrecorded.filter(|gap| !stated_gaps.contains(gap)));
     let threshold = usize::from(rosters.newest().threshold);
     let (current, replaced): (Vec<u16>, Vec<u16>) = all_nodes
         .iter()
@@ -108,7 +114,6 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
     verification.gaps = gaps.chain(verification.gaps).chain(stated_gaps).collect();
 
     on_step("deriving the tables");
-    let nodes: Vec<u16> = verification.logs.iter().map(|(node, _)| *node).collect();
     let table = UseTable {
         report,
         nodes: &nodes,
