@@ -113,7 +113,7 @@ test-verifiers: setup build
 test-recovery: sabotaged
 	testing/third-party/recovery/run target/sabotaged/debug
 
-# The restores that first fill a node's log until it is purged, and rare sequences of imports.
+# The long or rare sequences of restores and imports.
 test-restores: sabotaged
 	SYMBOLON_BIN=$(CURDIR)/target/sabotaged/debug cargo test --workspace --test all -- --ignored restores:: import_
 

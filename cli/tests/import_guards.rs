@@ -19,6 +19,7 @@ pub(crate) async fn old_and_new() -> (World, World) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_first_policy_is_no_obstacle_but_a_rule_set_keeps_its_own_keys() {
     let (old, new) = old_and_new().await;
     old.add_patient();
@@ -44,6 +45,7 @@ async fn a_first_policy_is_no_obstacle_but_a_rule_set_keeps_its_own_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn an_imported_erasure_reaches_a_spelling_that_only_this_cluster_has_seen() {
     let (old, new) = old_and_new().await;
     old.add_patient();
@@ -57,6 +59,7 @@ async fn an_imported_erasure_reaches_a_spelling_that_only_this_cluster_has_seen(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn an_unreadable_secret_holds_back_no_destruction_and_an_unrecorded_copy_is_named() {
     let (old, new) = old_and_new().await;
     for path in ["prod/leaked", "prod/unrecorded", "prod/unreadable"] {
@@ -86,6 +89,7 @@ async fn an_unreadable_secret_holds_back_no_destruction_and_an_unrecorded_copy_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn what_a_restored_cluster_has_forgotten_is_a_conflict() {
     let (mut old, new) = old_and_new().await;
     old.put("prod/key", b"value");
@@ -139,6 +143,7 @@ async fn what_a_restored_cluster_has_forgotten_is_a_conflict() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn an_agent_that_a_restore_may_have_brought_back_is_imported_only_on_request() {
     let (mut old, new) = old_and_new().await;
     old.add_bots(&["blocked", "removed", "valid"]);
@@ -167,6 +172,7 @@ async fn an_agent_that_a_restore_may_have_brought_back_is_imported_only_on_reque
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn the_importer_s_clock_changes_no_expiry_and_ends_no_suspension() {
     let (old, new) = old_and_new().await;
     old.add_bots(&["paused"]);
@@ -229,6 +235,7 @@ async fn a_restore_of_the_other_cluster_takes_nothing_back_here() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_change_in_this_cluster_hides_no_restriction_in_the_other() {
     let (old, new) = old_and_new().await;
     old.add_bots(&["promoted"]);
@@ -295,6 +302,7 @@ async fn a_change_in_this_cluster_hides_no_restriction_in_the_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn an_agent_keeps_no_new_group_whose_policies_are_rejected() {
     let (old, new) = old_and_new().await;
     old.add_bots(&["joiner"]);
@@ -314,6 +322,7 @@ async fn an_agent_keeps_no_new_group_whose_policies_are_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_rollback_of_the_other_cluster_s_disks_takes_nothing_back_here() {
     let (mut old, new) = old_and_new().await;
     old.add_bots(&["bot"]);
@@ -333,6 +342,7 @@ async fn a_rollback_of_the_other_cluster_s_disks_takes_nothing_back_here() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn an_import_completes_settings_and_brings_back_no_value_person_or_host() {
     let (old, new) = old_and_new().await;
     new.expect_exit(0, IMPORT);
@@ -396,6 +406,7 @@ async fn after_a_restore_of_this_cluster_nothing_returns_until_the_operator_asks
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn no_removed_id_withdrawn_host_rule_set_or_revoked_copy_is_left_behind_unnamed() {
     let (old, new) = old_and_new().await;
     old.add_bots(&["removed", "rekeyed"]);
@@ -451,6 +462,7 @@ async fn no_removed_id_withdrawn_host_rule_set_or_revoked_copy_is_left_behind_un
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn what_was_done_by_hand_here_is_neither_widened_nor_punished_nor_overwritten() {
     let (old, new) = old_and_new().await;
     old.add_bots(&["renewed"]);
@@ -487,6 +499,7 @@ async fn what_was_done_by_hand_here_is_neither_widened_nor_punished_nor_overwrit
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_version_that_may_not_be_destroyed_is_deleted_after_its_successor_is_written() {
     let (old, new) = old_and_new().await;
     old.put("prod/key", b"leaked");
@@ -515,6 +528,7 @@ async fn a_version_that_may_not_be_destroyed_is_deleted_after_its_successor_is_w
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn no_new_agent_meets_an_outdated_rule_set() {
     let (old, new) = old_and_new().await;
     old.add_patient();
@@ -560,6 +574,7 @@ async fn a_destruction_reaches_the_same_value_that_was_stored_again_but_no_other
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_conflict_names_the_suspensions_that_resuming_would_lift() {
     let (old, new) = old_and_new().await;
     old.add_bots(&["limited"]);
@@ -577,6 +592,7 @@ async fn a_conflict_names_the_suspensions_that_resuming_would_lift() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_revoked_value_that_can_no_longer_be_compared_stays_a_conflict() {
     let (old, new) = old_and_new().await;
     for path in ["here/key", "there/key", "rotated/key"] {

@@ -43,6 +43,7 @@ async fn a_grant_that_only_this_cluster_has_withdrawn_is_a_conflict() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn neither_unrelated_changes_nor_an_import_s_own_deletion_are_conflicts() {
     let (old, new) = old_and_new().await;
     old.add_bots(&["bot"]);
@@ -61,6 +62,7 @@ async fn neither_unrelated_changes_nor_an_import_s_own_deletion_are_conflicts() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_value_without_a_recorded_copy_does_not_return() {
     let (mut old, new) = old_and_new().await;
     old.put("prod/leaked", b"value");
@@ -84,6 +86,7 @@ async fn a_value_without_a_recorded_copy_does_not_return() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_person_who_was_erased_here_does_not_return_under_another_spelling() {
     let (old, new) = old_and_new().await;
     old.add_patient();
@@ -100,6 +103,7 @@ async fn a_person_who_was_erased_here_does_not_return_under_another_spelling() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_secret_that_has_lost_its_origin_keeps_this_cluster_s_changes() {
     let (old, new) = old_and_new().await;
     for path in ["prod/hosts", "prod/value", "prod/expired"] {

@@ -97,6 +97,7 @@ async fn recover_from_a_false_leader(is_node_2_leader: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_erasure() {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);
@@ -188,6 +189,7 @@ async fn a_node_that_starts_with_a_lost_history_neither_leads_nor_stops_the_othe
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_node_that_returns_with_a_lost_history_without_a_restart_does_no_harm_either() {
     let mut world = with_lost_history().await;
     world.cluster.resume(1).unwrap();
@@ -198,6 +200,7 @@ async fn a_node_that_returns_with_a_lost_history_without_a_restart_does_no_harm_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn keeping_the_longer_history_loses_no_revocation_of_the_shorter_one() {
     let mut world = with_lost_history().await;
     world.cluster.kill(1).unwrap();
@@ -212,6 +215,7 @@ async fn keeping_the_longer_history_loses_no_revocation_of_the_shorter_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn without_the_restored_node_the_loss_is_remembered_and_the_lost_history_can_be_saved() {
     let mut world = with_lost_history().await;
     world.cluster.kill(1).unwrap();

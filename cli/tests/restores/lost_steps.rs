@@ -55,6 +55,7 @@ async fn no_step_repeats_a_grant_without_the_restriction_that_followed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn newer_backups_hide_no_revocation_that_followed_the_older_ones() {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);
@@ -81,6 +82,7 @@ async fn newer_backups_hide_no_revocation_that_followed_the_older_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn the_password_of_a_rotation_that_a_backup_has_interrupted_does_not_stay() {
     let mut world = World::with_a_bot().await;
     world.add_bots(&["timer"]);
@@ -135,6 +137,7 @@ async fn a_saved_command_does_not_work_again_after_a_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn an_export_from_after_the_restore_is_not_enough_and_costs_no_new_agent() {
     let mut world = World::with_a_bot().await;
     world.add_bots(&["reused"]);

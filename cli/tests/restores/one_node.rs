@@ -86,6 +86,7 @@ async fn a_log_that_drops_entries_fails_verification_until_operators_record_the_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_gap_covers_every_loss_of_repeated_restores() {
     let mut world = World::with_a_bot().await;
     let surviving = |world: &World| world.records(&["audit", "gap", "list"]).pop().unwrap()["surviving"].clone();
@@ -143,6 +144,7 @@ async fn a_report_names_a_gap_even_if_its_author_conceals_it_or_the_node_was_rep
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_restore_keeps_old_fragments_and_neither_redates_changes_nor_trusts_its_own_clock() {
     let mut world = World::with_a_bot().await;
     world.back_up(3);
@@ -190,6 +192,7 @@ async fn a_restore_keeps_old_fragments_and_neither_redates_changes_nor_trusts_it
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_node_catches_up_from_a_snapshot_although_the_third_one_is_lost() {
     let mut world = World::with_frequent_snapshots().await;
     world.put("prod/key", b"value");
@@ -214,6 +217,7 @@ async fn a_node_catches_up_from_a_snapshot_although_the_third_one_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_restore_that_an_earlier_build_has_opened_is_not_dated_again() {
     let mut world = World::with_a_bot().await;
     world.back_up(1);
@@ -272,6 +276,7 @@ async fn a_restore_replaces_data_only_with_a_verified_backup_and_keeps_its_fragm
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_second_gap_counts_no_replaced_entry_as_surviving_and_the_report_names_both() {
     let mut world = World::with_a_bot().await;
     world.wait_for_replication();
@@ -298,6 +303,7 @@ async fn a_second_gap_counts_no_replaced_entry_as_surviving_and_the_report_names
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_clock_that_is_ahead_during_a_restore_dates_no_gap_in_the_future() {
     let mut world = World::with_a_bot().await;
     world.back_up(3);
@@ -322,6 +328,7 @@ async fn a_clock_that_is_ahead_during_a_restore_dates_no_gap_in_the_future() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn neither_a_wrong_clock_nor_a_rollback_before_its_recording_shortens_a_gap() {
     let mut world = World::with_a_bot().await;
     let clock = symbolon_fault_injection::ClockShim::new(&world.path("clock"));
@@ -382,6 +389,7 @@ async fn the_only_other_node_passes_on_a_snapshot_that_it_has_received_itself() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn entries_of_a_boot_that_reuses_a_counter_do_not_count_as_surviving() {
     let mut world = World::with_a_bot().await;
     world.copy_disk(2).await;

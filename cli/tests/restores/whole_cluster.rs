@@ -97,6 +97,7 @@ async fn recover_repeats_the_revocations_that_a_whole_restore_has_undone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_certificate_s_holder_is_warned_of_a_revocation_list_from_before_the_restore() {
     let mut world = World::with_ca().await;
     let renew = "symbolon --identity bot cert --to tls --host db --once";
@@ -110,6 +111,7 @@ async fn a_certificate_s_holder_is_warned_of_a_revocation_list_from_before_the_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_restore_neither_hides_a_new_revocation_nor_installs_a_destroyed_root() {
     let mut world = World::with_ca().await;
     let renew = "symbolon --identity bot cert --host db --once --to";
@@ -184,6 +186,7 @@ async fn recover_spares_what_was_done_since_the_restore_and_no_receipt_blames_a_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_second_restore_hides_no_loss_and_recover_keeps_the_keys_of_a_rule_set() {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);
@@ -222,6 +225,7 @@ async fn a_second_restore_hides_no_loss_and_recover_keeps_the_keys_of_a_rule_set
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_restore_beside_a_stale_disk_and_a_lost_one_counts_as_a_loss() {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);
@@ -286,6 +290,7 @@ async fn a_person_whose_key_has_too_few_fragments_gets_a_new_one_and_can_still_b
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn an_outdated_position_is_rejected_and_many_groups_do_not_pass_for_a_rekey() {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);
@@ -346,6 +351,7 @@ async fn a_fragment_from_an_abandoned_history_is_repaired() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn recover_names_the_suspensions_of_a_rekeyed_agent_and_ignores_an_earlier_loss() {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);

@@ -7,7 +7,7 @@ use symbolon_simulation::campaign;
 use symbolon_simulation::run::{Settings, Tally, run};
 
 fn seeds() -> u64 {
-    std::env::var("SYMBOLON_SEEDS").map_or(100, |number| number.parse().expect("a number of seeds"))
+    std::env::var("SYMBOLON_SEEDS").map_or(40, |number| number.parse().expect("a number of seeds"))
 }
 
 #[test]

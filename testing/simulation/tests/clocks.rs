@@ -8,8 +8,6 @@ use symbolon_simulation::clocks::{
 };
 use symbolon_wire::Code;
 
-/// The leader differs between these seeds.
-const SEEDS: [u64; 3] = [1, 2, 3];
 /// From this second on the expiring secret has expired by a correct clock. The margin is for the requests and the ticks
 /// of log time.
 const EXPIRED_S: u64 = EXPIRES_AFTER_MS / 1000 + 4;
@@ -22,7 +20,8 @@ fn run_seeds(clocks: FaultyClocks, fault: ClockFault, jump_again: bool) -> Vec<V
         assert_eq!(result.violations, [], "seed {seed}");
         result.requests
     };
-    SEEDS.into_iter().map(run_seed).collect()
+    // The leader differs between these seeds.
+    (1..=crate::scenario_seed_count(1, 3)).map(run_seed).collect()
 }
 
 /// Returns the requests for `secret` that were made from second `from_s` up to, but not including, `until_s`.

@@ -18,3 +18,8 @@ mod malicious;
 mod sabotage;
 mod skipped_syncs;
 mod succession;
+
+/// Returns how many seeds a fixed scenario runs: `long` in long campaigns, which set `SYMBOLON_SEEDS`, and otherwise `short`.
+fn scenario_seed_count(short: u64, long: u64) -> u64 {
+    std::env::var_os("SYMBOLON_SEEDS").map_or(short, |_| long)
+}

@@ -15,7 +15,9 @@ const OTHER: u16 = 1;
 
 /// Runs the scenario with several seeds, checks the invariants and returns the results.
 fn run_seeds(scenario: &Scenario) -> Vec<ScenarioResult> {
-    (0..SEEDS).map(|seed| run_seed(seed, scenario)).collect()
+    (0..crate::scenario_seed_count(3, SEEDS))
+        .map(|seed| run_seed(seed, scenario))
+        .collect()
 }
 
 fn run_seed(seed: u64, scenario: &Scenario) -> ScenarioResult {

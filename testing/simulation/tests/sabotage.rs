@@ -7,8 +7,6 @@ use symbolon_simulation::malice::{Scenario, VICTIM, run_scenario};
 use symbolon_simulation::run::Settings;
 use symbolon_simulation::{Bug, campaign};
 
-const SEEDS: u64 = 20;
-
 /// Returns the invariants that fail in at least one seed when `bug` is enabled.
 fn violated_invariants(bug: Bug) -> BTreeSet<&'static str> {
     let settings = Settings {
@@ -16,7 +14,7 @@ fn violated_invariants(bug: Bug) -> BTreeSet<&'static str> {
         ..Settings::default()
     };
     let violated = Mutex::new(BTreeSet::new());
-    campaign::run_seeds(0..SEEDS, &settings, |_, report| {
+    campaign::run_seeds(0..crate::scenario_seed_count(8, 20), &settings, |_, report| {
         let violations = report.unwrap().violations;
         let invariants = violations.into_iter().map(|violation| violation.invariant);
         violated.lock().unwrap().extend(invariants);
