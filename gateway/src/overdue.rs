@@ -283,7 +283,7 @@ impl OverdueReport {
         if oldest_ms != 0 && oldest_ms < restored_ms {
             warnings.push(
                 "the cluster was restored: passwords that changed since the backups are newer than the secrets, and programs cannot log \
-                 in: symbolon rotation run"
+                 in. Unless they get them from another cluster: symbolon rotation run"
                     .to_owned(),
             );
         }

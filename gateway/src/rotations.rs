@@ -38,7 +38,12 @@ impl ClusterTimes {
     }
 
     fn of(client: &Client, replies: &[(u16, Result<StatusReply, Error>)]) -> Self {
-        let restored_ms = restored_ms(replies);
+        Self::with_restore(client, restored_ms(replies))
+    }
+
+    /// Returns the cluster's current time, with a restore at `restored_ms`.
+    #[must_use]
+    pub fn with_restore(client: &Client, restored_ms: u64) -> Self {
         // Log time may lag for a minute after a restore, but a rotation that happens now must count as later than the
         // restore.
         Self {

@@ -148,8 +148,13 @@ async fn claim<R: Records>(
             value_as_text(&read_secret(records, path).await?)?;
             return Ok(Some(rotation.due_ms()));
         }
-        let may_be_restored = rotation.call.is_some() && rotation.since_ms < request.restored_ms;
+        // A restore may have lost a rotation after a leak. Calls that have begun since are marked as leaked.
+        let may_be_restored = rotation.since_ms < request.restored_ms;
         let mut call = match rotation.call.take() {
+            Some(call) if may_be_restored && !call.leaked => ProgramCall {
+                restored_value: Some(call.value),
+                ..ProgramCall::new()
+            },
             Some(call) => ProgramCall { is_again: true, ..call },
             None => ProgramCall::new(),
         };
@@ -187,7 +192,12 @@ async fn run_until_published<R: Records>(
         let stored = read_secret(records, path).await?;
         if !call.is_taken {
             on_step(Step::Recorded);
-            let new_value = run(program, path, (&call.value, prints_value), value_as_text(&stored)?).await;
+            let mut new_value = run(program, path, (&call.value, prints_value), value_as_text(&stored)?).await;
+            if let (Err(_), Some(restored)) = (&new_value, &call.restored_value) {
+                // This renews the claim, which lasts for only two calls.
+                update(records, path, id, |_| {}).await?;
+                new_value = run(program, path, (&call.value, prints_value), restored.expose()).await;
+            }
             let new_value = match new_value {
                 // An earlier call may have set the new value, so that the service no longer accepts the current one.
                 Err(_) if call.is_again && !prints_value => {

@@ -199,6 +199,10 @@ pub struct ProgramCall {
     /// may already have the new value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_again: bool,
+    /// The new value of a call that a backup has interrupted. It may have leaked since, so it is never set again, but
+    /// the service may accept nothing else.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_value: Option<Password>,
 }
 
 impl ProgramCall {
@@ -209,6 +213,7 @@ impl ProgramCall {
             leaked: false,
             claim: None,
             is_again: false,
+            restored_value: None,
         }
     }
 }

@@ -59,7 +59,7 @@ fn remaining_steps(restore: ClusterRestore) -> String {
          Removed agents and operators, and erased people, \
          may be back. Keep clients, gateways and rotation timers away until these steps are done:\n  \
          1. repeat the lost revocations and erasures: symbolon recover --from LAST-EXPORT-BEFORE-THE-LOSS\n  \
-         2. if it rotates passwords, as an operator: symbolon rotation run{paths}\n  \
+         2. if it rotates passwords (during a move, only the cluster that programs use does), as an operator: symbolon rotation run{paths}\n  \
          3. if it issues JWTs or certificates: symbolon token rekey --leaked, and symbolon ca rekey --leaked\n  \
          4. restart the programs that kept running\n  \
          5. confirm: symbolon recover --done",

@@ -27,6 +27,7 @@ use symbolon_gateway::overdue::RotationScope;
 use symbolon_gateway::records::{ClusterRecords, failed};
 use symbolon_gateway::rotations::{self, ClusterTimes, describe_outcome};
 use symbolon_gateway::summary::{RotationState, RotationSummary};
+use symbolon_monitor::restore::ClusterRestore;
 use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;
 
@@ -311,7 +312,15 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
 async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
     let cluster = ClusterRecords::with_policy_checks(connect_without_deadline(settings).await?).await?;
-    let times = ClusterTimes::fetch(&cluster.client).await;
+    // This rotation runs in any case, so the word of one node is enough to distrust what a backup had.
+    let answers = cluster.client.status().await;
+    let reported_ms = ClusterRestore::of(&answers)
+        .filter(|restore| !restore.is_confirmed)
+        .map_or(0, |restore| restore.time_ms);
+    let times = ClusterTimes::with_restore(
+        &cluster.client,
+        symbolon_gateway::overdue::restored_ms(&answers).max(reported_ms),
+    );
     let request = RotationRequest {
         force: true,
         leaked,
