@@ -266,6 +266,20 @@ async fn overlapping_backups_succeed_and_an_interrupted_drill_leaves_nothing() {
     world.expect_exit(0, &format!("{backup} & first=$!; {backup} && wait $first"));
     assert_eq!(world.expect_exit(0, "ls backups/*.tar").lines().count(), 2);
 
+    // A directory stands for a backup that cannot be removed.
+    world.expect_exit(
+        0,
+        "first=$(ls backups/*.tar | head -1); mkdir ${first%-*}-20000101T000000Z.tar",
+    );
+    world.expect_output(1, &format!("{backup} --keep 1"), "cannot be removed");
+    assert_eq!(
+        world
+            .expect_exit(0, "rmdir backups/*-20000101T*; ls backups")
+            .lines()
+            .count(),
+        1
+    );
+
     // The drill waits for its input.
     let mut command = world.line(&format!(
         "exec env {}",

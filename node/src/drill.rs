@@ -14,7 +14,7 @@ use symbolon_custody::fragments::{Holder, NoValidFragment};
 use symbolon_node_core::machine::ViewAdapter;
 use symbolon_node_core::{is_readable, own_key};
 use symbolon_state::{Clock, query};
-use symbolon_store::Store;
+use symbolon_store::{Options, Store};
 use symbolon_wire::rosters::Rosters;
 
 /// The name of the temporary directory into which the backup is restored.
@@ -65,8 +65,11 @@ impl From<symbolon_state::Fault> for DrillError {
 /// Tests whether a backup can restore this node, and returns a report of its contents. The test restores it inside
 /// `scratch`, or else beside the node's data, and reads every fragment and audit entry.
 pub(crate) async fn drill(mut config: Config, source: Source, scratch: Option<&Path>) -> Result<String, DrillError> {
-    let (directory, _removal) = backup::working_directory(scratch.unwrap_or(&config.data), SCRATCH_DIR)?;
+    // The nodes may share `scratch`, and their processes may have the same id.
+    let name = format!("{SCRATCH_DIR}-{}", config.node);
+    let (directory, _removal) = backup::working_directory(scratch.unwrap_or(&config.data), &name)?;
     let room = Room::at(&directory, &config)?;
+    let _claim = backup::claim_working_directory(&directory)?;
     config.data = directory;
     let report = restore_and_verify(&config, source, &room).await;
     backup::remove_working_directory(&config.data)?;
@@ -83,7 +86,10 @@ async fn restore_and_verify(config: &Config, source: Source, room: &Room) -> Res
     room.require(OPEN_STORE_BYTES)?;
     let store = Store::open(
         &config.data.join(backup::STORE_DIR),
-        run::store_options(state_key).map_err(RunError::from)?,
+        Options {
+            may_compact: false,
+            ..run::store_options(state_key).map_err(RunError::from)?
+        },
     )?;
     let genesis = Rosters::since(known_rosters.genesis().clone());
     let known_rosters = run::newest_rosters(&store, &genesis, known_rosters)?;

@@ -207,6 +207,7 @@ impl Token {
                     Some(serial) => TokenSelector::Serial(serial.clone()),
                     None => TokenSelector::Label(label.clone().unwrap_or_default()),
                 };
+                let _lock = crate::token_disk::lock_for_login(module);
                 Arc::new(Pkcs11Root::open(module, &token, pin)?)
             }
             TokenConfig::Software { folder } => {

@@ -1,17 +1,40 @@
-//! Protects a SoftHSM token from a full disk. SoftHSM rewrites the token's file in place at each login, and leaves it empty
-//! if that fails. Neither the node's data nor its backups would open afterwards.
+//! Protects a SoftHSM token from a full disk and from overlapping logins. SoftHSM rewrites the token's file in place at each
+//! login, and leaves it empty if that fails. Neither the node's data nor its backups would open afterwards.
 
 use nix::sys::statvfs::{FsFlags, statvfs};
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 use symbolon_hsm::softhsm::CONFIGURATION_VARIABLE;
 
 /// The files from which SoftHSM reads its configuration if the user has none.
 const DEFAULT_CONFIGURATIONS: [&str; 2] = ["/etc/softhsm/softhsm2.conf", "/etc/softhsm2.conf"];
 /// The free space that a login needs, with a margin for other writers.
 const FREE_BYTES_MIN: u64 = 256 << 10;
+/// How long a login waits for that of another command.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the directory of the tokens, if `module` is SoftHSM's and their disk is full.
 pub(crate) fn full_directory(module: &Path) -> Option<PathBuf> {
+    let directory = configured_directory(module)?;
+    let disk = statvfs(&directory).ok()?;
+    // Some file systems report no size.
+    let can_fill_up = disk.blocks() > 0 && !disk.flags().contains(FsFlags::ST_RDONLY);
+    (can_fill_up && disk.blocks_available().saturating_mul(disk.fragment_size()) < FREE_BYTES_MIN).then_some(directory)
+}
+
+/// Makes the logins of other commands wait until the result is dropped, because they would find no token meanwhile. A lock
+/// that cannot be had must not keep a node from starting.
+pub(crate) fn lock_for_login(module: &Path) -> Option<File> {
+    let directory = File::open(configured_directory(module)?).ok()?;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
+    while matches!(directory.try_lock(), Err(TryLockError::WouldBlock)) && Instant::now() < deadline {
+        std::thread::sleep(LOCK_TIMEOUT / 100);
+    }
+    Some(directory)
+}
+
+fn configured_directory(module: &Path) -> Option<PathBuf> {
     module
         .canonicalize()
         .ok()?
@@ -24,12 +47,7 @@ pub(crate) fn full_directory(module: &Path) -> Option<PathBuf> {
         .chain(own_configuration)
         .chain(DEFAULT_CONFIGURATIONS.map(Into::into));
     let configuration = paths.find_map(|path| std::fs::read_to_string(path).ok())?;
-    let directory = token_directory(&configuration)?;
-    let disk = statvfs(directory).ok()?;
-    // Some file systems report no size.
-    let can_fill_up = disk.blocks() > 0 && !disk.flags().contains(FsFlags::ST_RDONLY);
-    (can_fill_up && disk.blocks_available().saturating_mul(disk.fragment_size()) < FREE_BYTES_MIN)
-        .then(|| directory.into())
+    token_directory(&configuration).map(PathBuf::from)
 }
 
 fn token_directory(configuration: &str) -> Option<&str> {

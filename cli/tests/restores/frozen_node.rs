@@ -293,3 +293,28 @@ async fn a_lost_history_freezes_although_the_others_have_skipped_its_entries() {
     world.cluster.start(1).unwrap();
     expect_only_node_1_frozen(&world).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn the_kept_history_keeps_a_version_that_both_have_written() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    super::NODES.into_iter().for_each(|node| world.back_up(node));
+    world.write_until_purged(1, &["prod/key"]).await;
+    let kept = world.ok(&["get", "prod/key"]);
+    let restore = |node| world.node_line(node, &format!("restore --from backups/node-{node}-*.tar --replace"));
+    let restore_both = [2, 3].map(restore).join(" && ");
+    world.cluster.stop_all().await.unwrap();
+    world.expect_exit(0, &restore_both);
+    world.continue_without(1, &[2, 3]).await;
+    world.put("prod/key", b"abandoned");
+
+    world.cluster.stop_all().await.unwrap();
+    world.expect_exit(0, &restore_both);
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    eventually("the kept value is readable", async || {
+        text(&world.run(&["get", "prod/key"]).stdout) == kept
+    })
+    .await;
+}

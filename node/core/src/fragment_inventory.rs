@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use symbolon_consensus::{Durability, StoreFault};
-use symbolon_state::records::VersionState;
+use symbolon_state::records::{VersionRecord, VersionState};
 use symbolon_state::{Fault, query};
 use symbolon_store::{LocalOp, LocalRecords, Store};
 use symbolon_wire::ids::SecretId;
@@ -184,7 +184,8 @@ pub(crate) async fn check_and_repair(member: Arc<Member>, events: mpsc::Unbounde
     // The number of missing fragments when the other nodes last repaired some.
     let mut missing_before = u64::MAX;
     // A restored node may have fragments from its old disk, for versions that it does not know until it has caught up.
-    if member.is_rejoining() {
+    // The first count reports it if the store cannot be read.
+    if member.is_rejoining() || matches!(member.local.has_alternatives(), Ok(true)) {
         // The member holds the sender, so this never fails.
         let _ = serving_state.wait_for(|state| *state == ServingState::Serving).await;
     }
@@ -261,6 +262,9 @@ async fn count_fragments(
                 .store(readable_versions, Ordering::Relaxed);
             member.inventory.missing.set(missing);
             member.inventory.unproven.set(unproven);
+            if member.holder.load().is_some() {
+                member.local.remove_alternatives()?;
+            }
             return Ok(to_repair);
         };
         after = Some(*last);
@@ -278,6 +282,9 @@ async fn count_fragments(
                 query::version(&ViewAdapter::new(&reader), secret, version)?
             };
             let Some((record, _)) = lookup else { continue };
+            if adopt_alternative(member, &record)? {
+                continue;
+            }
             let epoch = member.epochs.get(record.epoch);
             let is_sealed_to_node = epoch.is_some_and(|epoch| epoch.roster.node(member.node).is_some());
             let can_decrypt = is_sealed_to_node && !state.unopenable.contains(&member.node.into());
@@ -333,6 +340,21 @@ fn has_usable_fragment(member: &Member, secret: SecretId, version: u64) -> Resul
     Ok(at_rest.is_some_and(|at_rest| holder.try_open(&record, &at_rest).is_ok()))
 }
 
+/// Stores the fragment of a version that a restore has kept beside one from another history. Returns whether there is one.
+fn adopt_alternative(member: &Member, record: &VersionRecord) -> Result<bool, StoreFault> {
+    let (key, holder) = (own_key(record), member.holder.load_full());
+    for at_rest in member.local.alternatives(&key)? {
+        if holder
+            .as_ref()
+            .is_some_and(|holder| holder.try_open(record, &at_rest).is_ok())
+        {
+            member.local.write_now(vec![LocalOp::Put(key, at_rest)])?;
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 fn has_fragment(local: &LocalRecords, secret: SecretId, version: u64) -> Result<bool, StoreFault> {
     Ok(!local
         .scan(&own_key_prefix(secret.bytes(), version), None, 1)?
@@ -382,7 +404,6 @@ mod tests {
     use symbolon_crypto::provider::AwsLc;
     use symbolon_crypto::secret::Secret;
     use symbolon_state::keys;
-    use symbolon_state::records::VersionRecord;
     use symbolon_store::{MemoryDisk, Options};
 
     fn record(version: u64) -> VersionRecord {

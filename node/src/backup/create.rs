@@ -107,11 +107,19 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
         earlier.rotate_right(1);
     }
     let (expired, retained) = earlier.split_at(earlier.len().saturating_sub(keep.get() - 1));
-    let mut remove = |old: &Path| {
-        summary += &format!("removed {}\n", old.display());
-        std::fs::remove_file(old).map_err(file_error(old))
+    // One protected backup must not make the others pile up.
+    let mut removal = Ok(());
+    let mut remove = |old: &PathBuf| match std::fs::remove_file(old) {
+        Ok(()) => summary += &format!("removed {}\n", old.display()),
+        Err(error) => {
+            eprintln!(
+                "warning: the backup is complete, but {} cannot be removed",
+                old.display()
+            );
+            removal = Err(file_error(old)(error));
+        }
     };
-    expired.iter().try_for_each(|old| remove(old))?;
+    expired.iter().for_each(&mut remove);
 
     let shortage = Room::at(directory, config)?.shortage_for_growth()?;
     if shortage > 0 {
@@ -120,8 +128,8 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
     retained
         .iter()
         .take(count_to_remove(&sizes_of(retained), shortage))
-        .try_for_each(|old| remove(old))?;
-    Ok(summary)
+        .for_each(remove);
+    removal.map(|()| summary)
 }
 
 /// Returns how the names of this node's backups begin. Nodes of several clusters may share a directory.
@@ -190,7 +198,7 @@ fn count_to_remove(sizes: &[u64], shortage: u64) -> usize {
 }
 
 /// Waits until no other backup is being added to `directory`, whose partial file would pass for an interrupted one.
-fn lock_directory(directory: &Path) -> Result<File, BackupCommandError> {
+pub(super) fn lock_directory(directory: &Path) -> Result<File, BackupCommandError> {
     let lock = File::open(directory).map_err(file_error(directory))?;
     // Some network file systems cannot lock a directory. There, one of two overlapping backups fails.
     if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {

@@ -204,6 +204,12 @@ pub(crate) fn working_directory(parent: &Path, name: &str) -> Result<(PathBuf, R
     Ok((directory, removal))
 }
 
+/// Creates a working directory, and marks it as in use for the commands of other containers, which cannot see this process.
+pub(crate) fn claim_working_directory(directory: &Path) -> Result<std::fs::File, BackupCommandError> {
+    crate::token::create_data_directory(directory).map_err(file_error(directory))?;
+    create::lock_directory(directory)
+}
+
 /// Removes the working directories that killed commands have left in `parent`. Replaced keys would still open them.
 pub(crate) fn remove_abandoned_directories(parent: &Path) -> Result<(), BackupCommandError> {
     let entries = match std::fs::read_dir(parent) {
@@ -225,6 +231,8 @@ pub(crate) fn remove_abandoned_directories(parent: &Path) -> Result<(), BackupCo
         let process = name.extension().and_then(|id| id.to_str()?.parse().ok());
         if let Some(process) = process.filter(|_| has_name)
             && kill(Pid::from_raw(process), None) == Err(Errno::ESRCH)
+            && !std::fs::File::open(&directory)
+                .is_ok_and(|other| matches!(other.try_lock(), Err(std::fs::TryLockError::WouldBlock)))
             && let Err(error) = remove_working_directory(&directory)
         {
             // The directory may belong to root.
@@ -258,5 +266,10 @@ mod tests {
         paths.iter().for_each(|path| std::fs::create_dir(path).unwrap());
         remove_abandoned_directories(parent.path()).unwrap();
         assert_eq!(paths.map(|path| path.exists()), [false, false, true]);
+
+        let foreign = parent.path().join(format!("drill{WORKING_DIR_SUFFIX}.{}", i32::MAX));
+        let _claim = claim_working_directory(&foreign).unwrap();
+        remove_abandoned_directories(parent.path()).unwrap();
+        assert!(foreign.exists());
     }
 }

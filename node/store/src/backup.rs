@@ -252,8 +252,9 @@ pub struct CopiedRecords {
     pub damage: Option<StoreFault>,
 }
 
-/// Adds the local records whose keys begin with one of `kinds` from the store in `from` to the one in `to`, unless that
-/// has them. They stay encrypted, so both stores must be one node's.
+/// Adds the local records whose keys begin with one of `kinds` from the store in `from` to the one in `to`. If that
+/// has another value, they become its [alternatives](crate::LocalRecords::alternatives).
+/// They stay encrypted, so both stores must be one node's.
 ///
 /// # Errors
 /// Returns [`BackupError`] if a store cannot be opened, or `to` cannot be written.
@@ -277,9 +278,17 @@ pub fn copy_local_records(from: &Path, to: &Path, kinds: &[u8]) -> Result<Copied
             let Some((key, value)) = pair.ok().filter(|(key, _)| key.starts_with(&prefix)) else {
                 break;
             };
-            if target.get_pinned_cf(target_family, &key).map_err(&error)?.is_none() {
-                target.put_cf(target_family, key, value).map_err(&error)?;
-                copied.count += 1;
+            match target.get_pinned_cf(target_family, &key).map_err(&error)? {
+                Some(existing) if *existing == *value => {}
+                Some(_) => {
+                    let mut key = crate::keys::alternatives(key.get(1..).unwrap_or_default());
+                    key.extend(symbolon_crypto::enc::sha256(&value));
+                    target.put_cf(target_family, key, value).map_err(&error)?;
+                }
+                None => {
+                    target.put_cf(target_family, key, value).map_err(&error)?;
+                    copied.count += 1;
+                }
             }
         }
     }

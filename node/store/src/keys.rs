@@ -9,6 +9,7 @@
 //!         1 ‖ slot u8
 //!         2                                                                         generation of the state in force
 //!         3 ‖ key                                                                   the node's own records
+//!         4 ‖ key ‖ SHA-256(stored value)                                           their alternatives, after a restore
 //! audit   1 ‖ index u64                                                             leaf
 //!         2 ‖ tile level u8 ‖ tile index u64                                        full tile: 256 hashes
 //!         3                                                                         latest checkpoint
@@ -41,6 +42,11 @@ const PART_APPLIED: u8 = 3;
 /// The length of the prefix before a replicated record's own key in its database key. The prefix is a 4-byte
 /// generation, which increases with each installed snapshot, and a 1-byte tag.
 pub(crate) const RECORD_PREFIX_BYTES: usize = 5;
+
+/// Returns the prefix of the database keys of a local record's alternatives. They are encrypted under the record's key.
+pub(crate) fn alternatives(key: &[u8]) -> Vec<u8> {
+    [&[4], key].concat()
+}
 
 pub(crate) fn index(index: u64) -> Vec<u8> {
     index.to_be_bytes().to_vec()

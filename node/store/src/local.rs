@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use symbolon_consensus::{Durability, Record, RecordCache, StoreFault, WriteKind};
 use tokio::sync::oneshot;
 
-use crate::engine::{Op, Space};
+use crate::engine::{Op, Pair, Space};
 use crate::keys;
 use crate::limits::{LOCAL_CACHE_BYTES_MAX, LOCAL_CACHE_RECORD_BYTES_MAX};
 use crate::store::StoreInner;
@@ -120,6 +120,53 @@ impl LocalRecords {
             Ok((key.get(1..).unwrap_or_default().to_vec(), Bytes::from(value)))
         };
         pairs.into_iter().map(decrypt).collect()
+    }
+
+    /// Returns the other values that a restore has found for `key` on the node's old disks. The restore could not decrypt
+    /// them, so it did not know which one belongs to the cluster's history.
+    ///
+    /// # Errors
+    /// [`StoreFault`].
+    pub fn alternatives(&self, key: &[u8]) -> Result<Vec<Bytes>, StoreFault> {
+        let decrypt = |(_, sealed): Pair| {
+            Ok(Bytes::from(self.store.barrier.open(
+                Space::Local,
+                &keys::local(key),
+                &sealed,
+            )?))
+        };
+        self.scan_alternatives(key, usize::MAX)?
+            .into_iter()
+            .map(decrypt)
+            .collect()
+    }
+
+    /// Returns whether any record has alternatives.
+    ///
+    /// # Errors
+    /// [`StoreFault`].
+    pub fn has_alternatives(&self) -> Result<bool, StoreFault> {
+        Ok(!self.scan_alternatives(&[], 1)?.is_empty())
+    }
+
+    /// Removes the alternatives of all records.
+    ///
+    /// # Errors
+    /// [`StoreFault`].
+    pub fn remove_alternatives(&self) -> Result<(), StoreFault> {
+        if !self.has_alternatives()? {
+            return Ok(());
+        }
+        let (space, from) = (Space::Local, keys::alternatives(&[]));
+        let until = keys::after_prefix(&from);
+        self.store.engine.write(vec![Op::DeleteRange { space, from, until }])
+    }
+
+    fn scan_alternatives(&self, key: &[u8], limit: usize) -> Result<Vec<Pair>, StoreFault> {
+        let from = keys::alternatives(key);
+        self.store
+            .engine
+            .scan(Space::Local, &from, &keys::after_prefix(&from), limit, usize::MAX)
     }
 
     /// Writes a batch atomically. Resolves when it has the requested durability, and shares the sync with the log and

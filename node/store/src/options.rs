@@ -20,6 +20,8 @@ pub struct Options {
     pub rng: Box<dyn CryptoRng + Send>,
     /// The disk space to keep in reserve, in bytes. Writes are rejected when less space is free.
     pub reserve_bytes: u64,
+    /// Whether the database merges its tables in the background, which can take as much space again.
+    pub may_compact: bool,
 }
 
 impl Options {
@@ -32,6 +34,7 @@ impl Options {
             aead,
             rng,
             reserve_bytes: RESERVE_BYTES,
+            may_compact: true,
         }
     }
 }

@@ -135,7 +135,7 @@ impl Store {
     /// # Errors
     /// [`StoreFault::WrongStateKey`], [`StoreFault::Locked`], or the error that the database reports.
     pub fn open(path: &Path, options: Options) -> Result<Self, StoreFault> {
-        Self::with_engine(Box::new(RocksEngine::open(path)?), options)
+        Self::with_engine(Box::new(RocksEngine::open(path, options.may_compact)?), options)
     }
 
     /// Opens the store on a simulated disk.

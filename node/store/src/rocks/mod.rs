@@ -46,12 +46,16 @@ pub(crate) struct RocksEngine {
 }
 
 impl RocksEngine {
-    pub(crate) fn open(path: &Path) -> Result<Self, StoreFault> {
+    pub(crate) fn open(path: &Path, may_compact: bool) -> Result<Self, StoreFault> {
         let database = path.join(DATABASE_DIRECTORY);
         // RocksDB syncs the contents of its directory, but not the directory's own entry in its parent.
         create_dir_durably(&database)?;
-        let db = DB::open_cf_descriptors(&database_options(), &database, family_descriptors(BLOCK_CACHE_BYTES))
-            .map_err(rocksdb_error("opening"))?;
+        let db = DB::open_cf_descriptors(
+            &database_options(),
+            &database,
+            family_descriptors_with(BLOCK_CACHE_BYTES, may_compact),
+        )
+        .map_err(rocksdb_error("opening"))?;
         let db = Arc::new(Database::from(db));
         let frozen_databases = FrozenDatabases::open(path)?;
         Ok(Self {
@@ -114,16 +118,20 @@ pub(crate) fn database_options() -> Options {
 /// Returns the descriptors of all column families, which share one block cache of `cache_bytes`. By default, each would
 /// have its own cache of 32 MiB.
 pub(crate) fn family_descriptors(cache_bytes: usize) -> Vec<ColumnFamilyDescriptor> {
+    family_descriptors_with(cache_bytes, true)
+}
+
+fn family_descriptors_with(cache_bytes: usize, may_compact: bool) -> Vec<ColumnFamilyDescriptor> {
     let cache = Cache::new_lru_cache(cache_bytes);
     let spaces = Space::ALL.iter().map(|space| space.name());
     // RocksDB requires a family of this name; it stays empty.
     let names = std::iter::once("default").chain(spaces);
     names
-        .map(|name| ColumnFamilyDescriptor::new(name, family_options(&cache)))
+        .map(|name| ColumnFamilyDescriptor::new(name, family_options(&cache, may_compact)))
         .collect()
 }
 
-fn family_options(cache: &Cache) -> Options {
+fn family_options(cache: &Cache, may_compact: bool) -> Options {
     let mut block = BlockBasedOptions::default();
     block.set_block_cache(cache);
     block.set_bloom_filter(10.0, false);
@@ -136,6 +144,7 @@ fn family_options(cache: &Cache) -> Options {
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
     options.set_level_zero_file_num_compaction_trigger(COMPACTION_TRIGGER_FILES);
+    options.set_disable_auto_compactions(!may_compact);
     options.set_block_based_table_factory(&block);
     // Encrypted values do not compress.
     options.set_compression_type(rocksdb::DBCompressionType::None);
@@ -383,9 +392,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_store_that_may_not_compact_keeps_its_tables() {
+        let store = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(store.path(), false).unwrap();
+        let state = family(&engine.db, Space::State).unwrap();
+        for _ in 0..COMPACTION_TRIGGER_FILES {
+            engine.db.put_cf(state, "key", "value").unwrap();
+            engine.db.flush_cf(state).unwrap();
+        }
+        engine.db.wait_for_compact(&Default::default()).unwrap();
+        assert_eq!(engine.db.live_files().unwrap().len(), COMPACTION_TRIGGER_FILES as usize);
+    }
+
+    #[test]
     fn a_copy_has_the_records_of_a_write_ahead_log_that_was_deleted() {
         let [store, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let engine = RocksEngine::open(store.path()).unwrap();
+        let engine = RocksEngine::open(store.path(), true).unwrap();
         let [state, local] = [Space::State, Space::Local].map(|space| family(&engine.db, space).unwrap());
         engine.db.put_cf(state, "flushed", "value").unwrap();
         engine.db.flush_cf(state).unwrap();
