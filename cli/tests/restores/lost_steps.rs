@@ -87,7 +87,7 @@ async fn the_password_of_a_rotation_that_a_backup_has_interrupted_does_not_stay(
     let mut world = World::with_a_bot().await;
     world.add_bots(&["timer"]);
     world.put("prod/door", b"first");
-    let program = format!("#!/bin/sh\ncd {:?} && test ! -e down && cat >door\n", world.path("."));
+    let program = format!("#!/bin/sh\ncd {:?} && test ! -e down && cat >>door\n", world.path("."));
     std::fs::write(world.path("program"), program).unwrap();
     world.expect_exit(
         0,
@@ -109,7 +109,7 @@ async fn the_password_of_a_rotation_that_a_backup_has_interrupted_does_not_stay(
     let undelete = "symbolon undelete prod/door --versions 1";
     world.expect_exit(
         0,
-        &format!("{undelete}; symbolon rotation run prod/door; test -s door; ! cmp -s door leaked"),
+        &format!("{undelete}; symbolon rotation run prod/door; test $(wc -l <door) = 2 && ! grep -Ff leaked door"),
     );
     world.expect_output(0, recover, "destroy version 1");
 }
@@ -261,4 +261,21 @@ async fn recover_drops_no_suspension_from_a_folder() {
     );
     assert!(!world.can_read(&world.path("full"), "prod/key"));
     assert!(world.can_read(&world.path("free"), "prod/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_leaked_key_that_a_restore_has_brought_back_is_not_published_again() {
+    let mut world = World::with_a_bot().await;
+    world.expect_exit(
+        0,
+        "symbolon token setup https://id.acme.example; symbolon token publish site",
+    );
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    let replace = "symbolon token rekey --leaked; symbolon token publish site";
+    world.expect_exit(0, replace);
+    restore_all(&mut world).await;
+    world.expect_output(1, "symbolon token publish site", "nothing was written");
+    world.expect_exit(0, replace);
 }

@@ -65,16 +65,23 @@ pub fn publish(publish: &Publish, cluster: &str, settings: &TokenSettings, now_m
         .as_ref()
         .and_then(|old| old.get(KEY_OWNERS_MEMBER)?.as_object());
     let mut owners = owners.cloned().unwrap_or_default();
+    let was_own = |key: &&Value| owners.get(text(key, "kid")).is_some_and(|owner| owner == cluster);
+    let is_among = |keys: &[Value], key: &Value| keys.iter().any(|other| is_same_key(other, key));
+    let kept_keys: Vec<Value> = settings.authority.keys.iter().map(web_key).collect();
+    if let Some(withdrawn) = keys.iter().filter(was_own).find(|key| !is_among(&old_keys, key))
+        && old_keys.iter().filter(was_own).any(|key| !is_among(&kept_keys, key))
+    {
+        let message = format!(
+            "nothing was written: the key {} was replaced, and a restore has brought it back",
+            text(withdrawn, "kid")
+        );
+        return Err(local(message).next("symbolon token rekey --leaked"));
+    }
     owners.extend(keys.iter().map(|key| (text(key, "kid").to_owned(), cluster.into())));
     for key in publish.also.as_deref().map_or(Ok(Vec::new()), read_public_keys)? {
-        if !keys.iter().any(|known| is_same_key(known, &key)) {
+        if !is_among(&keys, &key) {
             let key_id = printable(text(&key, "kid"));
-            let is_kept = settings
-                .authority
-                .keys
-                .iter()
-                .any(|own| is_same_key(&web_key(own), &key));
-            if !is_kept && owners.get(&key_id).is_some_and(|owner| owner == cluster) {
+            if !is_among(&kept_keys, &key) && owners.get(&key_id).is_some_and(|owner| owner == cluster) {
                 say(&format!(
                     "warning: left out the key {key_id}, because this cluster has destroyed or lost it"
                 ));
