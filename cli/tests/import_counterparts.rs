@@ -335,3 +335,17 @@ async fn a_renamed_or_unrelated_rule_set_does_not_pass_for_a_current_copy() {
         &["data/hospital/rules"],
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn the_removal_of_an_issuer_is_a_conflict_if_two_operators_must_sign() {
+    let (old, new) = old_and_new().await;
+    add_issuer(&old, "");
+    new.expect_exit(0, IMPORT);
+    new.expect_exit(
+        0,
+        "symbolon operator new spiffe://acme/operator/bob --out bob; symbolon operator add bob.pub --signatures 2",
+    );
+    old.expect_exit(0, "symbolon issuer remove vendor");
+    expect_conflicts(&new, IMPORT, &["issuers/vendor"]);
+}

@@ -631,3 +631,26 @@ async fn a_revoked_value_that_can_no_longer_be_compared_stays_a_conflict() {
         "symbolon undelete deleted/key --versions 2 || true; symbolon get deleted/key --reveal",
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_person_whose_key_may_not_be_destroyed_is_hidden_until_it_may() {
+    let (old, new) = old_and_new().await;
+    old.add_patient();
+    new.expect_exit(0, IMPORT);
+    let reveal = format!("symbolon data reveal clinic {:?} | grep Second", old.path("copy.csv"));
+    new.expect_exit(0, &reveal);
+    fs::write(
+        old.path("policies/keep.cedar"),
+        r#"forbid(principal, action == Action::"destroy", resource);"#,
+    )
+    .unwrap();
+    old.expect_exit(
+        0,
+        "symbolon data erase clinic 1002 --yes; symbolon policy apply policies",
+    );
+    new.expect_output(4, IMPORT, "only deleted now");
+    new.expect_exit(0, &format!("! {reveal}"));
+    old.expect_exit(0, "rm policies/keep.cedar; symbolon policy apply policies");
+    new.expect_output(0, IMPORT, "erase the person");
+}

@@ -192,6 +192,15 @@ pub fn skipped_indices(leaf: &AuditLeaf) -> Option<RangeInclusive<u64>> {
     Some(first.parse().ok()?..=last.parse().ok()?)
 }
 
+/// Returns what a suspension covers. A folder called `everything` must not be read as a full suspension.
+#[must_use]
+pub fn describe_scope(suspension: &Suspension) -> &str {
+    match suspension.path.as_str() {
+        "everything" => "only the folder everything/",
+        _ => suspension.scope(),
+    }
+}
+
 /// Parses the `purpose` of a `suspendAgent` entry.
 #[must_use]
 pub fn parse_suspension(text: &str) -> Option<Suspension> {

@@ -41,9 +41,11 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
     let ids = |issuers: &[(v1::SetIssuer, u64)]| issuers.iter().map(|(issuer, _)| issuer.id.clone()).collect();
     let removed_there = revoked(comparison.old, ids(&issuers)).await?;
     let removed_here = revoked(comparison.new, ids(&originals)).await?.unwrap_or_default();
+    let may_remove = comparison.new.operators().await?.identity_signatures <= 1;
     issuers.retain(|(issuer, _)| {
         let is_removed = removed_there.as_ref().map(|ids| ids.contains(&issuer.id));
-        originals.iter().any(|(original, _)| original.id == issuer.id) || stays(issuer, is_removed, comparison)
+        originals.iter().any(|(original, _)| original.id == issuer.id)
+            || stays(issuer, is_removed, may_remove, comparison)
     });
 
     for (issuer, _) in &issuers {
@@ -212,14 +214,25 @@ async fn may_name_jobs(client: &Client) -> Result<bool, Error> {
 }
 
 /// Handles an issuer that the other cluster does not list. Returns whether it stays.
-fn stays(issuer: &v1::SetIssuer, is_removed_there: Option<bool>, comparison: &mut Comparison<'_>) -> bool {
+fn stays(
+    issuer: &v1::SetIssuer,
+    is_removed_there: Option<bool>,
+    may_remove: bool,
+    comparison: &mut Comparison<'_>,
+) -> bool {
     let name = format!("issuers/{}", issuer.name);
     let may_be_removed =
         !comparison.last_import.has_any(&subject(issuer)) && comparison.may_have_lost_removal(&name, &subject(issuer));
     let differences = &mut comparison.differences;
+    if is_removed_there == Some(true) {
+        comparison.last_import.note_issuer_removal(subject(issuer), &name);
+    }
     match is_removed_there {
+        Some(true) if !may_remove => differences.permission_conflict(format!(
+            "{name} was removed in the other cluster: symbolon issuer remove {} --save FILE",
+            issuer.name
+        )),
         Some(true) => {
-            comparison.last_import.note_issuer_removal(subject(issuer), &name);
             let payload = Payload::RemoveIssuer(v1::RemoveIssuer { id: issuer.id.clone() });
             differences
                 .revocations

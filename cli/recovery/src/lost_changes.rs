@@ -289,7 +289,9 @@ pub(crate) async fn from_frozen_node(
         }
     }
     let statuses = client.status().await;
-    if let Some(other) = frozen_nodes(&statuses).into_iter().find(|node| *node != frozen) {
+    let mut also_frozen = frozen_nodes(&statuses);
+    also_frozen.retain(|node| *node != frozen);
+    for other in &also_frozen {
         say(&format!(
             "warning: this is the log of node {frozen}, but node {other} is frozen; run this with its log too"
         ));
@@ -299,6 +301,13 @@ pub(crate) async fn from_frozen_node(
         gaps.entry(node).or_default().gaps.extend(unrecorded_gap);
     }
     gaps.remove(&frozen);
+    // They may have the same lost history, so they cannot show what the serving nodes have.
+    if gaps.len() >= also_frozen.len() + threshold {
+        gaps.retain(|node, _| !also_frozen.contains(node));
+        holders
+            .values_mut()
+            .for_each(|nodes| nodes.retain(|node| !also_frozen.contains(node)));
+    }
     let is_lacking = |change: &Change, holders: &BTreeSet<u16>| {
         let mut others = gaps.iter().filter(|(node, _)| !holders.contains(node));
         others.any(|(_, omissions)| !omissions.may_include(change))

@@ -1,10 +1,12 @@
 //! Changes that take access or data away. `symbolon recover` and `symbolon import` first show them, and then apply them.
 
+use symbolon_audit::changes::describe_scope;
 use symbolon_cli_common::bulk_write::combine_failures;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::times::{format_timestamp, now_ms};
 use symbolon_client::{Client, Code, Level, Options};
+use symbolon_data::erase::{erase_key, hide_key, keys_of_other_spellings};
 use symbolon_wire::limits::DELETE_VERSIONS_MAX;
 use symbolon_wire::v1::{self, command_body::Payload};
 
@@ -135,8 +137,8 @@ impl Revocation {
                 }
                 result?;
             }
-            Operation::Hide => symbolon_data::erase::hide_key(client, path).await?,
-            Operation::Erase => symbolon_data::erase::erase_key(client, path).await?,
+            Operation::Hide => hide_key(client, path).await?,
+            Operation::Erase => erase_or_hide(client, path).await?,
         }
         Ok(())
     }
@@ -150,6 +152,23 @@ async fn destroy_or_delete(client: &Client, path: &str, versions: &[u64]) -> Res
     Err(match client.delete(path, versions).await {
         Ok(_) => error.because("they are only deleted now"),
         Err(second) => error.because(format!("deleting them failed too: {}", second.message)),
+    })
+}
+
+/// Erases a person. If that fails, it at least tries to delete their keys.
+async fn erase_or_hide(client: &Client, key_path: &str) -> Result<(), Error> {
+    let Err(error) = erase_key(client, key_path).await else {
+        return Ok(());
+    };
+    let hide_other_spellings = async {
+        for path in keys_of_other_spellings(client, key_path).await? {
+            hide_key(client, &path).await?;
+        }
+        Ok(())
+    };
+    Err(match hide_key(client, key_path).await.and(hide_other_spellings.await) {
+        Ok(()) => error.because("the person's key is only deleted now"),
+        Err(second) => error.because(format!("deleting the person's key failed too: {}", second.message)),
     })
 }
 
@@ -176,7 +195,11 @@ pub fn active_suspensions(agent: &v1::Principal) -> Vec<v1::Suspension> {
 /// Formats a partial or temporary suspension as a step, such as `suspend from prod/payroll`.
 pub fn describe_suspension(suspension: &v1::Suspension) -> String {
     let until = (suspension.until_ms != 0).then(|| format!(" until {}", format_timestamp(suspension.until_ms)));
-    format!("suspend from {}{}", suspension.scope(), until.unwrap_or_default())
+    format!(
+        "suspend from {}{}",
+        describe_scope(suspension),
+        until.unwrap_or_default()
+    )
 }
 
 /// Formats ascending versions, such as `version 3` or `versions 1 to 4`. Returns `None` if there are none.

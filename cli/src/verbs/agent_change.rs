@@ -204,7 +204,10 @@ pub(super) fn suspension(format_suspension: &v1::Suspension) -> String {
     } else {
         format_timestamp(format_suspension.until_ms)
     };
-    format!("{} until {until}", format_suspension.scope())
+    format!(
+        "{} until {until}",
+        symbolon_audit::changes::describe_scope(format_suspension)
+    )
 }
 
 /// Runs `agent resume`, which lifts an agent's suspensions. Its audit entry also tells anomaly detection that the agent

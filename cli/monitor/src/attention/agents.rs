@@ -48,7 +48,7 @@ pub fn items(snapshot: &Snapshot) -> Vec<Item> {
 pub fn describe_suspension(suspension: &Suspension, now_ms: u64) -> String {
     let scope = match suspension.path.as_str() {
         "" => String::new(),
-        path => format!("from {path} "),
+        _ => format!("from {} ", symbolon_audit::changes::describe_scope(suspension)),
     };
     match suspension.until_ms {
         0 => format!("{scope}until it is resumed"),

@@ -153,6 +153,8 @@ fn a_suspension_shows_while_it_will_expire_or_the_agent_keeps_trying() {
     let temporary = snapshot(vec![suspended_bot("", NOW_MS + HOUR_MS)], Vec::new());
     assert!(only_item(&temporary).contains("is suspended until 09:00:00 UTC."));
     assert_eq!(kinds(&later(temporary, HOUR_MS)), []);
+    let one_folder = snapshot(vec![suspended_bot("everything", NOW_MS + HOUR_MS)], Vec::new());
+    assert!(only_item(&one_folder).contains("only the folder"));
 
     assert_eq!(kinds(&snapshot(vec![suspended_bot("prod", 0)], Vec::new())), []);
     let still_trying = snapshot(vec![suspended_bot("prod", 0)], denials(9));
