@@ -249,8 +249,17 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
     }
     let is_new = to.symlink_metadata().is_err();
     let result = match while_waiting("fetching and verifying", audit::export(&client, node, to)).await {
-        Err(error) if error.code == Code::AuditBroken => {
+        Err(error) if error.code == Code::AuditBroken && is_frozen(&client, node).await => {
             return export_frozen_log(&client, (node, to), error, settings).await;
+        }
+        // The entries of a log that does not verify are evidence.
+        Err(error)
+            if error.code == Code::AuditBroken && to.join("leaves").metadata().is_ok_and(|file| file.len() > 0) =>
+        {
+            return Err(error.because(format!(
+                "what the node has sent is in {}; move it before you try again",
+                to.display()
+            )));
         }
         // An incomplete log would block the next attempt.
         Err(error) if is_new && to.exists() => {
@@ -264,7 +273,12 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
     print_verification(&result, &incomplete, settings)
 }
 
-/// Exports a log whose export has failed with `error`, if its node is frozen. Such a node cannot record a gap, and the
+async fn is_frozen(client: &Client, node: u16) -> bool {
+    let status = while_waiting("querying the node", client.node_status(node)).await;
+    status.is_ok_and(|status| status.state == "frozen" || status.disputed)
+}
+
+/// Exports the log of a frozen node, after its export has failed with `error`. Such a node cannot record a gap, and the
 /// others may not share its anchors, but only its log has the changes that they lack.
 async fn export_frozen_log(
     client: &Client,
@@ -272,10 +286,6 @@ async fn export_frozen_log(
     error: Error,
     settings: &Settings,
 ) -> Result<u8, Error> {
-    let status = while_waiting("querying the node", client.node_status(node)).await;
-    if !status.is_ok_and(|status| status.state == "frozen" || status.disputed) {
-        return Err(error);
-    }
     std::fs::remove_dir_all(to).map_err(|error| file(to, &error))?;
     let log = while_waiting("fetching", audit::export_unanchored(client, node, to)).await?;
     audit_gap::mark_unconfirmed_export(to, node)?;

@@ -51,7 +51,7 @@ pub fn items(answers: &[Answer], threshold: usize, now_ms: u64) -> Vec<Item> {
         (Kind::Integrity, divergence_warnings(&statuses)),
         (
             Kind::NoQuorum,
-            quorum_warning(serving, answers.len(), threshold).into_iter().collect(),
+            quorum_warning(serving, answers, threshold).into_iter().collect(),
         ),
         (
             Kind::NodeDown,
@@ -72,9 +72,15 @@ pub fn items(answers: &[Answer], threshold: usize, now_ms: u64) -> Vec<Item> {
     items.chain(restores::items(answers, &statuses)).collect()
 }
 
-fn quorum_warning(serving: usize, nodes: usize, threshold: usize) -> Option<String> {
-    (serving < threshold)
-        .then(|| format!("{serving} of {nodes} nodes serve, {threshold} are needed: nothing can be read or written"))
+fn quorum_warning(serving: usize, answers: &[Answer], threshold: usize) -> Option<String> {
+    let is_rejected = |(_, answer): &&Answer| answer.as_ref().is_err_and(|error| error.code == Code::UnknownKey);
+    let (nodes, unknown) = (answers.len(), answers.iter().filter(is_rejected).count());
+    (serving < threshold).then(|| match serving + unknown < threshold {
+        true => format!("{serving} of {nodes} nodes serve, {threshold} are needed: nothing can be read or written"),
+        false => format!(
+            "{serving} of {nodes} nodes serve this identity, {threshold} are needed; the cluster may still serve others"
+        ),
+    })
 }
 
 /// Returns a message that says how many more nodes may fail before the cluster stops serving. It applies only when some
@@ -119,8 +125,8 @@ fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
             (Code::Sealed, _) => format!("node {node} is sealed and waits for operators: symbolon ceremony unseal"),
             (Code::UnknownKey, _) => {
                 format!(
-                    "node {node} does not know this identity yet: it is catching up; if this persists, check its log. \
-                     While it waits for another node, it answers only the operators that it knew before"
+                    "node {node} does not know this identity yet: it is catching up, or a restore has lost it; if this \
+                     persists, check its log. While it waits for another node, it answers only the operators that it knew before"
                 )
             }
             _ if is_reported_lost(*node, answers) => format!(
