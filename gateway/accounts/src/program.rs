@@ -148,10 +148,9 @@ async fn claim<R: Records>(
             value_as_text(&read_secret(records, path).await?)?;
             return Ok(Some(rotation.due_ms()));
         }
-        // A restore may have lost a rotation after a leak. Calls that have begun since are marked as leaked.
-        let may_be_restored = rotation.since_ms < request.restored_ms;
+        let may_be_restored = rotation.call.is_some() && rotation.since_ms < request.restored_ms;
         let mut call = match rotation.call.take() {
-            Some(call) if may_be_restored && !call.leaked => ProgramCall {
+            Some(call) if may_be_restored && call.restored_value.is_none() => ProgramCall {
                 restored_value: Some(call.value),
                 ..ProgramCall::new()
             },
