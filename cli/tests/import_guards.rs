@@ -654,3 +654,20 @@ async fn a_person_whose_key_may_not_be_destroyed_is_hidden_until_it_may() {
     old.expect_exit(0, "rm policies/keep.cedar; symbolon policy apply policies");
     new.expect_output(0, IMPORT, "erase the person");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn ordinary_secrets_in_the_folder_data_arrive_with_their_latest_values() {
+    let (old, new) = old_and_new().await;
+    let paths = ["data/crm/people/api-key", "data/crm/people/db", "data/etl/password"];
+    for path in paths.into_iter().chain(["data/etl/keys"]) {
+        old.put(path, b"earlier");
+        old.put(path, b"latest");
+    }
+    old.expect_exit(
+        0,
+        "symbolon destroy data/crm/people/db --versions 1 --yes; symbolon delete data/etl/keys --all",
+    );
+    new.expect_exit(0, IMPORT);
+    assert_eq!(paths.map(|path| new.ok(&["get", path])), ["latest"; 3]);
+}

@@ -155,9 +155,23 @@ fn check_unseen(erase: &Erase) -> Result<(), Error> {
 /// Returns the folder with a person's stored values, if `path` is where a rule set keeps that person's key.
 pub fn values_folder_of_key(path: &str) -> Option<String> {
     match path.split('/').collect::<Vec<_>>().as_slice() {
-        ["data", rule_set, "people", person] => Some(format!("data/{rule_set}/values/{person}")),
+        ["data", rule_set, "people", person] if names_person(person) => {
+            Some(format!("data/{rule_set}/values/{person}"))
+        }
         _ => None,
     }
+}
+
+/// Returns whether the secret at `path` holds the key or a value of a tokenized person.
+pub fn is_personal(path: &str) -> bool {
+    matches!(path.split('/').collect::<Vec<_>>()[..], ["data", _, "people", person] | ["data", _, "values", person, _, ..] if names_person(person))
+}
+
+/// Returns whether a part of a path has the form of a person's token. Users may keep other secrets in such folders.
+fn names_person(name: &str) -> bool {
+    format!("TKN-{name}")
+        .parse::<PersonToken>()
+        .is_ok_and(|person| person.letters() == name)
 }
 
 /// Returns whether the metadata of a person's key shows an erasure. Only the first version of such a key counts.

@@ -51,6 +51,7 @@ pub(super) async fn compare(
         cluster,
         restored_ms,
         is_held_back,
+        ordinary_keys: ordinary_keys(&targets),
         ..Selection::default()
     };
     selection
@@ -150,6 +151,16 @@ pub(super) async fn compare(
         ));
     }
     Ok(writes)
+}
+
+/// Returns those of `paths` that are named like the keys of a rule set, but have no rules beside them.
+fn ordinary_keys(paths: &BTreeSet<Path>) -> BTreeSet<String> {
+    let paths: BTreeSet<&str> = paths.iter().map(Path::as_str).collect();
+    let lacks_rules = |name| !paths.contains(format!("data/{name}/rules").as_str());
+    let ordinary = paths
+        .iter()
+        .filter(|path| rule_set_of_keys(path).is_some_and(lacks_rules));
+    ordinary.map(|path| (*path).to_owned()).collect()
 }
 
 /// Names the secrets among `revoked_paths` that get no new value.

@@ -13,7 +13,7 @@ use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, Code, MetadataChange};
-use symbolon_data::erase::is_erased;
+use symbolon_data::erase::{is_erased, is_personal};
 use symbolon_policy::SecretScope;
 use symbolon_recovery::revocation::{self, Revocation};
 
@@ -185,7 +185,9 @@ async fn complete_erasures(client: &Client, plan: &Plan) -> Result<(), Error> {
         .zip(&plan.changes)
         .filter(|(_, change)| change.writes_value());
     let key_path = |item: &ImportItem| match item.path.as_str().split('/').collect::<Vec<_>>()[..] {
-        ["data", rule_set, "values", person, ..] => Some(format!("data/{rule_set}/people/{person}")),
+        ["data", rule_set, "values", person, ..] if is_personal(item.path.as_str()) => {
+            Some(format!("data/{rule_set}/people/{person}"))
+        }
         _ => None,
     };
     let paths: BTreeSet<String> = writes.filter_map(|(item, _)| key_path(item)).collect();

@@ -99,7 +99,7 @@ pub(super) async fn report(
         };
         // Destroying a key of a rule set would erase people.
         let destruction = match path.as_str().split('/').collect::<Vec<_>>()[..] {
-            ["data", rule_set, "people" | "values", ..] => {
+            ["data", rule_set, ..] if crate::restrictions::is_personal(path.as_str()) => {
                 rule_sets.insert(rule_set);
                 continue;
             }

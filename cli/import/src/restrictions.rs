@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use symbolon_cli_common::bulk_write::{Change, ImportItem};
 use symbolon_cli_common::marks::{HOSTS_KEY, LEAKED_BEFORE_KEY, LEAKED_KEY, RULE_SET_KEY};
 use symbolon_client::{MetadataChange, v1};
+pub(super) use symbolon_data::erase::is_personal;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
@@ -186,12 +187,4 @@ pub(super) fn rule_set_of_new_key<'a>(item: &'a ImportItem, change: &Change) -> 
 pub(super) fn lacks_rule_set(source: &v1::MetadataReply, stored: Option<&v1::MetadataReply>) -> bool {
     let entry = source.custom.iter().find(|entry| entry.key == RULE_SET_KEY);
     entry.is_some_and(|entry| stored.is_none_or(|stored| !stored.custom.contains(entry)))
-}
-
-/// Returns whether the secret at `path` holds the key or a value of a tokenized person.
-pub(super) fn is_personal(path: &str) -> bool {
-    matches!(
-        path.split('/').collect::<Vec<_>>()[..],
-        ["data", _, "people" | "values", ..]
-    )
 }

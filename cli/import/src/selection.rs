@@ -44,6 +44,8 @@ pub(super) struct Selection {
     pub(super) skipped_rule_sets: Vec<String>,
     /// The folders of the rule sets that this cluster already has.
     pub(super) existing_rule_sets: Vec<String>,
+    /// The paths of the other cluster's secrets that are named like the keys of a rule set, but belong to none.
+    pub(super) ordinary_keys: BTreeSet<String>,
     pub(super) items: Vec<ImportItem>,
     /// One for each item.
     pub(super) candidates: Vec<Candidate>,
@@ -200,7 +202,7 @@ impl Selection {
             restrictions::report_missing_restrictions(path, (&secret.metadata, stored), origin, differences);
         }
         match &secret.read_error {
-            None if stored.is_none() && rule_set_of_keys(path).is_some() => {
+            None if stored.is_none() && rule_set_of_keys(path).is_some() && !self.ordinary_keys.contains(path) => {
                 self.skip_rule_set_of(path);
                 differences.note(format!(
                     "{path} is deleted, so its whole rule set is skipped; one with new keys would show the erased people again"
@@ -238,7 +240,9 @@ impl Selection {
 
     /// Leaves out the rule set whose keys are at `path`, if there is one.
     pub(super) fn skip_rule_set_of(&mut self, path: &str) {
-        let folder = rule_set_of_keys(path).map(|name| format!("data/{name}/"));
+        let folder = rule_set_of_keys(path)
+            .filter(|_| !self.ordinary_keys.contains(path))
+            .map(|name| format!("data/{name}/"));
         self.skipped_rule_sets.extend(folder);
     }
 
@@ -325,7 +329,7 @@ fn report_lost_value(path: &str, has_copy: bool, differences: &mut Differences) 
             differences.note(text + "; this cluster has the only copy, so do not delete or destroy it there")
         }
         // These cannot be stored again by hand.
-        ["data", _, "people" | "values", ..] => differences.note(text),
+        _ if restrictions::is_personal(path) => differences.note(text),
         ["data", _, "keys"] => differences.conflict(text + ", and so is the rest of its rule set"),
         _ => {
             differences.conflict(text + "; store it again in the other cluster, or delete it, which the import repeats")

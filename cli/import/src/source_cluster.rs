@@ -67,6 +67,19 @@ pub(super) async fn read(
     for ((path, mut result), metadata) in paths.iter().zip(results).zip(metadata) {
         // The latest version of a person's key may not be the one that counts.
         if values_folder_of_key(path.as_str()).is_some() && result.as_ref().is_ok_and(|key| key.version != 1) {
+            let keys_path = format!("{}keys", path.split().0.trim_end_matches("people"));
+            if client
+                .metadata(&keys_path)
+                .await
+                .is_err_and(|error| error.code == Code::NotFound)
+            {
+                let error = Error::new(
+                    Code::Conflict,
+                    format!("{path} would be taken for a tokenized person's key"),
+                );
+                failures.push((path, error.next("store it at another path, and delete this one")));
+                continue;
+            }
             result = symbolon_data::read_key(client, path.as_str(), READ_PURPOSE).await;
         }
         let read_error = result

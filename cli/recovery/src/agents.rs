@@ -20,6 +20,8 @@ struct History<'a> {
     /// All changes of the registration, combined.
     change: AgentChange,
     rekey_count: usize,
+    /// Each expiry that was set, in Unix milliseconds.
+    expiries: Vec<u64>,
     /// The last registration of another agent under this name.
     registration: Option<&'a Change>,
     /// What was done to that agent afterwards.
@@ -47,6 +49,7 @@ fn histories(changes: &[Change]) -> BTreeMap<&str, History<'_>> {
                     history.suspensions.clear();
                 }
                 history.rekey_count += usize::from(update.has_new_keys);
+                history.expiries.extend(update.expires_ms);
                 let combined = &mut history.change;
                 combined.is_resumed |= update.is_resumed;
                 combined.has_new_keys |= update.has_new_keys;
@@ -178,7 +181,9 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
 
     // This comes before any suspension, because it names the agent's current revision.
     let is_earlier = |expires_ms: &u64| *expires_ms < agent.expires_ms / 1000 * 1000;
-    let (expiry, is_expiry_set_since) = (lost.change.expires_ms, later.change.expires_ms.is_some());
+    // A run with an earlier export may have repeated one of the lost changes.
+    let is_new = |expires_ms| !lost.expiries.contains(&expires_ms);
+    let (expiry, is_expiry_set_since) = (lost.change.expires_ms, later.change.expires_ms.is_some_and(is_new));
     let mut needs_full_suspension = false;
     let resumption = describe_resumption(agent, (lost, later), context.now_ms);
     match expiry.filter(is_earlier) {

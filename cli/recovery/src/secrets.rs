@@ -63,7 +63,9 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         let is_value_lost = newest_write(&lost).is_some_and(|(_, is_readable)| is_readable);
         let read_error = try_reading_rule_set(client, path).await;
         // Every version of these keys also holds the key for people's tokens, which nothing can replace.
-        if let Some(rule_set) = rule_set_of_keys(path).filter(|_| is_value_lost && !later.iter().any(is_write)) {
+        if let Some(rule_set) = rule_set_of_keys(path).filter(|_| is_value_lost && !later.iter().any(is_write))
+            && may_have_rules(client, rule_set, changes).await
+        {
             if !lost.iter().any(|change| change.effect() == Effect::Written(1)) {
                 let people_folder = format!("data/{rule_set}/people/");
                 let store_step = match changes
@@ -103,6 +105,13 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         } else if is_value_lost {
             if values_folder.is_some() {
                 new_people += 1;
+            } else if rotated_paths.contains(path) && !later.iter().any(is_write) {
+                let advice = format!(
+                    "its newest version is lost, and was rotated; if programs get it from this cluster, and an earlier value \
+                     had leaked: symbolon rotation run {path} --leaked. If the rotation's program needs the lost value, \
+                     first store it again"
+                );
+                plan.advise(path, advice);
             } else if !is_stored_values(path) && !is_rotation_record(path) {
                 advise_on_lost_value(path, (&lost, later), plan);
             }
@@ -134,7 +143,12 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         };
         let destroys_key =
             |change: &&Change| matches!(change.effect(), Effect::Destroyed(versions) if versions.includes(1));
-        match values_folder.filter(|_| lost.iter().any(destroys_key)) {
+        // An erasure would destroy the later versions of an ordinary secret too.
+        let is_erasure = values_folder.is_some()
+            && lost.iter().any(destroys_key)
+            && (stored.as_ref().is_none_or(|key| key.latest == 1)
+                || may_have_rules(client, path.split('/').nth(1).unwrap_or_default(), changes).await);
+        match values_folder.filter(|_| is_erasure) {
             // Even a person whom this cluster has never seen, or has seen only since, must stay erased.
             Some(values_folder) if stored.as_ref().is_none_or(|key| !is_erased(key)) => {
                 if changes.is_certain {
@@ -179,7 +193,9 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
     }
     let is_lost_write = |change: &&Change| matches!(change.effect(), Effect::Written(1));
     for change in changes.lost.iter().filter(is_lost_write) {
-        if let Some(rule_set) = rule_set_of_keys(&change.subject) {
+        if let Some(rule_set) = rule_set_of_keys(&change.subject)
+            && may_have_rules(client, rule_set, changes).await
+        {
             let advice = format!(
                 "this rule set is lost. If you add it again, people get other tokens, so erase its erased people again by \
                  their ids: symbolon data erase {rule_set} ID"
@@ -194,6 +210,16 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         plan.advise("data", advice);
     }
     Ok(())
+}
+
+/// Returns false if there is and was no such rule set, so that its folder has ordinary secrets.
+async fn may_have_rules(client: &Client, rule_set: &str, changes: &LostChanges) -> bool {
+    let path = format!("data/{rule_set}/rules");
+    changes.lost.iter().any(|change| change.subject == path)
+        || !client
+            .metadata(&path)
+            .await
+            .is_err_and(|error| error.code == Code::NotFound)
 }
 
 /// Returns the secrets whose rotations have run in `changes`, and existed both before and afterwards.
@@ -309,10 +335,7 @@ fn newest_write(changes: &[&Change]) -> Option<(u64, bool)> {
 }
 
 fn is_stored_values(path: &str) -> bool {
-    matches!(
-        path.split('/').collect::<Vec<_>>().as_slice(),
-        ["data", _, "values", _, _]
-    )
+    symbolon_data::erase::is_personal(path) && values_folder_of_key(path).is_none()
 }
 
 /// What the lost changes have done to one version, from the mildest to the most final.
@@ -396,6 +419,10 @@ fn plan_versions(
     // If the newest value was revoked, the secret served none, so the value that it had replaced must not return.
     let is_replaced_by_revoked = newest_write(later).is_none()
         && newest_write(lost).is_some_and(|(written, is_readable)| !is_readable && stored.latest < written);
+    let was_undeleted = |number| {
+        lost.iter()
+            .any(|change| matches!(change.effect(), Effect::Undeleted(versions) if versions.includes(number)))
+    };
     for version in stored.versions.iter().filter(|version| !version.destroyed) {
         let number = version.version;
         match fate_of(version, limit, lost, later) {
@@ -405,6 +432,19 @@ fn plan_versions(
                      good: symbolon undelete {path} --versions {number}"
                 );
                 plan.advise(path, advice);
+            }
+            // An earlier run, with an earlier export, may have advised the undeletion.
+            Fate::Wanted
+                if !version.deleted
+                    && was_undeleted(number)
+                    && fate_of(version, limit, lost, &[]) > Fate::Displaced =>
+            {
+                let advice = format!(
+                    "version {number} had been deleted again after its undeletion; unless you want it back: symbolon delete \
+                     {path} --versions {number}"
+                );
+                plan.advise(path, advice);
+                continue;
             }
             Fate::Wanted | Fate::Kept => continue,
             Fate::Displaced if !certainty.of_limit && !is_replaced_by_revoked => {

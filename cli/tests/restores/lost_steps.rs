@@ -279,3 +279,24 @@ async fn a_leaked_key_that_a_restore_has_brought_back_is_not_published_again() {
     world.expect_output(1, "symbolon token publish site", "nothing was written");
     world.expect_exit(0, replace);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn recover_takes_no_ordinary_secret_for_a_part_of_a_rule_set() {
+    let mut world = World::with_a_bot().await;
+    world.put("data/shop/keys", b"leaked");
+    world.put("data/crm/people/refreshtoken", b"leaked");
+    world.put("data/crm/people/refreshtoken", b"latest");
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.put("data/shop/keys", b"latest");
+    for path in ["data/shop/keys", "data/crm/people/refreshtoken"] {
+        world.ok(&["destroy", path, "--versions", "1", "--yes"]);
+    }
+    world.ok(&["agent", "suspend", "billing-bot"]);
+    world.export_after("suspendAgent", "export").await;
+    restore_all(&mut world).await;
+    world.expect_exit(0, "symbolon recover --from export --yes");
+    world.expect_exit(7, "symbolon get data/shop/keys --reveal");
+    assert_eq!(world.ok(&["get", "data/crm/people/refreshtoken"]), "latest");
+}
