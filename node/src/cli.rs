@@ -309,6 +309,11 @@ fn drill(path: &Path, from: &Path, scratch: Option<&Path>) -> Result<(), Box<dyn
     prepare_for_backup_files();
     let config = Config::read(path)?;
     let newest = backup::newest_in(&config, from)?.inspect(|newest| eprintln!("testing {}", newest.display()));
+    if newest.is_some() && from.join(backup::STORE_DIR).exists() {
+        eprintln!(
+            "warning: this directory is itself a backup too, which restore takes unless you name the tested file"
+        );
+    }
     let source = Source::open(newest.as_deref().unwrap_or(from))?;
     let scratch = scratch
         .map(|parent| crate::ownership::scratch_directory(&config, parent))

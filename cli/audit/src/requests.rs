@@ -15,6 +15,8 @@ pub const REQUEST_WINDOW_MS: u64 = 2_000;
 /// The maximum time between a write and the path lookup with which the client prepared it. Within this time, their
 /// audit entries count as one request.
 const LOOKUP_WINDOW_MS: u64 = 60_000;
+/// How old the last logged clock reading can be in a healthy cluster.
+const CLOCK_READING_AGE_MAX_MS: u64 = 10_000;
 
 /// The audit entries of one request, from each node that the request reached.
 pub type Request = Vec<Entry>;
@@ -22,9 +24,9 @@ pub type Request = Vec<Entry>;
 /// Groups audit entries by request, and sorts the requests by time. `nodes` is the size of the cluster, and `threshold`
 /// is the number of nodes that a read needs.
 pub fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usize) -> Vec<Request> {
-    let (mut applied_changes, mut other_entries): (Vec<Entry>, Vec<Entry>) = entries
-        .into_iter()
-        .partition(|entry| is_change(&entry.leaf) && entry.leaf.source.is_empty());
+    let is_applied_change = |entry: &Entry| is_change(&entry.leaf) && entry.leaf.source.is_empty();
+    let (mut applied_changes, mut other_entries): (Vec<Entry>, Vec<Entry>) =
+        entries.into_iter().partition(is_applied_change);
     // Keyed by who changed what, and by log index. A node that restarts may record a change twice.
     let mut changes: BTreeMap<_, Request> = BTreeMap::new();
     let key = |leaf: &AuditLeaf| {
@@ -36,6 +38,14 @@ pub fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usize) -> 
     for entry in applied_changes {
         changes.entry(key(&entry.leaf)).or_default().push(entry);
     }
+    // But a node that catches up uses the last logged clock reading, which is a moment too early.
+    for change in changes.values_mut() {
+        if let [first, second, _, ..] = change.as_mut_slice()
+            && second.leaf.local_time_ms - first.leaf.local_time_ms < CLOCK_READING_AGE_MAX_MS
+        {
+            std::mem::swap(first, second);
+        }
+    }
 
     other_entries.retain(|entry| {
         let (subject, index) = key(&entry.leaf);
@@ -46,7 +56,13 @@ pub fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usize) -> 
 
     let mut requests = group_decisions(other_entries, nodes, threshold);
     requests.extend(changes.into_values());
-    requests.sort_by_key(|request| request.iter().map(|entry| entry.leaf.local_time_ms).min());
+    requests.sort_by_key(|request| {
+        let direct = request.iter().filter(|entry| !is_applied_change(entry));
+        direct
+            .chain(request.first())
+            .map(|entry| entry.leaf.local_time_ms)
+            .min()
+    });
     requests
 }
 
@@ -229,6 +245,30 @@ pub fn describe_decisions(request: &[Entry]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_has_caught_up_moves_no_change_before_an_earlier_read() {
+        let entry = |(node, action, local_time_ms): (u16, &str, u64)| Entry {
+            node,
+            index: 0,
+            leaf: Box::new(AuditLeaf {
+                action: action.into(),
+                local_time_ms,
+                ..AuditLeaf::default()
+            }),
+        };
+        let entries = [
+            (3, "destroy", 0),
+            (1, "read", 500),
+            (1, "destroy", 900),
+            (2, "destroy", 901),
+        ];
+        let requests = group_by_request(entries.map(entry).into(), 3, 2);
+        assert_eq!(
+            Vec::from_iter(requests.iter().map(|request| request[0].leaf.local_time_ms)),
+            [500, 900]
+        );
+    }
 
     #[test]
     fn a_write_is_one_request_with_its_lookup_and_the_entries_of_all_nodes() {

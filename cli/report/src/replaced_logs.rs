@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use symbolon_audit::scan::{CLOCK_SKEW_MAX_MS, SAVED_AT_FILE, unrecorded_gap_of_export};
+use symbolon_audit::scan::{CLOCK_SKEW_MAX_MS, SAVED_AT_FILE, latest_time_ms, unrecorded_gap_of_export};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::printable;
 use symbolon_cli_common::times::format_timestamp;
@@ -12,11 +12,11 @@ use crate::changes::is_signed_change;
 use crate::logs::{self, Gap};
 use crate::manifest::{Period, log_directory};
 
-/// When operators have proposed a roster, in log time.
+/// When operators have proposed a roster.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Proposal {
     time_ms: u64,
-    /// The cluster was idle from then until the proposal.
+    /// The cluster was idle from this log time until the proposal.
     previous_entry_ms: u64,
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn gaps(
     for node in nodes {
         let mut previous_entry_ms = 0;
         extents.push(logs::scan(report, *node, period, |entry| {
-            let time_ms = entry.leaf.log_time_ms;
+            let time_ms = latest_time_ms(&entry.leaf);
             if entry.leaf.action == "changeNodes" && is_signed_change(&entry.leaf) {
                 // An earlier proposal with this version was withdrawn.
                 let latest = proposals.entry(entry.leaf.resource.clone()).or_default();
@@ -45,7 +45,7 @@ pub(crate) fn gaps(
                 }
                 .max(*latest);
             }
-            previous_entry_ms = time_ms;
+            previous_entry_ms = entry.leaf.log_time_ms;
         })?);
     }
 

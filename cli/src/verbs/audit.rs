@@ -249,7 +249,7 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
     }
     let is_new = to.symlink_metadata().is_err();
     let result = match while_waiting("fetching and verifying", audit::export(&client, node, to)).await {
-        Err(error) if error.code == Code::AuditBroken && is_frozen(&client, node).await => {
+        Err(error) if error.code == Code::AuditBroken && audit_saved_logs::is_frozen(&client, node).await => {
             return export_frozen_log(&client, (node, to), error, settings).await;
         }
         // The entries of a log that does not verify are evidence.
@@ -269,13 +269,9 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
         result => result?,
     };
     audit_gap::mark_export(to, gaps.get(&node))?;
+    audit_saved_logs::mark_if_frozen(&client, node, to).await?;
     print_hint();
     print_verification(&result, &incomplete, settings)
-}
-
-async fn is_frozen(client: &Client, node: u16) -> bool {
-    let status = while_waiting("querying the node", client.node_status(node)).await;
-    status.is_ok_and(|status| status.state == "frozen" || status.disputed)
 }
 
 /// Exports the log of a frozen node, after its export has failed with `error`. Such a node cannot record a gap, and the
@@ -289,6 +285,7 @@ async fn export_frozen_log(
     std::fs::remove_dir_all(to).map_err(|error| file(to, &error))?;
     let log = while_waiting("fetching", audit::export_unanchored(client, node, to)).await?;
     audit_gap::mark_unconfirmed_export(to, node)?;
+    audit_saved_logs::mark_if_frozen(client, node, to).await?;
     audit_gap::note_gaps(&log);
     settings.output.one(&verification_record(&log, "unconfirmed"))?;
     Err(error

@@ -14,6 +14,24 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, audit};
 use symbolon_wire::Code;
 
+/// The file that marks the exported log of a frozen node.
+const FROZEN_FILE: &str = "frozen";
+
+/// Returns whether other nodes contradict the history of `node`.
+pub(super) async fn is_frozen(client: &Client, node: u16) -> bool {
+    let status = while_waiting("querying the node", client.node_status(node)).await;
+    status.is_ok_and(|status| status.state == "frozen" || status.disputed)
+}
+
+/// Marks the exported log in `directory` if its node is frozen. Nothing else shows that once the node is replaced.
+pub(super) async fn mark_if_frozen(client: &Client, node: u16, directory: &Path) -> Result<(), Error> {
+    let path = directory.join(FROZEN_FILE);
+    match is_frozen(client, node).await {
+        true => std::fs::write(&path, "").map_err(|error| file(&path, &error)),
+        false => Ok(()),
+    }
+}
+
 /// Returns the local directory for the copy of a node's audit log that is saved before the node leaves the cluster.
 pub(super) fn log_directory(client: &Client, node: u16, settings: &Settings) -> PathBuf {
     let name = format!("{}-node-{node}", client.roster().cluster);
@@ -33,6 +51,7 @@ pub(super) async fn save(client: &Client, node: u16, settings: &Settings) -> Res
     let saved_ms = client.ask_the_time().await;
     match while_waiting("saving the audit log", audit::export(client, node, &partial_directory)).await {
         Ok(_) => {
+            mark_if_frozen(client, node, &partial_directory).await?;
             let time_file = partial_directory.join(SAVED_AT_FILE);
             std::fs::write(&time_file, saved_ms.to_string()).map_err(|error| file(&time_file, &error))?;
             remove_directory(&target)?;
@@ -84,6 +103,13 @@ pub(super) fn scan(
             directory.display()
         ));
         return Ok(None);
+    }
+    if directory.join(FROZEN_FILE).exists() {
+        say(&format!(
+            "warning: node {node} was frozen, so the cluster may have lost the changes that only its log has, even erasures: \
+             symbolon recover --frozen {} --dry-run",
+            directory.display()
+        ));
     }
     let (found, scanned) = scan_export(&directory, client.endpoint().genesis(), span, |entry| {
         match entry.node == node {
