@@ -27,7 +27,7 @@ pub(crate) fn delay_signals() -> io::Result<RwLockReadGuard<'static, ()>> {
     Ok(CRITICAL_STEPS.read())
 }
 
-/// Leaves SIGINT and SIGTERM to a process that shuts down by itself. Call this before anything else in this module.
+/// Leaves SIGINT and SIGTERM to a process that has its own handlers. Call this before anything else in this module.
 pub(crate) fn handle_only_hangups() -> io::Result<()> {
     handle_signals(&[Signal::SIGHUP])
 }

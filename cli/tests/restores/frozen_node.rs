@@ -302,7 +302,7 @@ async fn the_kept_history_keeps_a_version_that_both_have_written() {
     world.wait_for_replication();
     super::NODES.into_iter().for_each(|node| world.back_up(node));
     world.write_until_purged(1, &["prod/key"]).await;
-    let kept = world.ok(&["get", "prod/key"]);
+    let value = world.ok(&["get", "prod/key"]);
     let restore = |node| world.node_line(node, &format!("restore --from backups/node-{node}-*.tar --replace"));
     let restore_both = [2, 3].map(restore).join(" && ");
     world.cluster.stop_all().await.unwrap();
@@ -314,7 +314,7 @@ async fn the_kept_history_keeps_a_version_that_both_have_written() {
     world.expect_exit(0, &restore_both);
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
     eventually("the kept value is readable", async || {
-        text(&world.run(&["get", "prod/key"]).stdout) == kept
+        text(&world.run(&["get", "prod/key"]).stdout) == value
     })
     .await;
 }
