@@ -25,6 +25,11 @@ pub(crate) fn is_signed_change(leaf: &AuditLeaf) -> bool {
     leaf.source.is_empty() && leaf.policies.iter().any(|line| line.starts_with(SIGNED_BY))
 }
 
+/// Returns whether all nodes log a change with this action. Only the node concerned logs an unsealing, or the end of its wait.
+pub(crate) fn is_replicated(action: &str) -> bool {
+    !matches!(action, "unseal" | "stopWaiting")
+}
+
 /// What logs must agree on about a change. The order is that of the replicated log.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Change {
@@ -39,11 +44,6 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// Returns whether all nodes log this change. Only the node concerned logs an unsealing, or the end of its wait.
-    pub(crate) fn is_replicated(&self) -> bool {
-        !matches!(self.action.as_str(), "unseal" | "stopWaiting")
-    }
-
     /// Returns whether this change has added or changed a policy file. If its list of files was cut off, it may have.
     fn may_touch(&self, file: &str) -> bool {
         let lists = self

@@ -22,6 +22,7 @@ use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1;
 
 use crate::changes::Changes;
+use crate::entry_times::EntryTimes;
 use crate::inventory::{Inventory, certificates_table};
 use crate::logs::{self, Gap};
 use crate::manifest::{CHANGES_FILE, FORMAT, MANIFEST_FILE, Manifest, Period, USE_FILE, log_directory, proof_file};
@@ -66,10 +67,13 @@ pub async fn create(client: &Client, report: &Path, options: &Options<'_>) -> Re
     let now_ms = client.ask_the_time().await;
 
     (options.on_step)("making the tables");
-    let mut changes = Changes::default();
+    let (mut changes, mut times) = (Changes::default(), EntryTimes::new(threshold));
     let mut extents = Vec::new();
     for node in &nodes {
-        extents.push(logs::scan(report, *node, period, |entry| changes.add(entry))?);
+        extents.push(logs::scan(report, *node, period, |entry| {
+            changes.add(entry);
+            times.add(entry);
+        })?);
     }
     let replaced: Vec<u16> = options.replaced_nodes.iter().map(|(node, _)| *node).collect();
     gaps.extend(logs::gaps(
@@ -91,9 +95,10 @@ pub async fn create(client: &Client, report: &Path, options: &Options<'_>) -> Re
         period,
         threshold,
         policy_history: &policy_history,
+        times: &times,
     };
     let requests = write_use_table(&table, |entry| {
-        inventory.add_entry(entry);
+        inventory.add_entry(entry, times.time_ms(&entry.leaf));
         detector.add(entry);
         review.add(&entry.leaf)
     })?;
@@ -326,7 +331,7 @@ fn findings(
         .filter(|(change, _)| change.action == "applyPolicies" && change.signers.len() == 1)
         .count();
     let unconfirmed_count = changes()
-        .filter(|(change, entries)| change.is_replicated() && entries.len() < threshold)
+        .filter(|(change, entries)| crate::changes::is_replicated(&change.action) && entries.len() < threshold)
         .count();
     let checks = [
         (

@@ -22,7 +22,6 @@ use symbolon_wire::v1;
 
 use crate::changes::PolicyHistory;
 use crate::csv;
-use crate::logs::entry_time_ms;
 use crate::manifest::{Period, format_day};
 
 /// The number of secrets whose metadata is fetched concurrently.
@@ -129,7 +128,7 @@ impl Inventory {
         }
     }
 
-    pub(crate) fn add_entry(&mut self, entry: &Entry) {
+    pub(crate) fn add_entry(&mut self, entry: &Entry, time_ms: u64) {
         let leaf = &entry.leaf;
         if !leaf.allowed {
             return;
@@ -140,7 +139,7 @@ impl Inventory {
                 .reader_numbers
                 .entry(leaf.principal_name.clone())
                 .or_insert(next_number);
-            secret.last_read_ms = secret.last_read_ms.max(entry_time_ms(leaf));
+            secret.last_read_ms = secret.last_read_ms.max(time_ms);
             secret
                 .readers
                 .extend((secret.readers.len() < READERS_MAX).then_some(number));
@@ -152,7 +151,7 @@ impl Inventory {
                 .or_default()
                 .entry(id.to_owned())
                 .or_default();
-            *last_ms = entry_time_ms(leaf).max(*last_ms);
+            *last_ms = time_ms.max(*last_ms);
         }
     }
 

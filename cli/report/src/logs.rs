@@ -64,15 +64,6 @@ impl LogReader {
     }
 }
 
-/// Returns the time under which a report lists an entry. A node that was down applies changes late, so its clock says
-/// nothing about those.
-pub(crate) fn entry_time_ms(leaf: &AuditLeaf) -> u64 {
-    match leaf.source.is_empty() {
-        true => leaf.log_time_ms,
-        false => latest_time_ms(leaf),
-    }
-}
-
 /// Returns whether this entry, and so each one before it, is earlier than the period.
 fn is_before(leaf: &AuditLeaf, period: Period) -> bool {
     latest_time_ms(leaf).saturating_add(CLOCK_SKEW_MAX_MS) < period.since_ms

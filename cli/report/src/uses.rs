@@ -11,9 +11,10 @@ use symbolon_cli_common::failure::Error;
 use symbolon_wire::Code;
 use symbolon_wire::v1::AuditLeaf;
 
-use crate::changes::{PolicyHistory, is_signed_change};
+use crate::changes::{PolicyHistory, is_replicated, is_signed_change};
 use crate::csv;
-use crate::logs::{LogReader, entry_time_ms};
+use crate::entry_times::EntryTimes;
+use crate::logs::LogReader;
 use crate::manifest::{Period, format_day};
 
 const COLUMNS: [&str; 11] = [
@@ -73,6 +74,7 @@ pub(crate) struct UseTable<'a> {
     pub(crate) period: Period,
     pub(crate) threshold: usize,
     pub(crate) policy_history: &'a PolicyHistory<'a>,
+    pub(crate) times: &'a EntryTimes,
 }
 
 impl UseTable<'_> {
@@ -88,7 +90,11 @@ impl UseTable<'_> {
             logs.push((self.next_entry(&mut reader)?, reader));
         }
         let mut signers = HashMap::new();
-        let day_of = |entry: &Entry| entry_time_ms(&entry.leaf) / DAY_MS;
+        // An unsealing must not hold up the older changes on which its node then catches up.
+        let day_of = |Entry { leaf, .. }: &Entry| match leaf.source.is_empty() && !is_replicated(&leaf.action) {
+            true => leaf.log_time_ms / DAY_MS,
+            false => self.times.time_ms(leaf) / DAY_MS,
+        };
         while let Some(number) = logs.iter().filter_map(|(next, _)| next.as_ref()).map(day_of).min() {
             let mut day = Day::default();
             for (next, reader) in &mut logs {
@@ -108,7 +114,7 @@ impl UseTable<'_> {
     fn next_entry(&self, reader: &mut LogReader) -> Result<Option<Entry>, Error> {
         loop {
             match reader.next()? {
-                Some(entry) if !self.period.contains(entry_time_ms(&entry.leaf)) => {}
+                Some(entry) if !self.period.contains(self.times.time_ms(&entry.leaf)) => {}
                 entry => return Ok(entry),
             }
         }
@@ -160,7 +166,7 @@ impl UseTable<'_> {
                 &approvers,
             ];
             let text = fields.map(|field| field.replace(SEPARATOR, " ")).join(SEPARATOR);
-            (entry_time_ms(leaf) / DAY_MS, text.into())
+            (self.times.time_ms(leaf) / DAY_MS, text.into())
         };
 
         let mut row_key = key(&leaf.resource, &leaf.purpose);
@@ -273,6 +279,7 @@ mod tests {
             period,
             threshold: 1,
             policy_history: &changes.policy_history(1),
+            times: &EntryTimes::new(1),
         };
         let mut rows = Vec::new();
         let on_row = |row: Use<'_>| {

@@ -18,6 +18,7 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::rosters::Rosters;
 
 use crate::changes::Changes;
+use crate::entry_times::EntryTimes;
 use crate::logs;
 use crate::manifest::{CHANGES_FILE, MANIFEST_FILE, Manifest, Period, USE_FILE, log_directory, proof_file};
 use crate::uses::{self, UseTable};
@@ -64,6 +65,8 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
         gaps: Vec::new(),
     };
     let (mut changes, mut extents) = (Changes::default(), Vec::new());
+    let threshold = usize::from(rosters.newest().threshold);
+    let mut times = EntryTimes::new(threshold);
     for &node in &all_nodes {
         let directory = log_directory(report, node);
         if !directory.exists() {
@@ -91,7 +94,10 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
                 .gaps
                 .push(format!("the other nodes' proof of the log of node {node} is missing"));
         }
-        let extent = logs::scan(report, node, period, |entry| changes.add(entry))?;
+        let extent = logs::scan(report, node, period, |entry| {
+            changes.add(entry);
+            times.add(entry);
+        })?;
         verification.logs.push((node, extent.last_ms));
         extents.push(extent);
     }
@@ -101,7 +107,6 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
     verification
         .gaps
         .extend(unrecorded.filter(|gap| !stated_gaps.contains(gap)));
-    let threshold = usize::from(rosters.newest().threshold);
     let (current, replaced): (Vec<u16>, Vec<u16>) = all_nodes
         .iter()
         .partition(|node| rosters.newest().node(**node).is_some());
@@ -120,17 +125,24 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
         period,
         threshold,
         policy_history: &changes.policy_history(threshold),
+        times: &times,
     };
+    let certain_history = table.policy_history.only_certain();
     let check_earlier_form = |error| {
-        let policy_history = &table.policy_history.only_certain();
-        check_tables(
-            &UseTable {
-                policy_history,
-                ..table
-            },
-            &changes,
-        )
-        .or(Err(error))
+        let times = &EntryTimes::uncorrected();
+        let check = |policy_history| {
+            check_tables(
+                &UseTable {
+                    policy_history,
+                    times,
+                    ..table
+                },
+                &changes,
+            )
+        };
+        check(table.policy_history)
+            .or_else(|_| check(&certain_history))
+            .or(Err(error))
     };
     match check_tables(&table, &changes).or_else(check_earlier_form) {
         // A gap is the likeliest cause, so it comes first.
