@@ -148,10 +148,17 @@ async fn claim<R: Records>(
             value_as_text(&read_secret(records, path).await?)?;
             return Ok(Some(rotation.due_ms()));
         }
-        let may_be_restored = rotation.call.is_some() && rotation.since_ms < request.restored_ms;
+        let is_stale = rotation.since_ms < request.restored_ms;
+        let predates_restore = |call: &ProgramCall| call.tried_ms < Some(request.restored_ms);
+        let may_be_restored = is_stale && rotation.call.as_ref().is_some_and(predates_restore);
         let mut call = match rotation.call.take() {
-            Some(call) if may_be_restored && call.restored_value.is_none() => ProgramCall {
+            Some(call) if may_be_restored => ProgramCall {
                 restored_value: Some(call.value),
+                earlier_restored_values: call
+                    .restored_value
+                    .into_iter()
+                    .chain(call.earlier_restored_values)
+                    .collect(),
                 ..ProgramCall::new()
             },
             Some(call) => ProgramCall { is_again: true, ..call },
@@ -165,6 +172,7 @@ async fn claim<R: Records>(
             call.leaked = true;
         }
         call.claim = Some(id);
+        call.tried_ms = call.tried_ms.max(is_stale.then_some(request.now_ms));
         rotation.call = Some(call);
         if write(records, &rotation_path(path), &rotation, Some(version)).await? {
             return Ok(None);
@@ -192,7 +200,10 @@ async fn run_until_published<R: Records>(
         if !call.is_taken {
             on_step(Step::Recorded);
             let mut new_value = run(program, path, (&call.value, prints_value), value_as_text(&stored)?).await;
-            if let (Err(_), Some(restored)) = (&new_value, &call.restored_value) {
+            for restored in call.restored_value.iter().chain(&call.earlier_restored_values) {
+                if new_value.is_ok() {
+                    break;
+                }
                 // This renews the claim, which lasts for only two calls.
                 update(records, path, id, |_| {}).await?;
                 new_value = run(program, path, (&call.value, prints_value), restored.expose()).await;

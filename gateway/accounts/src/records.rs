@@ -203,6 +203,13 @@ pub struct ProgramCall {
     /// the service may accept nothing else.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_value: Option<Password>,
+    /// What `restored_value` was before further restores, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_restored_values: Vec<Password>,
+    /// When this call was last tried, in milliseconds since 1970, if the secret's value is older than a restore of the cluster.
+    /// It tells the call from one that a backup has interrupted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tried_ms: Option<u64>,
 }
 
 impl ProgramCall {
@@ -214,6 +221,8 @@ impl ProgramCall {
             claim: None,
             is_again: false,
             restored_value: None,
+            earlier_restored_values: Vec::new(),
+            tried_ms: None,
         }
     }
 }

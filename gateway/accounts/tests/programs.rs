@@ -1,5 +1,6 @@
 //! Tests rotation with a user's own program, for services that Symbolon has no built-in support for.
 
+use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
@@ -119,6 +120,27 @@ async fn a_program_that_fails_changes_nothing_and_gets_the_same_value_again() {
         fixture.state("mail.keys"),
         format!("first\n{0}\n{0}\n", fixture.value())
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_call_gets_another_value_only_after_another_restore() {
+    let after_restore = |restored_ms| RotationRequest {
+        restored_ms,
+        now_ms: restored_ms + 1,
+        ..NOW
+    };
+    // The first call changes the password, although it fails.
+    let script = r#"read -r new; [ -e "$0.values" ] || echo "$new" >"$0.now"; echo "$new" >>"$0.values"
+[ -e "$0.ready" ] && [ "$SYMBOLON_VALUE" = "$(cat "$0.now")" ] && echo "$new" >"$0.now""#;
+    for (restores, value_count) in [([10, 10, 10], 1), ([0, 10, 10], 3), ([0, 10, 20], 4)] {
+        let fixture = ProgramFixture::new(script).await;
+        let [first, second, third] = restores.map(after_restore);
+        assert!(fixture.rotate(first).await.is_err() && fixture.rotate(second).await.is_err());
+        fs::write(fixture.folder.path().join("mail.ready"), "").unwrap();
+        fixture.rotate(third).await.unwrap();
+        let values = fixture.state("mail.values");
+        assert_eq!(BTreeSet::from_iter(values.lines()).len(), value_count, "{restores:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
