@@ -754,7 +754,7 @@ impl NodeResources {
             let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
         }
         tracing::info!("stopping");
-        member.stop().await;
+        member.stop_before_exit(&self.unsealing.pending_audit_entries()).await;
         self.endpoint.close(0_u32.into(), b"stopping");
         // This lets the others receive the close. A peer that does not answer learns of it from a reset.
         let _ = tokio::time::timeout(std::time::Duration::from_secs(1), self.endpoint.wait_idle()).await;

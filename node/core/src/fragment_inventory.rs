@@ -194,12 +194,15 @@ pub(crate) async fn check_and_repair(member: Arc<Member>, events: mpsc::Unbounde
             tracing::error!(%fault, "failed to erase local fragments of removed versions");
         }
         let requested = member.inventory.recounts_requested.load(Ordering::SeqCst);
-        let to_repair = count_fragments(&member, &events, retry_unproven)
-            .await
-            .unwrap_or_else(|fault| {
-                tracing::error!(%fault, "failed to compare local fragments with the existing versions");
-                Vec::new()
-            });
+        let to_repair = match count_fragments(&member, &events, retry_unproven).await {
+            Ok(to_repair) => to_repair,
+            Err(fault) => {
+                tracing::error!(%fault, "failed to compare local fragments with the existing versions; will retry");
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(REPAIR_RETRY_MAX);
+                continue;
+            }
+        };
         member.inventory.counts_completed.store(requested + 1, Ordering::SeqCst);
         let [_, missing, unproven] = member.inventory.counts();
         let is_serving = *serving_state.borrow() == ServingState::Serving;

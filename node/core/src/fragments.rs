@@ -29,6 +29,8 @@ const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
 /// How often this node searches for dealings whose fragments it has not checked yet. It may have missed them because of
 /// a restart or a snapshot.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a restored node that stops may take to store the fragments that it has replayed.
+const STORE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The first key byte of the local (unreplicated) records that hold this node's fragments.
 pub const OWN_RECORD_KIND: u8 = 0x01;
 /// The first key byte of the local (unreplicated) records that hold unproven fragments. These are repaired fragments
@@ -201,10 +203,17 @@ pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceive
     }
 }
 
-/// Waits until [`work`] has had nothing to do twice, so that a dealing which was just being applied is included.
+/// Waits until the fragments of replayed dealings are stored. The next boot does not replay those dealings, and their
+/// sealing sessions may be gone by then.
 pub(crate) async fn wait_until_stored(member: &Member) {
-    for _ in 0..2 {
-        member.restore.fragments_stored.notified().await;
+    // The second round includes a dealing that was just being applied.
+    let two_idle_rounds = async {
+        for _ in 0..2 {
+            member.restore.fragments_stored.notified().await;
+        }
+    };
+    if tokio::time::timeout(STORE_TIMEOUT, two_idle_rounds).await.is_err() {
+        tracing::warn!("not all replayed fragments were stored; the other nodes must repair the rest");
     }
 }
 

@@ -14,8 +14,6 @@ use tokio::sync::mpsc;
 const PROBE_ATTEMPTS: u32 = 10;
 /// How long it waits for each answer, and between attempts.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a restored node's outdated boot may take to store the fragments that it has replayed.
-const STORE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Waits for a boot statement that proves that a newer boot of this node has replaced this one. If this process has
 /// joined consensus by then, it stays up, and rejects requests with that reason. Otherwise it exits. It stores the
@@ -33,13 +31,7 @@ pub(crate) async fn watch(
             crate::audit_gap::note_reused_boot(member).await?;
         }
         if let (ServingState::Superseded(counter), true) = (member.serving_state(), member.is_rejoining()) {
-            // The next boot does not replay these dealings, and their sealing sessions may be gone by then.
-            if tokio::time::timeout(STORE_TIMEOUT, crate::fragments::wait_until_stored(member))
-                .await
-                .is_err()
-            {
-                tracing::warn!("not all replayed fragments were stored; the other nodes must repair the rest");
-            }
+            crate::fragments::wait_until_stored(member).await;
             return Err(StartError::Superseded { counter });
         }
         let statement = tokio::select! {

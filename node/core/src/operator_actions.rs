@@ -58,6 +58,16 @@ impl PendingAuditEntries {
             batch: Vec::new(),
         })))
     }
+
+    /// Writes the entries that [`work`] had not taken when it was stopped.
+    pub(crate) async fn flush(&self, member: &Member) -> Result<(), String> {
+        let mut queue = self.0.lock().await;
+        let entries: Vec<_> = std::iter::from_fn(|| queue.receiver.try_recv().ok()).collect();
+        for batch in entries.chunks(BATCH_MAX) {
+            append(member, batch, Urgency::Now).await?;
+        }
+        Ok(())
+    }
 }
 
 /// Writes queued audit entries to the audit log, for as long as the node runs. They record events that have already

@@ -59,6 +59,9 @@ use symbolon_wire::rosters::Rosters;
 use symbolon_wire::v1;
 use tokio::sync::{Notify, mpsc, watch};
 
+/// How long a node that stops may take to write its last audit entries.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The key of the local record that counts this node's boots.
 const BOOT_COUNTER_KEY: &[u8] = &[0x02];
 /// How often a member checks whether its store has failed and whether its log has advanced.
@@ -442,6 +445,20 @@ impl Member {
             reason = succession::watch(self) => Err(reason),
             result = join(self) => result,
             result = newer_boots::watch(self, replaced_by) => result,
+        }
+    }
+
+    /// Does what [`Self::stop`] does, and stores what follows from the applied changes, because the next process does not
+    /// apply them again.
+    pub async fn stop_before_exit(&self, audit_queue: &PendingAuditEntries) {
+        self.consensus.shutdown().await;
+        if self.is_rejoining() {
+            fragments::wait_until_stored(self).await;
+        }
+        self.tasks.shutdown().await;
+        let result = tokio::time::timeout(FLUSH_TIMEOUT, audit_queue.flush(self)).await;
+        if let Err(reason) = result.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
+            tracing::error!(reason, "the last changes may be missing from the audit log");
         }
     }
 

@@ -90,11 +90,11 @@ impl ClosedStore {
             // RocksDB writes its diagnostic messages to `LOG` and `LOG.old.*`.
             let holds_data = |name: &String| name != LOCK_FILE && !name.starts_with("LOG");
             let names = names_in(&store.join(&directory))?.into_iter().filter(holds_data);
-            // Some network file systems add subdirectories of their own to a backup.
+            // Some network file systems add subdirectories of their own to a backup. Opening a named pipe would block.
             files.extend(
                 names
                     .map(|name| directory.join(name))
-                    .filter(|file| !store.join(file).is_dir()),
+                    .filter(|file| !store.join(file).metadata().is_ok_and(|entry| !entry.is_file())),
             );
         }
         Ok(Self {
@@ -373,6 +373,15 @@ mod tests {
             .into_iter()
             .find(|name| name.ends_with(suffix))?;
         Some(database.join(name))
+    }
+
+    #[test]
+    fn a_named_pipe_is_no_file_of_a_store() {
+        let store = store_with(&[]);
+        let files = ClosedStore::list(store.path()).unwrap().files;
+        let pipe = store.path().join(DATABASE_DIRECTORY).join("pipe");
+        nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        assert_eq!(ClosedStore::list(store.path()).unwrap().files, files);
     }
 
     #[test]
