@@ -159,8 +159,10 @@ impl AccessImport {
         self.last_import.save();
         // Commands expire by log time, which lags after an outage.
         client.ask_node_clocks().await;
-        revocation::apply_all(client, &differences.revocations).await?;
-        self.permissions.write_restrictions(client, &self.issuers).await
+        match revocation::apply_all(client, &differences.revocations).await {
+            Ok(()) => self.permissions.write_restrictions(client, &self.issuers).await,
+            failure => crate::plan::first_error(failure, self.permissions.write_only_keys(client).await),
+        }
     }
 
     /// Adds the new issuers and agents, and records the import.

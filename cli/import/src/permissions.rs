@@ -15,7 +15,7 @@ use crate::agents::agents_of;
 use crate::comparison::Comparison;
 use crate::differences::Differences;
 use crate::issuers::issuers_of;
-use crate::permits::permits_in;
+use crate::permits::{forbids_in, permits_in};
 use crate::plan::first_error;
 
 /// A change of an imported agent's groups or description, or its renewal after it has expired.
@@ -217,6 +217,21 @@ impl PermissionChanges {
         Ok(())
     }
 
+    /// Replaces the keys of issuers, and names the changes that wait, after a revocation has failed.
+    pub(super) async fn write_only_keys(&self, client: &Client) -> Result<(), Error> {
+        if self.policies.is_some() {
+            warn_of_waiting("the policies");
+        }
+        for issuer in self
+            .issuers
+            .iter()
+            .filter(|issuer| !self.issuers_with_new_keys.contains(issuer))
+        {
+            warn_of_waiting(&format!("the issuer {}", issuer.name));
+        }
+        write_issuers(client, &self.issuers_with_new_keys).await
+    }
+
     /// Writes the other changes.
     pub(super) async fn write_grants(&self, client: &Client, new_issuers: &[v1::SetIssuer]) -> Result<(), Error> {
         self.change_agents(client, Stage::BeforePolicies).await?;
@@ -237,7 +252,7 @@ impl PermissionChanges {
         new_issuers: &[v1::SetIssuer],
     ) -> Result<SecretScope, Error> {
         for issuer in &self.issuers {
-            warn_of_waiting("the issuer", &issuer.name);
+            warn_of_waiting(&format!("the issuer {}", issuer.name));
         }
         let result = write_issuers(client, &self.issuers_with_new_keys).await;
         let policies = self
@@ -281,10 +296,10 @@ impl PermissionChanges {
     }
 }
 
-fn warn_of_waiting(kind: &str, name: &str) {
-    let name = printable(name);
+fn warn_of_waiting(subject: &str) {
+    let subject = printable(subject);
     say(&format!(
-        "warning: the change of {kind} {name} waits; if it also takes access away, do that here yourself now"
+        "warning: the change of {subject} waits; if it also takes access away, do that here yourself now"
     ));
 }
 
@@ -304,10 +319,15 @@ fn without_grants(current: &[v1::PolicySource], policies: &v1::SetPolicies) -> O
         .iter()
         .filter(|file| current.iter().all(|other| other.name != file.name));
     let mut sources = current.to_vec();
-    let permits = |files: &[v1::PolicySource]| -> BTreeSet<String> {
-        files.iter().flat_map(|file| permits_in(&file.text)).collect()
+    let keeps_lasting_policies = |candidate: &[v1::PolicySource]| {
+        [permits_in, forbids_in].into_iter().all(|policies_in| {
+            let [before, after, between] = [current, &policies.sources, candidate]
+                .map(|files| BTreeSet::from_iter(files.iter().flat_map(|file| policies_in(&file.text))));
+            (&before & &after).is_subset(&between)
+        })
     };
-    let lasting_permits = &permits(current) & &permits(&policies.sources);
+    // A wider permit in a file that waits may replace one in another file.
+    let final_loss = before.access_change_to(&compile(&policies.sources).ok()?).lost;
     // New files come first, because a policy may have moved into one.
     for name in added.chain(changed).map(|file| &file.name) {
         let others = sources.iter().filter(|file| file.name != *name);
@@ -315,10 +335,11 @@ fn without_grants(current: &[v1::PolicySource], policies: &v1::SetPolicies) -> O
             .chain(policies.sources.iter().find(|file| file.name == *name))
             .cloned()
             .collect();
-        let grants_nothing = compile(&candidate).is_ok_and(|after| before.access_change_to(&after).gained.is_empty());
-        match grants_nothing && lasting_permits.is_subset(&permits(&candidate)) {
+        let change = compile(&candidate).map(|after| before.access_change_to(&after));
+        let only_restricts = change.is_ok_and(|change| change.gained.is_empty() && final_loss.includes(&change.lost));
+        match only_restricts && keeps_lasting_policies(&candidate) {
             true => sources = candidate,
-            false => warn_of_waiting("the policy file", name),
+            false => warn_of_waiting(&format!("the policy file {name}")),
         }
     }
     (sources != current).then_some(v1::SetPolicies {
@@ -374,8 +395,8 @@ pub(super) async fn write_issuers(client: &Client, issuers: &[v1::SetIssuer]) ->
 pub(super) fn with_signature_advice(error: Error) -> Error {
     match error.code {
         Code::TooFewSignatures => error.next(
-            "an import has only one signature: create the new cluster with one operator, and add the others afterwards: \
-             symbolon operator add FILE.pub --signatures 2",
+            "an import has only one signature, so make this change yourself, or create the new cluster with one operator, and \
+             add the others afterwards: symbolon operator add FILE.pub --signatures 2",
         ),
         _ => error,
     }
@@ -384,6 +405,28 @@ pub(super) fn with_signature_advice(error: Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_forbid_or_a_widened_permit_stays_while_its_new_file_waits() {
+        let file = |name: &str, text: String| v1::PolicySource {
+            name: format!("{name}.cedar"),
+            text,
+        };
+        let permit =
+            |folder: &str| format!(r#"permit(principal, action == Action::"read", resource in Folder::"{folder}");"#);
+        let forbid = r#"forbid(principal, action == Action::"destroy", resource);"#;
+        for (before, after) in [
+            (forbid.to_owned(), permit("prod") + forbid),
+            (permit("prod/shop"), permit("prod")),
+        ] {
+            let current = [file("old", before), file("other", permit("removed"))];
+            let target = v1::SetPolicies {
+                previous: 1,
+                sources: vec![file("new", after)],
+            };
+            assert_eq!(without_grants(&current, &target).unwrap().sources, current[..1]);
+        }
+    }
 
     #[test]
     fn a_permit_that_has_moved_into_a_waiting_file_stays() {

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::v1;
 
-/// Returns the permits of a policy file without their annotations, comments and spacing. The result only serves to recognize
-/// copies, so it need not be valid Cedar.
-pub(super) fn permits_in(text: &str) -> BTreeSet<String> {
-    let (mut permits, mut statement) = (BTreeSet::new(), String::new());
+/// Returns the policies of a file that have this `effect`, without their annotations, comments and spacing. The result only
+/// serves to recognize copies, so it need not be valid Cedar.
+fn policies_in(text: &str, effect: &str) -> BTreeSet<String> {
+    let start = format!("{effect}(principal");
+    let (mut policies, mut statement) = (BTreeSet::new(), String::new());
     let mut is_in_string = false;
     for line in text.lines() {
         let mut characters = line.chars().peekable();
@@ -18,11 +19,7 @@ pub(super) fn permits_in(text: &str) -> BTreeSet<String> {
                 _ if is_in_string => statement.push(character),
                 '/' if characters.peek() == Some(&'/') => break,
                 ';' => {
-                    permits.extend(
-                        statement
-                            .split_once("permit(principal")
-                            .map(|(_, rest)| rest.to_owned()),
-                    );
+                    policies.extend(statement.split_once(&start).map(|(_, rest)| rest.to_owned()));
                     statement.clear();
                 }
                 _ if character.is_whitespace() => {}
@@ -30,6 +27,15 @@ pub(super) fn permits_in(text: &str) -> BTreeSet<String> {
             }
         }
     }
+    policies
+}
+
+pub(super) fn forbids_in(text: &str) -> BTreeSet<String> {
+    policies_in(text, "forbid")
+}
+
+pub(super) fn permits_in(text: &str) -> BTreeSet<String> {
+    let mut permits = policies_in(text, "permit");
     // The same `symbolon allow` gives another expiry in each cluster.
     let undated: Vec<String> = permits.iter().filter_map(|permit| without_expiry(permit)).collect();
     permits.extend(undated);

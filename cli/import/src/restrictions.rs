@@ -6,6 +6,7 @@ use symbolon_cli_common::bulk_write::{Change, ImportItem};
 use symbolon_cli_common::marks::{HOSTS_KEY, LEAKED_BEFORE_KEY, LEAKED_KEY, RULE_SET_KEY};
 use symbolon_client::{MetadataChange, v1};
 pub(super) use symbolon_data::erase::is_personal;
+use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
@@ -123,6 +124,18 @@ pub(super) fn prepare_without_value(
             "the metadata key {HOSTS_KEY} of {path} differs, and the new hosts may be meant for another value; make it \
              the same in both: symbolon metadata set"
         ));
+        return keep_restrictions(stored, change, origin);
+    }
+    let stored_keys = stored.custom.iter().map(|entry| entry.key.as_str());
+    let keys = stored_keys
+        .chain(change.set.keys().map(String::as_str))
+        .chain([origin::METADATA_KEY]);
+    if BTreeSet::from_iter(keys).len() > METADATA_ENTRIES_MAX {
+        let text = format!("the metadata of {path} does not fit; remove an entry in both clusters");
+        differences.restriction_conflict(path.as_str(), text);
+        change
+            .set
+            .retain(|key, _| stored.custom.iter().any(|entry| entry.key == *key));
         return keep_restrictions(stored, change, origin);
     }
     renumber_leak_marks(change, origin, stored);

@@ -420,9 +420,13 @@ pub(super) fn describe_harm(
     let version = displaced.find(|number| {
         !origin.source_versions.contains_key(number) && *number != origin::marked_version(stored, REPLACE_KEY)
     })?;
+    let command = match version == stored.latest {
+        true => format!("symbolon metadata set {path} {REPLACE_KEY}={version}"),
+        false => format!("symbolon destroy {path} --versions {version}"),
+    };
     Some(format!(
-        "{path} is skipped, because importing it would destroy this cluster's version {version}; keep more: symbolon \
-         metadata set {path} --max-versions N"
+        "{path} is skipped, because importing it would destroy this cluster's version {version}; keep more in both clusters: \
+         symbolon metadata set {path} --max-versions N; or to give it up: {command}"
     ))
 }
 

@@ -47,6 +47,12 @@ impl SecretScope {
             .any(|candidate| self.paths.contains(candidate))
     }
 
+    /// Returns whether every secret of `other` is in this set.
+    #[must_use]
+    pub fn includes(&self, other: &Self) -> bool {
+        other.paths.iter().all(|path| self.contains(path))
+    }
+
     /// Returns whether a secret can be in both sets.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
