@@ -69,7 +69,9 @@ impl Versions {
     #[must_use]
     pub fn includes(self, version: u64) -> bool {
         let is_contiguous = self.last.checked_sub(self.first) == self.count.checked_sub(1);
-        self.range().contains(&version) && (is_contiguous || version == self.first || version == self.last)
+        self.count > 0
+            && self.range().contains(&version)
+            && (is_contiguous || version == self.first || version == self.last)
     }
 }
 

@@ -214,9 +214,10 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
             plan.advise(name, advice);
         }
         None if expiry.is_some_and(|expires_ms| expires_ms > agent.expires_ms) => {
+            let time = format_timestamp(expiry.unwrap_or_default());
             plan.advise(
                 name,
-                format!("its registration was extended: symbolon agent change {name} --expires"),
+                format!("its registration was extended to {time}: symbolon agent change {name} --expires"),
             );
         }
         None => {}

@@ -61,8 +61,8 @@ pub(crate) async fn plan(
             }
             Effect::CertificateRevoked(serial) => serials.push((*change, serial)),
             _ if change.action == "writeMetadata" => {
-                // One step is enough for each secret. Entries do not show what was set, so a later change may be unrelated.
-                if !sequel.is_superseded && !secrets::is_rotation_record(&change.subject) {
+                // Entries do not show what was set, so a later change may be unrelated.
+                if !secrets::is_rotation_record(&change.subject) {
                     let step = match sequel.is_changed_since {
                         true => "unless the later change of its metadata has repeated it, do so",
                         false => "repeat it",
@@ -71,7 +71,12 @@ pub(crate) async fn plan(
                     plan.report(change, &format!("{step}, because {reason}: symbolon metadata set"));
                 }
             }
-            _ if ["withdraw", "refuse"].contains(&change.action.as_str()) => plan.report(
+            _ if change.action == "refuse" => plan.report(
+                change,
+                "approvals for this agent count again; unless the refusal has ended, its author must repeat it: symbolon \
+                 approve --refuse",
+            ),
+            _ if change.action == "withdraw" => plan.report(
                 change,
                 "an approval for this agent may be active again; its approver must withdraw it (symbolon approve \
                  --withdraw), or suspend the agent until it ends",
@@ -82,7 +87,8 @@ pub(crate) async fn plan(
                 "what the old cluster had revoked can be registered here, until you repeat the import",
             ),
             _ if change.action == "approve" => {
-                plan.report(change, "the agent asks again if it still needs the approval")
+                plan.report(change, "if it replaced a longer approval, that one is back (symbolon approve --withdraw); otherwise the agent \
+                 asks again")
             }
             _ if ["setIssuer", "setAudience"].contains(&change.action.as_str()) => match sequel {
                 Sequel {
@@ -95,7 +101,12 @@ pub(crate) async fn plan(
             },
             _ if ["dealSigningKey", "dealCaKey"].contains(&change.action.as_str()) => {
                 let command = if change.action == "dealCaKey" { "ca" } else { "token" };
-                plan.report(change, &format!("that key is gone, and any that it replaced is back: symbolon {command} rekey --leaked, or if there is none, symbolon {command} setup"));
+                let situation = match later.iter().any(|other| other.action == change.action) {
+                    true => "a key was created since, so nothing is left to do if the command was",
+                    false => "that key is gone, and any that it replaced is back",
+                };
+                let commands = format!("symbolon {command} rekey --leaked, or without an earlier key, symbolon {command} setup");
+                plan.report(change, &format!("{situation}: {commands}"));
             }
             _ => plan.report(change, "repeat it if it is still needed"),
         }
@@ -177,6 +188,14 @@ fn advise_on_operators((lost, later): (&[&Change], &[&Change]), operators: &Oper
             _ => None,
         };
         changes.iter().filter_map(list).collect()
+    }
+    if !lists(lost).is_empty() {
+        let advice = format!(
+            "the required signatures are now {} for policies and {} for identities, and the logs do not show whether a lost \
+             change had raised them: --policy-signatures, --identity-signatures",
+            operators.policy_signatures, operators.identity_signatures
+        );
+        plan.advise("operators", advice);
     }
     let (Some(Some(wanted)), later_lists) = (lists(lost).pop(), lists(later)) else {
         return;
@@ -269,7 +288,8 @@ async fn plan_certificates(
             Some(_) => plan.report(change, "revoke it again: symbolon cert revoke"),
             None => plan.report(
                 change,
-                "the cluster no longer knows this certificate, so unless it has expired: symbolon ca rekey --leaked",
+                "the cluster no longer knows this certificate, so unless it has expired or you have done this since: \
+                 symbolon ca rekey --leaked",
             ),
         }
     }

@@ -85,11 +85,10 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 continue;
             }
         } else if is_value_lost && path.starts_with(ROTATION_RECORDS) {
-            let authors: BTreeSet<&str> = lost.iter().map(|change| change.author.as_str()).collect();
             let advice = format!(
                 "changes of this rotation by {} are lost; if it was paused, added or changed, repeat that before it runs: \
                  symbolon rotation list",
-                authors.into_iter().collect::<Vec<_>>().join(" and ")
+                describe_authors(&lost)
             );
             plan.advise(path, advice);
         } else if path.starts_with(ROTATION_RECORDS) && later.iter().any(is_write) {
@@ -107,9 +106,10 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 new_people += 1;
             } else if rotated_paths.contains(path) && !later.iter().any(is_write) {
                 let advice = format!(
-                    "its newest version is lost, and was rotated; if programs get it from this cluster, and an earlier value \
-                     had leaked: symbolon rotation run {path} --leaked. If the rotation's program needs the lost value, \
-                     first store it again"
+                    "its newest version is lost, and may have been rotated; if programs get it from this cluster, and an earlier \
+                     value had leaked: symbolon rotation run {path} --leaked. First store the lost value again if the \
+                     rotation's program needs it, or if {} had edited it",
+                    describe_authors(&lost)
                 );
                 plan.advise(path, advice);
             } else if !is_stored_values(path) && !is_rotation_record(path) {
@@ -248,6 +248,11 @@ pub fn holds_rules(path: &str) -> bool {
     matches!(path.split('/').collect::<Vec<_>>()[..], ["data", _, "rules"])
 }
 
+fn describe_authors(changes: &[&Change]) -> String {
+    let authors: BTreeSet<&str> = changes.iter().map(|change| change.author.as_str()).collect();
+    Vec::from_iter(authors).join(" and ")
+}
+
 fn written_versions(changes: &[&Change]) -> Vec<u64> {
     let version = |change: &&Change| match change.effect() {
         Effect::Written(version) => Some(version),
@@ -258,11 +263,19 @@ fn written_versions(changes: &[&Change]) -> Vec<u64> {
 
 /// Entries show no values, so a later write may have repeated an earlier lost one, or changed another setting.
 fn advise_on_lost_value(path: &str, (lost, later): (&[&Change], &[&Change]), plan: &mut Plan) {
+    let may_be_added = |change: &&Change| matches!(change.effect(), Effect::Written(1) | Effect::Destroyed(_));
+    if path.starts_with("rotation/databases/") && lost.iter().any(may_be_added) {
+        let advice = "if this database was added after the backups, nothing revokes its leases from that time. Have its \
+                      administrator lock the managing account of that time (symbolon_…) and those that begin with its name, \
+                      and close their sessions. Spare the new one that adding the database again creates";
+        plan.advise(path, advice);
+    }
     let holds_settings = matches!(path.split('/').next(), Some("leases" | "rotation" | "data"));
     let advice = match (written_versions(later).is_empty(), holds_settings) {
         (true, true) => "so it has an older value or none; repeat the command that changed it",
         (true, false) => {
-            "so it has an older value or none; store it again, or delete the secret if that version has expired"
+            "so it has an older value or none; store it again, with any remaining --ttl, or delete the secret if that version \
+             has expired"
         }
         (false, true) => "and it was changed since; check that the lost change was repeated",
         (false, false) if written_versions(lost).len() > 1 => {
@@ -423,8 +436,26 @@ fn plan_versions(
         lost.iter()
             .any(|change| matches!(change.effect(), Effect::Undeleted(versions) if versions.includes(number)))
     };
+    let new_versions = written_versions(later);
+    let restored_versions = stored
+        .versions
+        .iter()
+        .filter(|version| !new_versions.contains(&version.version));
+    let was_removed = match (
+        newest_write(lost),
+        restored_versions.max_by_key(|version| version.version),
+    ) {
+        (Some((_, is_readable)), _) => !is_readable,
+        (None, latest) => latest.is_some_and(|version| fate_of(version, limit, lost, &[]) >= Fate::Deleted),
+    };
+    if was_removed && !is_rotation_record(path) && newest_write(later).is_some_and(|(_, is_readable)| is_readable) {
+        let advice =
+            "it had been removed, but was written since, perhaps by a gateway; unless that was meant, remove it again";
+        plan.advise(path, advice);
+    }
     for version in stored.versions.iter().filter(|version| !version.destroyed) {
         let number = version.version;
+        let is_needed_by_rotation = certainty.is_rotated && number == stored.latest;
         match fate_of(version, limit, lost, later) {
             Fate::Kept if number == stored.latest && is_replaced_by_revoked && !version.deleted => {
                 let advice = format!(
@@ -446,15 +477,35 @@ fn plan_versions(
                 plan.advise(path, advice);
                 continue;
             }
+            Fate::Wanted
+                if certainty.is_rotated
+                    && !version.deleted
+                    && number < stored.latest
+                    && !new_versions.contains(&number)
+                    && fate_of(version, limit, lost, &[]) >= Fate::Displaced =>
+            {
+                let advice = format!(
+                    "version {number} was undeleted, and its rotation no longer needs it: symbolon delete {path} --versions {number}"
+                );
+                plan.advise(path, advice);
+                continue;
+            }
             Fate::Wanted | Fate::Kept => continue,
+            Fate::Displaced if is_needed_by_rotation && !certainty.of_limit => {
+                plan.advise(
+                    path,
+                    format!("version {number} may have been destroyed; run this again after its rotation"),
+                );
+                continue;
+            }
             Fate::Displaced if !certainty.of_limit && !is_replaced_by_revoked => {
                 to_check.push(number);
                 continue;
             }
-            Fate::Destroyed if certainty.is_rotated && number == stored.latest => {
+            Fate::Destroyed | Fate::PossiblyDestroyed | Fate::Displaced | Fate::Deleted if is_needed_by_rotation => {
                 let advice = format!(
-                    "version {number} had been destroyed, but its rotation needs it once more: symbolon undelete {path} \
-                     --versions {number}; symbolon rotation run {path} --leaked; and then run this again"
+                    "version {number} is deleted, but its rotation needs it once more, if programs get it from this cluster: \
+                     symbolon undelete {path} --versions {number}; symbolon rotation run {path} --leaked; and then run this again"
                 );
                 plan.advise(path, advice);
             }

@@ -300,3 +300,60 @@ async fn recover_takes_no_ordinary_secret_for_a_part_of_a_rule_set() {
     world.expect_exit(7, "symbolon get data/shop/keys --reveal");
     assert_eq!(world.ok(&["get", "data/crm/people/refreshtoken"]), "latest");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn recover_names_restrictions_that_a_later_change_does_not_include() {
+    let mut world = World::with_a_bot().await;
+    world.put("prod/key", b"value");
+    world.put("prod/removed", b"value");
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.expect_exit(
+        0,
+        "symbolon metadata set prod/key hosts=a.example; symbolon metadata set prod/key owner=me; \
+         symbolon undelete prod/key --versions 1; symbolon delete prod/removed --all; \
+         symbolon token setup https://id.acme.example; symbolon identity new spiffe://acme/second --out second; \
+         symbolon operator add second.pub --policy-signatures 2",
+    );
+    world.export_after("setOperators", "export").await;
+    restore_all(&mut world).await;
+    world.put("prod/removed", b"again");
+    world.ok(&["token", "setup", "https://id.acme.example"]);
+    world.wait_until_logged("dealSigningKey").await;
+
+    let output = world.expect_exit(0, "symbolon recover --from export --yes");
+    assert_eq!(output.matches("prod/key: ").count(), 2, "{output}");
+    for step in ["--policy-signatures", "remove it again", "a key was created since"] {
+        assert!(output.contains(step), "{step} is not in\n{output}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_rotation_keeps_the_version_that_it_needs_only_until_it_has_run() {
+    let mut world = World::with_a_bot().await;
+    let for_each = |steps: &str| format!("for path in prod/deleted prod/displaced; do {steps}; done");
+    let add = "printf first | symbolon put $path -; symbolon rotation add $path --program door --every 30d";
+    world.expect_exit(0, "install -D /bin/true .config/symbolon/rotation/door");
+    world.expect_exit(0, &for_each(add));
+    world.ok(&["metadata", "set", "prod/displaced", "--max-versions", "1"]);
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.expect_exit(0, &for_each("symbolon rotation run $path"));
+    world.expect_exit(
+        0,
+        "symbolon delete prod/deleted --versions 1; symbolon agent suspend billing-bot",
+    );
+    world.export_after("suspendAgent", "export").await;
+    restore_all(&mut world).await;
+
+    let recover = "symbolon recover --from export --yes";
+    let output = world.expect_exit(0, recover);
+    assert_eq!(output.matches("needs it once more").count(), 2, "{output}");
+    world.expect_exit(
+        0,
+        &for_each("symbolon undelete $path --versions 1; symbolon rotation run $path --leaked"),
+    );
+    world.expect_output(0, recover, "symbolon delete prod/deleted --versions 1");
+}
