@@ -18,6 +18,11 @@ pub enum GapCause {
         /// When the node was restored, in Unix milliseconds.
         time_ms: u64,
     },
+    /// A restored node has restarted before its gap was recorded, so it cannot rule out another loss.
+    Extended {
+        /// When the node served again, in Unix milliseconds.
+        time_ms: u64,
+    },
     /// The log no longer has an entry that was read earlier, although the node reports no restore.
     Rewritten,
     /// The node has left the roster, and its log with it.
@@ -63,6 +68,11 @@ impl fmt::Display for Gap {
                 f,
                 "node {node} was restored from a backup; if its earlier log had entries from {first_index} on that were \
                  not read in time, they are lost"
+            ),
+            GapCause::Extended { .. } => write!(
+                f,
+                "node {node} has restarted before its gap was recorded, which extends that gap; entries from \
+                 {first_index} on are lost only if its disk was rolled back"
             ),
             GapCause::Rewritten => write!(
                 f,

@@ -110,6 +110,7 @@ pub fn gap_finding(gap: &Gap, cluster: &str, now_ms: u64) -> Value {
     let (cause_name, severity, end_index, restored_ms) = match cause {
         GapCause::Archived { end } => ("archived", MEDIUM, Some(end), None),
         GapCause::Restored { time_ms } => ("restored", MEDIUM, None, Some(time_ms)),
+        GapCause::Extended { time_ms } => ("extended", MEDIUM, None, Some(time_ms)),
         GapCause::Rewritten => ("rewritten", HIGH, None, None),
         GapCause::Replaced => ("replaced", MEDIUM, None, None),
     };

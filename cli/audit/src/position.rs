@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use symbolon_client::{AuditPage, AuditRange, Client, Code, Error};
 use symbolon_crypto::merkle::leaf_hash;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
-use symbolon_wire::v1::{AuditGap, AuditLeaf};
+use symbolon_wire::v1::{AuditGap, AuditLeaf, StatusReply};
 
 use crate::follow::{Entry, decode};
 use crate::gap::{Gap, GapCause};
@@ -135,7 +135,7 @@ pub(crate) async fn read_page(
     let reported_ms = *position.restored_ms.get_or_insert(assumed_ms);
     let restored_ms = Some(status.restored_ms).filter(|restored_ms| *restored_ms > reported_ms);
     if restored_ms.is_some() || status.audit_size != position.next && reader.page.entries.is_empty() {
-        reader.advance(status.audit_size, restored_ms).await?;
+        reader.advance(&status, restored_ms).await?;
     }
     Ok(reader.page)
 }
@@ -189,14 +189,15 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Reads onwards in a log that has `size` entries. `restored_ms` is the time of a restore that is not yet reported.
-    async fn advance(&mut self, size: u64, restored_ms: Option<u64>) -> Result<(), Error> {
+    /// Reads onwards in the log of a node with this `status`. `restored_ms` is the time of a restore that is not yet reported.
+    async fn advance(&mut self, status: &StatusReply, restored_ms: Option<u64>) -> Result<(), Error> {
         let Position {
             next,
             last_hash,
             restored_ms: reported_ms,
             ..
         } = self.page.position.clone();
+        let size = status.audit_size;
         let is_shorter = size < next && self.length().await? < next;
         // Fetch the last entry again, to see that it is still the same.
         let mut fetched = match is_shorter {
@@ -217,9 +218,12 @@ impl Reader<'_> {
                 let cause = GapCause::Restored { time_ms: gap.until_ms };
                 self.page.gaps.push(Gap::new(self.node, gap.surviving_size, cause));
             }
-            self.page
-                .gaps
-                .push(Gap::new(self.node, next, GapCause::Restored { time_ms }));
+            let rejoined_ms = status.restore.map_or(0, |restore| restore.rejoined_ms);
+            let cause = match fetched.is_some() && rejoined_ms != 0 && Some(rejoined_ms) <= reported_ms {
+                true => GapCause::Extended { time_ms },
+                false => GapCause::Restored { time_ms },
+            };
+            self.page.gaps.push(Gap::new(self.node, next, cause));
             self.page.position.restored_ms = restored_ms;
         }
         let Some(fetched) = fetched else {

@@ -34,17 +34,9 @@ pub fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usize) -> 
         (subject, leaf.state_index)
     };
     // A node that was down or restored applies changes late, and the first entry dates the request.
-    applied_changes.sort_by_key(|entry| entry.leaf.local_time_ms);
+    applied_changes.sort_by_key(|entry| dating_rank(&entry.leaf));
     for entry in applied_changes {
         changes.entry(key(&entry.leaf)).or_default().push(entry);
-    }
-    // But a node that catches up uses the last logged clock reading, which is a moment too early.
-    for change in changes.values_mut() {
-        if let [first, second, _, ..] = change.as_mut_slice()
-            && second.leaf.local_time_ms - first.leaf.local_time_ms < CLOCK_READING_AGE_MAX_MS
-        {
-            std::mem::swap(first, second);
-        }
     }
 
     other_entries.retain(|entry| {
@@ -55,15 +47,33 @@ pub fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usize) -> 
     });
 
     let mut requests = group_decisions(other_entries, nodes, threshold);
+    for request in &mut requests {
+        let earliest = request.iter().map(|entry| dating_rank(&entry.leaf)).min();
+        let latest = earliest.unwrap_or_default().saturating_add(REQUEST_WINDOW_MS);
+        request.sort_by_key(|entry| dating_rank(&entry.leaf) > latest);
+    }
     requests.extend(changes.into_values());
     requests.sort_by_key(|request| {
-        let direct = request.iter().filter(|entry| !is_applied_change(entry));
-        direct
-            .chain(request.first())
-            .map(|entry| entry.leaf.local_time_ms)
-            .min()
+        let leaves = request.iter().map(|entry| &entry.leaf);
+        leaves
+            .min_by_key(|leaf| dating_rank(leaf))
+            .map(|leaf| leaf.local_time_ms)
     });
     requests
+}
+
+/// Returns whether a node has logged a change while it caught up. It then uses log time instead of its own clock.
+pub fn is_replayed(leaf: &AuditLeaf) -> bool {
+    leaf.source.is_empty() && leaf.local_time_ms == leaf.log_time_ms
+}
+
+/// Ranks the entries of one request, so that the lowest has the most accurate time. That is usually the earliest one. But
+/// a node that catches up on a change gives it the last logged clock reading, which is a moment too early.
+pub fn dating_rank(leaf: &AuditLeaf) -> u64 {
+    match is_replayed(leaf) {
+        true => leaf.local_time_ms.saturating_add(CLOCK_READING_AGE_MAX_MS),
+        false => leaf.local_time_ms,
+    }
 }
 
 /// Returns how far apart the entries of a request can be, in milliseconds, given those that were found so far. A node may
@@ -257,17 +267,19 @@ mod tests {
                 ..AuditLeaf::default()
             }),
         };
-        let entries = [
-            (3, "destroy", 0),
-            (1, "read", 500),
-            (1, "destroy", 900),
-            (2, "destroy", 901),
-        ];
-        let requests = group_by_request(entries.map(entry).into(), 3, 2);
-        assert_eq!(
-            Vec::from_iter(requests.iter().map(|request| request[0].leaf.local_time_ms)),
-            [500, 900]
-        );
+        for action in ["destroy", "suspendAgent"] {
+            for second_ms in [0, 900, 90_000] {
+                let entries = [
+                    (1, action, 0),
+                    (2, action, second_ms),
+                    (3, "read", 500),
+                    (3, action, 900),
+                ];
+                let requests = group_by_request(entries.map(entry).into(), 3, 2);
+                let times = requests.iter().map(|request| request[0].leaf.local_time_ms);
+                assert_eq!(Vec::from_iter(times), [500, 900], "{action} {second_ms}");
+            }
+        }
     }
 
     #[test]

@@ -349,6 +349,14 @@ pub async fn first_index_since(
     Ok(first)
 }
 
+/// Finds by binary search the index of the first entry before `end` whose log time is `time_ms` or later.
+pub async fn index_at_log_time(client: &Client, node: u16, end: u64, time_ms: u64) -> Result<u64, Error> {
+    partition_point((client, node, &Archives::default()), end, |leaf| {
+        leaf.log_time_ms < time_ms
+    })
+    .await
+}
+
 /// A node's audit log, with the client and the archives through which it is read.
 type Log<'a> = (&'a Client, u16, &'a Archives);
 

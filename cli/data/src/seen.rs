@@ -5,6 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use clap::Args;
 use symbolon_audit::changes::{Change, Effect};
+use symbolon_audit::requests::dating_rank;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::marks::IMPORTED_FROM_KEY;
 use symbolon_cli_common::output::{Record, say};
@@ -109,7 +110,15 @@ impl PersonHistory {
     /// Prints one row for each principal and set of reasons.
     pub fn print(mut self, settings: &Settings) -> Result<(), Error> {
         self.releases.sort_by_key(|leaf| (leaf.state_index, leaf.local_time_ms));
-        self.changes.sort_by_key(|leaf| (leaf.state_index, leaf.local_time_ms));
+        self.changes.sort_by_key(|leaf| (leaf.state_index, dating_rank(leaf)));
+        self.changes.dedup_by_key(|leaf| {
+            (
+                leaf.state_index,
+                leaf.action.clone(),
+                leaf.resource.clone(),
+                leaf.purpose.clone(),
+            )
+        });
         let mut accesses: Vec<Access<'_>> = Vec::new();
         let mut latest_by_principal: BTreeMap<&[u8], usize> = BTreeMap::new();
         for leaf in &self.releases {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use symbolon_audit::follow::{Entry, decode};
-use symbolon_audit::requests::{group_by_request, window_ms};
+use symbolon_audit::requests::{group_by_request, is_replayed, window_ms};
 use symbolon_audit::scan::CLOCK_SKEW_MAX_MS;
 use symbolon_client::{AuditRange, Code, Error};
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
@@ -96,12 +96,15 @@ impl LogCursor {
                 return Vec::new();
             }
         };
+        let is_whole = entries.len() as u64 == self.unread.end - start;
         if let Some(Entry { leaf, .. }) = entries.first() {
             self.reached_ms = self.reached_ms.min(leaf.local_time_ms);
             let time_ms = leaf.local_time_ms.max(leaf.log_time_ms);
-            self.has_passed_start = time_ms.saturating_add(CLOCK_SKEW_MAX_MS) < since_ms;
+            // A node logs its unsealing before the older changes on which it then catches up.
+            let may_follow_unsealing = is_whole && start > self.unread.start && is_replayed(leaf);
+            self.has_passed_start = time_ms.saturating_add(CLOCK_SKEW_MAX_MS) < since_ms && !may_follow_unsealing;
         }
-        if entries.len() as u64 != self.unread.end - start && !self.has_passed_start {
+        if !is_whole && !self.has_passed_start {
             self.gap = Some(Gap::Archived);
         }
         self.unread.end = start;

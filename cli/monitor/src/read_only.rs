@@ -1,6 +1,6 @@
 //! A connection to a cluster that can neither read a value nor sign a change.
 
-use symbolon_audit::scan::{Archives, first_index_since};
+use symbolon_audit::scan::index_at_log_time;
 use symbolon_baseline::{NetworkNames, Watcher};
 use symbolon_cert::CaSettings;
 use symbolon_client::{AuditPage, AuditRange, Client, Error};
@@ -126,8 +126,8 @@ impl ReadOnly {
         self.0.audit_entries(node, range).await
     }
 
-    /// Returns the index of the first entry before `end` that may have been written at `since_ms` or later.
-    pub(crate) async fn first_index_since(&self, node: u16, end: u64, since_ms: u64) -> Result<u64, Error> {
-        first_index_since(&self.0, node, end, since_ms, &Archives::default()).await
+    /// Returns the index of the first entry before `end` whose log time is `time_ms` or later.
+    pub(crate) async fn index_at_log_time(&self, node: u16, end: u64, time_ms: u64) -> Result<u64, Error> {
+        index_at_log_time(&self.0, node, end, time_ms).await
     }
 }

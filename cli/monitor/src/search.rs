@@ -242,12 +242,11 @@ async fn open_log(cluster: &ReadOnly, node: u16, size: u64, until_ms: Option<u64
     let Some(until_ms) = until_ms else {
         return LogCursor::new(node, 0..size);
     };
-    // The binary search allows for clock differences by starting early, so aim later by twice as much.
-    let after_ms = until_ms.saturating_add(2 * CLOCK_SKEW_MAX_MS);
+    let after_ms = until_ms.saturating_add(CLOCK_SKEW_MAX_MS);
     let find_end = async {
         match is_log_time_ahead(&cluster.audit(node, AuditRange::Tail { limit: 1 }).await?)? {
             true => Ok(size),
-            false => cluster.first_index_since(node, size, after_ms).await,
+            false => cluster.index_at_log_time(node, size, after_ms).await,
         }
     };
     match find_end.await {

@@ -226,6 +226,9 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
             let directory = to.join(format!("node-{node}"));
             let result = while_waiting("fetching and verifying", audit::export(&client, node, &directory)).await;
             let result = result.and_then(|log| audit_gap::mark_export(&directory, gaps.get(&node)).map(|()| log));
+            if result.is_ok() {
+                audit_saved_logs::mark_if_frozen(&client, node, &directory).await?;
+            }
             // An incomplete log would keep the others from being used.
             if result.is_err() && directory.exists() {
                 std::fs::remove_dir_all(&directory).map_err(|error| file(&directory, &error))?;

@@ -67,6 +67,9 @@ async fn list(client: &Client, settings: &Settings) -> Result<u8, Error> {
             Ok(status) if status.restored_ms != 0 && status.build_level < symbolon_wire::AUDIT_GAPS_LEVEL => say(
                 &format!("warning: node {node} was restored, but its build cannot describe its gap; upgrade it"),
             ),
+            Ok(status) if status.state != "serving" && status.unrecorded_gap.is_none() => say(&format!(
+                "warning: node {node} does not serve, and may have a gap that is not recorded"
+            )),
             Ok(status) => records.extend(
                 status
                     .unrecorded_gap

@@ -573,3 +573,49 @@ async fn an_isolated_node_keeps_its_earlier_backup_and_a_drill_skips_a_misdated_
     std::fs::write(world.path(&format!("backups/{prefix}-29990101T000000Z.tar")), "damage").unwrap();
     world.expect_exit(0, &world.node_line(3, "drill --from backups"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_restart_before_the_gap_is_recorded_is_no_second_restore_for_the_siem() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(3);
+    world.put("prod/key", b"value");
+    world.wait_until_logged("write").await;
+    world.wait_until_anchored(3).await;
+    world.restore_and_start(3).await;
+    let siem = "symbolon audit export --format ocsf --cursor cursor";
+    world.expect_output(0, siem, r#""cause":"restored""#);
+    world.cluster.stop(3).await.unwrap();
+    world.cluster.start(3).unwrap();
+    world.wait_until_serving(&[3]).await;
+    let events = world.expect_exit(0, siem);
+    assert!(
+        events.contains(r#""cause":"extended""#) && !events.contains(r#""cause":"restored""#),
+        "{events}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_node_that_stops_during_writes_logs_each_of_them() {
+    let mut world = World::with_a_bot().await;
+    let operator = world.cluster.operator().await.unwrap();
+    let paths: Vec<String> = (0..60).map(|number| format!("prod/key-{number}")).collect();
+    for paths in paths.chunks(10) {
+        for path in paths {
+            operator
+                .put(path, b"value", symbolon_client::PutOptions::default())
+                .await
+                .unwrap();
+        }
+        world.cluster.stop(3).await.unwrap();
+        world.cluster.start(3).unwrap();
+        world.wait_until_serving(&[3]).await;
+    }
+    eventually("node 3 has logged all writes", async || {
+        let log = world.ok(&["audit", "export", "--format", "jsonl", "--node", "3"]);
+        let changes: String = log.lines().filter(|entry| entry.contains(r#""source":"""#)).collect();
+        paths.iter().all(|path| changes.contains(&format!("{path:?}")))
+    })
+    .await;
+}
