@@ -124,8 +124,8 @@ pub(crate) async fn serve(member: Arc<Member>, config: Config) {
         {
             continue;
         }
-        let stalled_index = (!member.is_log_advancing()).then(|| member.published.load().applied);
-        crate::backup::marks::note_stall(&data, stalled_index);
+        let stalled = (!member.is_log_advancing()).then(|| member.published.load_full());
+        crate::backup::marks::note_stall(&data, stalled.map(|state| (state.applied, state.log_time_ms)));
         if let Err(reason) = serve_copy(&member, (&data, keys_at_start.as_ref()), stream).await {
             tracing::warn!(%reason, "serving a copy of the database failed");
         }

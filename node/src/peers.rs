@@ -78,6 +78,8 @@ pub(crate) struct Peers {
     fallback_hosts: Vec<String>,
     /// The source addresses of connections that claimed to be from a node that the roster does not name.
     unknown_peers: parking_lot::Mutex<BTreeSet<SocketAddr>>,
+    /// The nodes at whose addresses a fenced boot has answered.
+    nodes_with_older_boots: parking_lot::Mutex<BTreeSet<u16>>,
 }
 
 impl Peers {
@@ -118,6 +120,7 @@ impl Peers {
             moved_addresses: parking_lot::Mutex::default(),
             fallback_hosts,
             unknown_peers: parking_lot::Mutex::default(),
+            nodes_with_older_boots: parking_lot::Mutex::default(),
         };
         (peers, newer_boots)
     }
@@ -181,8 +184,14 @@ impl Peers {
         let connection = self.dial(node, peer).await?;
         if !self.is_newest_boot(node, &connection).await {
             connection.close(6_u32.into(), b"superseded");
+            self.nodes_with_older_boots.lock().insert(node);
             return None;
         }
+        self.introduce(connection).await
+    }
+
+    /// Sends this boot's statement, and returns the connection if the other node accepts it.
+    async fn introduce(&self, connection: Connection) -> Option<Connection> {
         let response = send_request(&connection, self.introduction.clone()).await?;
         match response.result {
             Some(peer_response::Result::Superseded(newer)) => {
@@ -352,6 +361,24 @@ impl symbolon_node_core::Peers for Peers {
             let response = self.request_raw(node, kind, timeout).await?;
             let response = decode(response.into(), PEER_ANSWER_BYTES_MAX);
             self.extract_result(node, response.map_err(|_| PeerError::NoAnswer(node))?)
+        })
+    }
+
+    fn ask_older_boot(
+        &self,
+        node: u16,
+        kind: peer_request::Kind,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<peer_response::Result, PeerError>> {
+        // The connection is not kept, so that no other request can use it.
+        let exchange = async move {
+            self.nodes_with_older_boots.lock().take(&node)?;
+            let connection = self.introduce(self.dial(node, self.peers.get(&node)?).await?).await?;
+            send_request(&connection, v1::PeerRequest { kind: Some(kind) }.encode_to_vec().into()).await
+        };
+        Box::pin(async move {
+            let response = tokio::time::timeout(CONNECT_TIMEOUT + timeout, exchange).await;
+            self.extract_result(node, response.ok().flatten().ok_or(PeerError::NoAnswer(node))?)
         })
     }
 

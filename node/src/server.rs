@@ -9,6 +9,7 @@ use quinn::{Connection, Endpoint, Incoming, RecvStream, SendStream, VarInt};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use symbolon_custody::admission::BootId;
 use symbolon_http::slots::SlotGuard;
 use symbolon_node_core::message_memory::{Budgets, ReceiveError};
 use symbolon_node_core::peer_requests::{self, IntroductionError};
@@ -336,7 +337,12 @@ async fn serve_peer(server: &Server, connection: &Connection, leaf: &Leaf) {
             .record_unverified_address(claimed_node, connection.remote_address());
         return reject();
     };
-    server.peers.record_source_address(node, connection.remote_address());
+    match member.fences.superseding(node, &BootId::of(&statement)) {
+        None => server.peers.record_source_address(node, connection.remote_address()),
+        Some(_) => server
+            .peers
+            .record_unverified_address(node, connection.remote_address()),
+    }
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(PEER_STREAMS));
     connection.set_receive_window(VarInt::from_u32(PEER_WINDOW));
     let statement = Arc::new(statement);

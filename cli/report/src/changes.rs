@@ -25,9 +25,10 @@ pub(crate) fn is_signed_change(leaf: &AuditLeaf) -> bool {
     leaf.source.is_empty() && leaf.policies.iter().any(|line| line.starts_with(SIGNED_BY))
 }
 
-/// Returns whether all nodes log a change with this action. Only the node concerned logs an unsealing, or the end of its wait.
+/// Returns whether all nodes log a change with this action. Only the node concerned logs an unsealing, the end of its wait,
+/// or a snapshot.
 pub(crate) fn is_replicated(action: &str) -> bool {
-    !matches!(action, "unseal" | "stopWaiting")
+    !matches!(action, "unseal" | "stopWaiting" | "installSnapshot")
 }
 
 /// What logs must agree on about a change. The order is that of the replicated log.

@@ -1,5 +1,8 @@
-//! Lets a restored node continue while another node is unreachable.
+//! Lets a restored node continue while another node is unreachable, and brings back nodes with other histories.
 
+use symbolon_devcluster::limits::READY_TIMEOUT;
+
+use super::NODES;
 use crate::live::eventually;
 use crate::on_a_cluster::World;
 
@@ -97,4 +100,57 @@ async fn skipping_a_node_that_was_declared_lost_is_no_loss_of_the_cluster() {
     world.continue_without(1, &[3]).await;
     world.wait_for_warning("symbolon audit gap record 3").await;
     assert!(!world.status().contains("symbolon recover"));
+}
+
+/// Copies all disks, and lets the cluster continue with later boots.
+async fn continue_after_copies(world: &mut World) {
+    for node in NODES {
+        world.copy_disk(node).await;
+    }
+    for _ in 0..2 {
+        world.cluster.stop_all().await.unwrap();
+        world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+        world.put("prod/key", b"lost");
+    }
+    world.wait_for_replication();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_backup_from_a_rehearsal_freezes_only_its_own_node() {
+    let mut world = World::with_a_bot().await;
+    continue_after_copies(&mut world).await;
+    world.back_up(3);
+    NODES.into_iter().for_each(|node| world.put_old_disk_back(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.put("prod/key", b"real");
+
+    world.restore(3);
+    world.cluster.start(3).unwrap();
+    world.wait_for_warning("node 3 is frozen").await;
+    assert_eq!(world.ok(&["get", "prod/key"]), "real");
+    world.cluster.stop(2).await.unwrap();
+    world.cluster.start(2).unwrap();
+    world.wait_until_serving(&[1, 2]).await;
+    assert!(world.records(&["audit", "gap", "list"]).is_empty());
+    world.expect_output(0, "symbolon audit gap list", "node 3 does not serve");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_skipped_node_shows_two_others_that_they_were_rolled_back() {
+    let mut world = World::with_a_bot().await;
+    continue_after_copies(&mut world).await;
+    world.cluster.kill(1).unwrap();
+    [2, 3].into_iter().for_each(|node| world.put_old_disk_back(node));
+    world.continue_without(1, &[2, 3]).await;
+    world.cluster.start(1).unwrap();
+    let record = "symbolon audit gap record 2 3";
+    world.wait_for_warning(record).await;
+    world.expect_exit(0, record);
+    eventually("the gaps are recorded", async || {
+        !world.status().contains("audit gap record")
+    })
+    .await;
+    world.expect_output(0, "symbolon audit verify --node 2", "gap 1, signed by");
 }

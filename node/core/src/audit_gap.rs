@@ -29,8 +29,21 @@ pub(crate) async fn note_reused_boot(member: &Member) -> Result<(), StoreFault> 
 /// Returns the first boot of [`note_reused_boot`] that none of the `recorded` gaps has followed.
 fn reused_boot(member: &Member, recorded: &[v1::AuditGap]) -> Result<Option<u64>, AuditFault> {
     let bytes = member.local.get(REUSED_BOOT_KEY)?.unwrap_or_default();
-    let mut counters = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes);
-    Ok(counters.find(|counter| recorded.iter().all(|gap| gap.boot_counter <= *counter)))
+    let counters = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes);
+    for counter in counters.filter(|counter| recorded.iter().all(|gap| gap.boot_counter <= *counter)) {
+        let gap = recorded.last().filter(|gap| gap.boot_counter == counter);
+        if !gap.map_or(Ok(false), |gap| is_of_surviving_boot(member, gap))? {
+            return Ok(Some(counter));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether `gap` was recorded for the boot whose entries this log has, and not for a lost one with the same counter.
+fn is_of_surviving_boot(member: &Member, gap: &v1::AuditGap) -> Result<bool, AuditFault> {
+    let head = Hash::try_from(&gap.root[..]).map(|root| TreeHead { size: gap.size, root });
+    Ok(head.map_or(Ok(false), |head| member.audit.has_prefix(head))?
+        && entry(member, gap.size.saturating_sub(1))?.is_none_or(|last| last.boot_counter == gap.boot_counter))
 }
 
 /// Returns the recorded gaps of this node's audit log, oldest first.

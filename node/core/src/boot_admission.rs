@@ -4,6 +4,7 @@
 use crate::duplicate_processes;
 use crate::histories;
 use crate::member::{Member, ServingState, error};
+use crate::older_boots;
 use crate::overrides;
 use crate::start::StartError;
 use crate::succession::check_boot;
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use symbolon_consensus::TermAndLogEnd;
+use symbolon_consensus::{StoreFault, TermAndLogEnd};
 use symbolon_custody::admission::{self, Admission, LogReport};
 use symbolon_wire::Code;
 use symbolon_wire::v1::{self, peer_request, peer_response};
@@ -82,6 +83,7 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
         let answer = match answer {
             Ok(answer) => answer,
             Err(message) => {
+                member.restore.comparisons.record(node, false);
                 rejections.insert(node, message);
                 continue;
             }
@@ -133,11 +135,25 @@ async fn record_answer(
     node: u16,
     answer: &v1::AdmissionAnswer,
 ) -> Result<bool, StartError> {
-    if let Some(index) = histories::differing_index(member, answer)? {
-        admission.record_difference(node, (!histories::is_from_outvoted_node(answer)).then_some(index));
+    let differing_index = histories::differing_index(member, answer)?;
+    let is_unproven = histories::is_unproven(member, node, answer, member.published.load().applied);
+    let is_same_history = differing_index.is_none() && !is_unproven;
+    match is_same_history || answer.admitted {
+        true => member.restore.comparisons.record(node, is_same_history),
+        // That node waits for this one, and can continue only with a later boot.
+        false => member.restore.comparisons.reopen(node),
+    }
+    let contradiction = differing_index.filter(|_| !histories::is_from_outvoted_node(answer));
+    if answer.boot.is_none() {
+        if let Some(index) = contradiction {
+            admission.record_fenced_difference(node, index);
+        }
         return Ok(false);
     }
-    if histories::is_unproven(member, node, answer, member.published.load().applied) {
+    if differing_index.is_some() {
+        admission.record_difference(node, contradiction);
+    }
+    if !is_same_history {
         return Ok(false);
     }
     overrides::record_answer(member, node, answer);
@@ -184,7 +200,13 @@ async fn wait_for_same_history(member: Arc<Member>, node: u16) {
     while !member.is_lost(node) && member.consensus.fault().is_none() {
         let question = admission_question(&member).await;
         let applied = question.applied;
-        if let Some(answer) = ask(&member, node, question).await
+        let answer = ask(&member, node, question).await;
+        if let Some(statement) = answer.as_ref().and_then(|answer| answer.fences.first())
+            && let Err(fault) = note_lost_boot(&member, node, statement).await
+        {
+            tracing::error!(%fault, "failed to record that this node's disk was rolled back");
+        }
+        if let Some(answer) = answer
             && !histories::is_from_outvoted_node(&answer)
             && !histories::is_unproven(&member, node, &answer, applied)
             && matches!(histories::differing_index(&member, &answer), Ok(None))
@@ -194,6 +216,20 @@ async fn wait_for_same_history(member: Arc<Member>, node: u16) {
         }
         tokio::time::sleep(NOT_ADMITTED_RETRY_DELAY).await;
     }
+}
+
+/// Gives this node's audit log a gap if `node`, which it has skipped, shows a boot that this node has forgotten. A restore
+/// explains such a boot, and has a gap of its own.
+async fn note_lost_boot(member: &Member, node: u16, statement: &v1::BootKeys) -> Result<(), StoreFault> {
+    let own = &member.boot.statement;
+    let is_forgotten = statement.node == own.node
+        && statement.boot_counter >= own.boot_counter
+        && statement.signing_key != own.signing_key
+        && check_boot(&member.rosters, member.provider.as_ref(), statement).is_some();
+    if is_forgotten && member.restore.time_ms() == 0 && member.skipped_nodes().contains(&node) {
+        crate::audit_gap::note_reused_boot(member).await?;
+    }
+    Ok(())
 }
 
 /// The reason for not serving that a node reports after it has joined consensus, until this boot's public keys are in
@@ -237,7 +273,15 @@ type AdmissionReport = (u16, Result<v1::AdmissionAnswer, String>);
 async fn poll_log_position(member: Arc<Member>, node: u16, answers: mpsc::UnboundedSender<AdmissionReport>) {
     loop {
         let request = peer_request::Kind::Admission(admission_question(&member).await);
-        let pause = match member.peers.ask(node, request, ANSWER_TIMEOUT).await {
+        let mut response = member.peers.ask(node, request.clone(), ANSWER_TIMEOUT).await;
+        if response.is_err() {
+            response = member.peers.ask_older_boot(node, request, ANSWER_TIMEOUT).await;
+            // Without its boot, the answer can show another history, but it never counts.
+            if let Ok(peer_response::Result::Admission(answer)) = &mut response {
+                answer.boot = None;
+            }
+        }
+        let pause = match response {
             Ok(peer_response::Result::Admission(answer)) => {
                 let done = answer.admitted;
                 // The receiver is gone if this node has heard enough.
@@ -298,6 +342,31 @@ pub(crate) async fn answer(
     }
 }
 
+/// Answers any request of a boot of `node` that `newer` has followed. `question` is the request if it asks for admission.
+pub(crate) async fn answer_older_boot(
+    member: &Member,
+    (node, requester): (u16, &v1::BootKeys),
+    question: Option<&v1::AdmissionQuestion>,
+    newer: v1::BootKeys,
+) -> peer_response::Result {
+    // A restored node merely takes the next counter.
+    if question.is_some_and(|question| question.rejoining) || older_boots::may_supersede(member, node) {
+        return peer_response::Result::Superseded(newer);
+    }
+    let answer = match question {
+        // This process will never take part, so it has nothing to fence.
+        Some(question) if histories::is_outvoted(member) => build_answer(member, requester, question).await,
+        _ => Err(format!(
+            "node {} knows a later boot of node {node}, perhaps from another history",
+            member.node
+        )),
+    };
+    match answer {
+        Ok(answer) => peer_response::Result::Admission(answer),
+        Err(reason) => peer_response::Result::Error(error(Code::Booting, reason, "")),
+    }
+}
+
 async fn build_answer(
     member: &Member,
     requester: &v1::BootKeys,
@@ -320,6 +389,12 @@ async fn build_answer(
         };
         return Ok(v1::AdmissionAnswer {
             chain,
+            // A node never fences itself, but this may show it a rollback.
+            fences: Vec::from_iter(
+                u16::try_from(requester.node)
+                    .ok()
+                    .and_then(|node| member.logged_boot(node)),
+            ),
             ..sign(LogReport::default())?
         });
     }

@@ -27,6 +27,8 @@ const REFETCH_INTERVAL_MS: u64 = 5 * 1000;
 /// How long an OIDC issuer's signing key stays trusted after the issuer stops publishing it. The last OIDC tokens
 /// signed with the key are still valid, and some issuers publish only part of their keys at a time.
 const KEY_GRACE_PERIOD_MS: u64 = 10 * 60 * 1000;
+/// For how long after its restore a node assumes that the keys which it has reported may be those of its backup.
+const RECENT_RESTORE_MS: u64 = 24 * 60 * 60 * 1000;
 /// How often the node checks whether it is time to fetch an OIDC issuer's signing keys.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -60,6 +62,7 @@ struct IssuerState {
     /// Whether a task is fetching the issuer's keys now.
     is_fetching: bool,
     last_fetch_ms: Option<u64>,
+    last_success_ms: Option<u64>,
     /// The error of the last fetch, if it failed.
     fault: Option<v1::PlatformFault>,
     /// Whether an early fetch is pending, because an OIDC token named a key that is not trusted yet.
@@ -87,6 +90,7 @@ impl IssuerState {
     /// Merges the keys that the OIDC issuer currently publishes with those seen earlier. Returns the keys that this
     /// node should report in the replicated log.
     fn merge(&mut self, published: Vec<v1::IssuerKey>, now_ms: u64) -> Vec<v1::IssuerKey> {
+        self.last_success_ms = Some(now_ms);
         self.keys
             .retain(|(key, at_ms)| !published.contains(key) && now_ms.saturating_sub(*at_ms) < KEY_GRACE_PERIOD_MS);
         self.keys.extend(published.into_iter().map(|key| (key, now_ms)));
@@ -99,6 +103,13 @@ impl IssuerState {
             self.keys.remove(oldest);
         }
         self.keys.iter().map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Returns the keys to report after a failed fetch. A key that the issuer was seen to withdraw still expires.
+    fn remaining_keys(&self, now_ms: u64) -> Option<Vec<v1::IssuerKey>> {
+        let since_ms = self.last_success_ms?.min(now_ms.saturating_sub(KEY_GRACE_PERIOD_MS));
+        let remaining = self.keys.iter().filter(|(_, at_ms)| *at_ms >= since_ms);
+        Some(remaining.map(|(key, _)| key.clone()).collect())
     }
 }
 
@@ -170,13 +181,19 @@ pub(crate) async fn work(member: Arc<Member>) {
 async fn refresh_issuer(member: &Arc<Member>, issuer: &Issuer) {
     let key_fetcher = &member.key_fetcher;
     let id = &issuer.config.id;
+    let was_just_restored = member
+        .restore
+        .status()
+        .is_some_and(|restore| member.host.wall_ms().saturating_sub(restore.restored_ms) < RECENT_RESTORE_MS);
     {
         let mut states = key_fetcher.issuers.lock();
         let state = states.entry(id.clone()).or_insert_with(|| IssuerState {
-            // The keys that an earlier boot reported stay trusted for the grace period.
+            // The keys that an earlier boot reported stay trusted for the grace period. For those of a backup, that may
+            // have ended long ago.
             keys: issuer
                 .keys_reported_by(member.node)
                 .into_iter()
+                .filter(|_| !was_just_restored)
                 .map(|key| (key, member.host.boot_ms()))
                 .collect(),
             ..IssuerState::default()
@@ -217,7 +234,10 @@ async fn refresh_issuer(member: &Arc<Member>, issuer: &Issuer) {
                     why,
                     "its keys cannot be fetched; the known keys remain valid"
                 );
-                return;
+                let Some(keys) = state.remaining_keys(member.host.boot_ms()) else {
+                    return;
+                };
+                keys
             }
         }
     };
@@ -274,6 +294,16 @@ mod tests {
             id: id.to_owned(),
             jwk: String::new(),
         }
+    }
+
+    #[test]
+    fn only_a_withdrawn_key_expires_while_its_issuer_is_unreachable() {
+        let mut state = IssuerState::default();
+        assert_eq!(state.remaining_keys(0), None);
+        state.merge(vec![key("a")], 0);
+        state.merge(vec![key("b")], 60_000);
+        assert_eq!(state.remaining_keys(120_000).unwrap(), [key("a"), key("b")]);
+        assert_eq!(state.remaining_keys(10 * KEY_GRACE_PERIOD_MS).unwrap(), [key("b")]);
     }
 
     #[test]

@@ -38,6 +38,7 @@ pub mod message_memory;
 mod newer_boots;
 mod newest_state;
 mod old_clients;
+mod older_boots;
 mod operator_actions;
 mod outcomes;
 mod overrides;

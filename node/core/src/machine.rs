@@ -401,7 +401,10 @@ impl StateMachine for NodeMachine {
         if std::mem::replace(&mut self.is_loaded, true)
             && let Some((audit_sender, host)) = &self.audit_sender
         {
-            let stamp = self.change_stamp(index, host.as_ref());
+            let stamp = operator_actions::ChangeStamp {
+                local_time_ms: host.wall_ms(),
+                ..self.change_stamp(index, host.as_ref())
+            };
             // The recorder runs until the node stops.
             let _ = audit_sender.send(operator_actions::snapshot_entry(first_skipped, stamp));
         }

@@ -7,6 +7,7 @@ use crate::duplicate_processes;
 use crate::evidence::VerifiedBootStatement;
 use crate::gossip;
 use crate::member::{Member, count, error};
+use crate::older_boots;
 use crate::repair_helper;
 use crate::submit;
 use crate::succession::check_boot;
@@ -77,10 +78,8 @@ pub fn verify_introduction(
         return Err(IntroductionError::Untrusted);
     }
     let logged_counter = member.published.load().boots.get(&node).map_or(0, |boot| boot.counter);
-    // A restored node must learn of its later boots, even if this node has only seen them in the log.
-    let logged_successor = || (boot.counter < logged_counter).then(|| member.logged_boot(node))?;
-    let newer = member.fences.superseding(node, &BootId::of(statement));
-    let newer = newer.or_else(logged_successor);
+    let newer = older_boots::successor(member, node, statement);
+    let is_outdated = newer.is_none() && boot.counter < logged_counter;
     // An earlier build would skip the entry that declared a node lost, and continue from a different state.
     let too_old = boot.feature_level < levels::LOST_NODES && !member.published.load().lost.is_empty();
     let refusal = if member.is_lost(node) {
@@ -93,12 +92,15 @@ pub fn verify_introduction(
             "the build of node {node} is too old: upgrade it"
         )))
     } else {
-        newer.map(boot_admission::encode_superseded)
+        // Until this node is admitted, its response depends on the request.
+        newer
+            .filter(|_| member.consensus.is_admitted())
+            .map(boot_admission::encode_superseded)
     };
     if let Some(refusal) = refusal {
         return Err(IntroductionError::Rejected(refusal));
     }
-    if boot.tls_key != *tls_key || boot.counter < logged_counter || node == member.node || member.is_excluded(node) {
+    if boot.tls_key != *tls_key || is_outdated || node == member.node || member.is_excluded(node) {
         return Err(IntroductionError::Untrusted);
     }
     Ok(statement.clone())
@@ -111,6 +113,14 @@ pub fn verify_introduction(
 /// others.
 pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys), bytes: Bytes) -> Option<Bytes> {
     let request = decode::<v1::PeerRequest>(bytes, PEER_FRAME_BYTES_MAX).map(|request| request.kind);
+    if let Some(newer) = older_boots::successor(member, node, statement) {
+        let question = match &request {
+            Ok(Some(peer_request::Kind::Admission(question))) => Some(question),
+            _ => None,
+        };
+        let result = Some(boot_admission::answer_older_boot(member, (node, statement), question, newer).await);
+        return Some(v1::PeerResponse { result }.encode_to_vec().into());
+    }
     let screening = match &request {
         Ok(Some(peer_request::Kind::Admission(_))) => Ok(()),
         Ok(Some(peer_request::Kind::Repair(_) | peer_request::Kind::MaskKey(_))) => {

@@ -37,6 +37,16 @@ pub trait Peers: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<peer_response::Result, PeerError>>;
 
+    /// Sends one request to the fenced boot of `node` that [`Self::ask`] has just reached and rejected, if there is one.
+    fn ask_older_boot(
+        &self,
+        node: u16,
+        _request: peer_request::Kind,
+        _timeout: Duration,
+    ) -> BoxFuture<'_, Result<peer_response::Result, PeerError>> {
+        Box::pin(std::future::ready(Err(PeerError::Unreachable(node))))
+    }
+
     /// Sends one request to `node`. Returns the response, and the secret key material that the node sends after it.
     fn ask_for_secret(
         &self,

@@ -3,6 +3,7 @@
 
 use crate::machine::ViewAdapter;
 use crate::member::Member;
+use crate::older_boots::Comparisons;
 use crate::{audit_gap, cosign};
 use parking_lot::Mutex;
 use prost::Message;
@@ -114,6 +115,7 @@ pub(crate) struct RestoreState {
     rejoining_peers: tokio::sync::Mutex<BTreeSet<u16>>,
     /// What each other node has reported since [`crate::known_loss::exchange`] last ran.
     pub(crate) reported_losses: Mutex<BTreeMap<u16, v1::ClusterLoss>>,
+    pub(crate) comparisons: Comparisons,
 }
 
 impl RestoreState {
@@ -140,6 +142,7 @@ impl RestoreState {
             fragments_stored: tokio::sync::Notify::new(),
             rejoining_peers: tokio::sync::Mutex::default(),
             reported_losses: Mutex::default(),
+            comparisons: Comparisons::default(),
         })
     }
 

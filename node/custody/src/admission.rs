@@ -98,6 +98,8 @@ pub struct Admission {
     lost: BTreeSet<u16>,
     /// The nodes that have applied other entries than this one. See [`Self::record_difference`].
     differing: BTreeMap<u16, Option<u64>>,
+    /// The nodes of which a fenced boot has shown another log, each with an index at which it differs.
+    fenced_differing: BTreeMap<u16, u64>,
 }
 
 impl Admission {
@@ -113,6 +115,7 @@ impl Admission {
             reports: reports.collect(),
             lost: BTreeSet::new(),
             differing: BTreeMap::new(),
+            fenced_differing: BTreeMap::new(),
             own_boot,
         }
     }
@@ -141,6 +144,23 @@ impl Admission {
         }
     }
 
+    /// Records that the log of a fenced boot of `node` differs at `index`. That can freeze this node, but it does not end the
+    /// wait for the newest boot, which may have entries that no other node has.
+    pub fn record_fenced_difference(&mut self, node: u16, index: u64) {
+        self.fenced_differing.insert(node, index);
+    }
+
+    /// Returns an index for each node that contradicts this node's log, and is not outvoted.
+    fn contradictions(&self) -> impl Iterator<Item = u64> + Clone {
+        let is_awaited = |node| self.reports.get(node) == Some(&None) && !self.differing.contains_key(node);
+        let fenced = self.fenced_differing.iter().filter(move |(node, _)| is_awaited(*node));
+        self.differing
+            .values()
+            .flatten()
+            .chain(fenced.map(|(_, index)| index))
+            .copied()
+    }
+
     /// Returns the nodes whose logs differ from this node's.
     pub fn differing(&self) -> Vec<u16> {
         self.differing.keys().copied().collect()
@@ -148,13 +168,13 @@ impl Admission {
 
     /// Returns whether a node that is not outvoted has another log.
     pub fn is_disputed(&self) -> bool {
-        self.differing.values().any(Option::is_some)
+        self.contradictions().next().is_some()
     }
 
     /// Returns an index at which t nodes contradict this node's log, if they do. If it `was_outvoted` before this boot, one is
     /// enough, because the others may have been restored to a time before the difference.
     pub fn contradicted_index(&self, was_outvoted: bool) -> Option<u64> {
-        let indices = self.differing.values().flatten().copied();
+        let indices = self.contradictions();
         indices
             .clone()
             .max()

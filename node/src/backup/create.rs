@@ -2,7 +2,7 @@
 //! is written to the data directory, and the database is never opened for writing.
 
 use super::archive::{self, Contents, HashingWriter, MANIFEST_FILE, Manifest};
-use super::marks::Mark;
+use super::marks::{self, Mark};
 use super::times::Event;
 use super::{BackupCommandError, KEY_FILE, OPEN_STORE_BYTES, Room, STORE_DIR, file_error, is_stream, sync};
 use crate::config::Config;
@@ -271,12 +271,13 @@ fn write_backup(
         None => config.data.join(STORE_DIR),
     };
     let mut contents = Contents::list(&config.data, &store)?;
-    // A stopped node has nothing that the cluster has stored since.
+    // A stopped or isolated node has nothing that the cluster has stored since.
     let modified = symbolon_store::backup::last_modified(&store)
         .ok()
         .filter(|_| live_copy.is_none());
     let idle_ms = modified.and_then(|time| u64::try_from(time.elapsed().ok()?.as_millis()).ok());
-    let data_ms = taken_ms.min(clocks::wall_ms().saturating_sub(idle_ms.unwrap_or_default()));
+    let stalled_ms = marks::stalled_since_ms(&config.data).filter(|_| live_copy.is_some());
+    let data_ms = taken_ms.min(stalled_ms.unwrap_or(clocks::wall_ms().saturating_sub(idle_ms.unwrap_or_default())));
 
     let mut copy = || {
         let checked = symbolon_store::backup::check(&store)?;

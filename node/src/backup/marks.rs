@@ -11,7 +11,7 @@ use tokio::sync::watch;
 pub(super) enum Mark {
     Frozen,
     Restored,
-    /// Its log stood still at its last backup. The file has the log index.
+    /// Its log stood still at its last backup. The file has the log index and the log time.
     Stalled,
     /// It has opened its store.
     Started,
@@ -59,17 +59,23 @@ pub(crate) fn note_start(data: &Path) {
     }
 }
 
-/// Notes at the start of a backup at which index the log stands still, if it does.
-pub(crate) fn note_stall(data: &Path, index: Option<u64>) {
+/// Notes at the start of a backup at which index and log time the log stands still, if it does.
+pub(crate) fn note_stall(data: &Path, position: Option<(u64, u64)>) {
     let path = Mark::Stalled.path(data);
-    let result = match index.map(|index| index.to_string()) {
-        Some(index) if std::fs::read_to_string(&path).is_ok_and(|marked| marked == index) => Ok(()),
-        Some(index) => super::times::replace_file(&path, index.as_bytes()),
+    let result = match position.map(|(index, time_ms)| format!("{index} {time_ms}")) {
+        Some(text) if std::fs::read_to_string(&path).is_ok_and(|marked| marked == text) => Ok(()),
+        Some(text) => super::times::replace_file(&path, text.as_bytes()),
         None => Mark::Stalled.remove(data),
     };
     if let Err(reason) = result {
         tracing::warn!(%reason, "failed to record for backups whether the log advances");
     }
+}
+
+/// Returns the log time that [`note_stall`] has noted, if there is one.
+pub(super) fn stalled_since_ms(data: &Path) -> Option<u64> {
+    let text = std::fs::read_to_string(Mark::Stalled.path(data)).ok()?;
+    text.split_once(' ')?.1.parse().ok().filter(|time_ms| *time_ms != 0)
 }
 
 /// Sets a mark whenever other nodes contradict this one, and removes it and those of a restore and a start when it serves.
