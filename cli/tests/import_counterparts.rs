@@ -3,7 +3,7 @@
 use symbolon_devcluster::limits::READY_TIMEOUT;
 
 use crate::import_guards::{IMPORT, old_and_new};
-use crate::import_order::add_issuer;
+use crate::import_order::{add_issuer, apply};
 use crate::on_a_cluster::World;
 
 /// Asserts that `command` reports a conflict about each of `subjects`, and does so again.
@@ -348,4 +348,51 @@ async fn the_removal_of_an_issuer_is_a_conflict_if_two_operators_must_sign() {
     );
     old.expect_exit(0, "symbolon issuer remove vendor");
     expect_conflicts(&new, IMPORT, &["issuers/vendor"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn permits_of_a_removed_issuer_and_swapped_contexts_are_conflicts() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"first");
+    add_issuer(&old, "");
+    apply(
+        &old,
+        "jobs",
+        r#"permit(principal in Group::"vendor:sub=deploy", action == Action::"read", resource);"#,
+    );
+    old.ok(&["issuer", "remove", "vendor"]);
+    expect_conflicts(&new, IMPORT, &["issuers/vendor"]);
+    new.expect_exit(0, &format!("{IMPORT} --accept issuers/vendor; {IMPORT}"));
+
+    new.put("prod/key", b"test");
+    old.put("prod/key", b"current");
+    old.add_old_context(&new, &new.cluster.paths().identity("op-1"));
+    expect_conflicts(&old, "symbolon import --from old --secrets-only --yes", &["prod/key"]);
+    assert_eq!(old.ok(&["get", "prod/key"]), "current");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_repeated_import_finishes_an_erasure() {
+    let (old, new) = old_and_new().await;
+    old.add_patient();
+    new.expect_exit(0, IMPORT);
+    new.expect_exit(
+        0,
+        r"printf 'id,name\n1002,Other Name\n' >new.csv; symbolon data hide clinic new.csv",
+    );
+    let for_each =
+        |folder: &str| format!("for path in $(symbolon list data/clinic/{folder} --recursive --field path); do");
+    new.expect_exit(
+        0,
+        &format!("{} symbolon destroy $path --all --yes; done", for_each("people")),
+    );
+    old.ok(&["data", "erase", "clinic", "1002", "--yes"]);
+    new.expect_output(0, IMPORT, "erase the person");
+    new.expect_exit(
+        0,
+        &format!("{} symbolon get $path >value && exit 1; done; true", for_each("values")),
+    );
+    new.expect_output(0, IMPORT, "nothing to write");
 }

@@ -649,7 +649,7 @@ async fn a_person_whose_key_may_not_be_destroyed_is_hidden_until_it_may() {
         0,
         "symbolon data erase clinic 1002 --yes; symbolon policy apply policies",
     );
-    new.expect_output(4, IMPORT, "only deleted now");
+    new.expect_output(4, IMPORT, "hidden now");
     new.expect_exit(0, &format!("! {reveal}"));
     old.expect_exit(0, "rm policies/keep.cedar; symbolon policy apply policies");
     new.expect_output(0, IMPORT, "erase the person");

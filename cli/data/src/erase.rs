@@ -217,6 +217,19 @@ pub async fn keys_of_other_spellings(client: &Client, key_path: &str) -> Result<
         .collect())
 }
 
+/// Returns whether an interrupted erasure has left stored values of the person whose key is at `key_path`.
+pub async fn has_remaining_values(client: &Client, key_path: &str) -> Result<bool, Error> {
+    let Some(folder) = values_folder_of_key(key_path) else {
+        return Ok(false);
+    };
+    // They are destroyed in this order.
+    let paths = client.secrets_below(&folder).await?;
+    match paths.iter().rfind(|path| !crate::is_relation(path.as_str())) {
+        Some(last) => Ok(!is_erased(&client.metadata(last.as_str()).await?)),
+        None => Ok(false),
+    }
+}
+
 async fn erase_spelling(client: &Client, key_path: &str) -> Result<(), Error> {
     // The destroyed secret remains, and keeps a key from being created for this person again.
     create_key(client, key_path).await?;

@@ -17,7 +17,7 @@ use symbolon_wire::Code;
 use tokio::sync::OnceCell;
 
 use crate::RuleSet;
-use crate::related_ids::Relation;
+use crate::related_ids::{RELATION_VALUE, Relation};
 
 /// How long the nodes' decision on a person is used.
 pub(crate) const DECISION_LIFETIME: Duration = Duration::from_secs(300);
@@ -108,7 +108,14 @@ impl People {
         match self.read(token).await {
             Err(error) if error.code == Code::NotFound => self.create(token).await?,
             Err(error) if error.are_fragments_lost() => {
-                put_random_key(&self.client, &self.rule_set.person_path(token), 2).await?;
+                let path = self.rule_set.person_path(token);
+                match find_surviving(&self.client, &path, &self.purpose).await {
+                    (version, Err(error)) if error.are_fragments_lost() => {
+                        put_random_key(&self.client, &path, version).await?
+                    }
+                    // Another run has replaced the key, or the next read fails too.
+                    _ => {}
+                }
             }
             result => return result,
         }
@@ -215,7 +222,7 @@ impl People {
                     self.rule_set.values_folder(person),
                     relation.secret_name(other)
                 );
-                put_once(&self.client, (&path, 1), b"related").await?;
+                put_once(&self.client, (&path, 1), RELATION_VALUE).await?;
             }
         }
         if let Some(cached) = cache.lock().get_mut(&first) {
@@ -232,7 +239,7 @@ impl People {
             .secrets_below(&self.rule_set.values_folder(person.token()))
             .await?
         {
-            let secret = match self.client.get(path.as_str(), Some(1), &self.purpose).await {
+            let secret = match find_surviving(&self.client, path.as_str(), &self.purpose).await.1 {
                 Err(error) if error.code == Code::NotFound || error.are_fragments_lost() => continue,
                 secret => secret?,
             };
@@ -244,16 +251,24 @@ impl People {
     }
 }
 
-/// Reads the person's key at `path`. It is version 1, so nobody can give an erased person a new one. Version 2 counts only
-/// if a restore has lost the fragments of version 1.
+/// Reads the person's key at `path`. It is version 1, so nobody can give an erased person a new one. A later version counts
+/// only if restores have lost the fragments of all earlier ones.
 pub async fn read_key(client: &Client, path: &str, purpose: &str) -> Result<Opened, Error> {
-    match client.get(path, Some(1), purpose).await {
-        Err(error) if error.are_fragments_lost() => match client.get(path, Some(2), purpose).await {
-            Err(missing) if missing.code == Code::NotFound => Err(error),
-            replacement => replacement,
-        },
-        result => result,
+    find_surviving(client, path, purpose).await.1
+}
+
+/// Returns the number and the value of the first version at `path` whose fragments are not lost. If that version does not
+/// exist, the error is that of the one before.
+async fn find_surviving(client: &Client, path: &str, purpose: &str) -> (u64, Result<Opened, Error>) {
+    let (mut version, mut result) = (1, client.get(path, Some(1), purpose).await);
+    while result.as_ref().is_err_and(Error::are_fragments_lost) {
+        version += 1;
+        match client.get(path, Some(version), purpose).await {
+            Err(missing) if missing.code == Code::NotFound => break,
+            next => result = next,
+        }
     }
+    (version, result)
 }
 
 /// Stores a random key for a person at `path`, unless there is or was one.

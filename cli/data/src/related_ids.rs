@@ -19,6 +19,18 @@ use crate::rule_set::bare_id;
 /// The width up to which ids with leading zeros are looked for.
 const PADDED_DIGITS_MAX: usize = 20;
 
+/// The value of each secret that relates two ids. Only its path matters.
+pub const RELATION_VALUE: &[u8] = b"related";
+
+/// Returns whether the secret at `path` relates two ids of people.
+pub fn is_relation(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or_default();
+    crate::erase::is_personal(path)
+        && [Relation::Spelling, Relation::SharedRecord]
+            .iter()
+            .any(|relation| name.starts_with(relation.prefix()))
+}
+
 /// How two ids belong together.
 #[derive(Clone, Copy)]
 pub(crate) enum Relation {

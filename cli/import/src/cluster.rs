@@ -264,7 +264,12 @@ fn decide_write(
         (None, _) => {}
     }
     if let Some(stored) = candidate.stored.as_ref().filter(|_| writes_value)
-        && let Some(conflict) = describe_harm(&item.path, stored, &candidate.origin, candidate.source_version)
+        && let Some(conflict) = describe_harm(
+            &item.path,
+            stored,
+            &candidate.origin,
+            (candidate.source_version, candidate.exported_version),
+        )
     {
         match values_folder_of_key(item.path.as_str()).is_some() && origin::checked_version(stored) > 0 {
             true => differences.note(format!("{} keeps this cluster's own key", item.path)),

@@ -1,6 +1,8 @@
 //! Compares the OIDC issuers of another cluster with those of this one. An imported issuer keeps its id, because the ids
 //! of the jobs that log in through it derive from that.
 
+use std::collections::BTreeSet;
+
 use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, v1};
 use symbolon_recovery::revocation::Revocation;
@@ -9,6 +11,7 @@ use symbolon_wire::v1::command_body::Payload;
 
 use crate::comparison::{Comparison, ids_in_policies, revoked};
 use crate::last_import::Changed;
+use crate::permits::permits_in;
 use crate::recent_changes;
 
 /// Returns a cluster's issuers, each with its revision.
@@ -42,6 +45,8 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
     let removed_there = revoked(comparison.old, ids(&issuers)).await?;
     let removed_here = revoked(comparison.new, ids(&originals)).await?.unwrap_or_default();
     let may_remove = comparison.new.operators().await?.identity_signatures <= 1;
+    let names = originals.iter().chain(&issuers).map(|(issuer, _)| issuer.name.clone());
+    report_unbound_names(&names.collect(), comparison).await?;
     issuers.retain(|(issuer, _)| {
         let is_removed = removed_there.as_ref().map(|ids| ids.contains(&issuer.id));
         originals.iter().any(|(original, _)| original.id == issuer.id)
@@ -110,6 +115,34 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
         }
     }
     Ok(to_write)
+}
+
+/// Keeps permits for the jobs of a removed issuer out of this cluster, where any provider could take its name.
+async fn report_unbound_names(existing: &BTreeSet<String>, comparison: &mut Comparison<'_>) -> Result<(), Error> {
+    if !comparison.may_add {
+        return Ok(());
+    }
+    let added = &names_in_permits(comparison.old).await? - &names_in_permits(comparison.new).await?;
+    for name in added.difference(existing).map(|name| format!("issuers/{name}")) {
+        if !comparison.accepted.contains(&name) && comparison.last_import.issuer_removal_count(&name) == 0 {
+            comparison.differences.permission_conflict(format!(
+                "the other cluster has no {name}, but permits for its jobs, which any provider would get that is added here \
+                 under that name; remove them there, or add --accept {name}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the issuers whose jobs a cluster's permits name, as in `Group::"ci:sub=deploy"`.
+async fn names_in_permits(client: &Client) -> Result<BTreeSet<String>, Error> {
+    let files = client.policies().await?.sources;
+    let permits: String = files.iter().flat_map(|file| permits_in(&file.text)).collect();
+    let issuer_of = |text: &str| {
+        let (name, claim) = text.split_once('"')?.0.split_once(':')?;
+        claim.contains('=').then(|| name.to_owned())
+    };
+    Ok(permits.split("Group::\"").skip(1).filter_map(issuer_of).collect())
 }
 
 /// Handles an issuer that each cluster has added itself. The other one may have replaced a leaked key since.

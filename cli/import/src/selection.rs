@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use symbolon_cli_common::bulk_write::{ImportItem, Precondition};
 use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, MetadataChange, Opened, v1};
-use symbolon_data::erase::{is_erased, is_hidden, keys_of_other_spellings, values_folder_of_key};
+use symbolon_data::erase::{has_remaining_values, is_erased, is_hidden, keys_of_other_spellings, values_folder_of_key};
 use symbolon_recovery::revocation::Revocation;
 use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::path::Path;
@@ -26,6 +26,8 @@ pub(super) struct Candidate {
     pub(super) source_settings: v1::SecretSettings,
     /// The version in the other cluster.
     pub(super) source_version: u64,
+    /// The last version of this cluster that an import in the other direction has copied.
+    pub(super) exported_version: Option<u64>,
     pub(super) stored: Option<v1::MetadataReply>,
     /// Whether this import deletes or destroys the latest version in this cluster.
     pub(super) is_latest_revoked: bool,
@@ -102,6 +104,11 @@ impl Selection {
                 .map(|name| format!("data/{name}/")),
         );
         if self.carry_erasure(secret, stored.as_ref(), differences) {
+            if let Some(client) =
+                client.filter(|_| is_erased(&secret.metadata) && stored.as_ref().is_some_and(is_erased))
+            {
+                finish_erasure(client, path, differences).await;
+            }
             return;
         }
         let mut origin = Origin::of(stored.as_ref(), &secret.metadata);
@@ -180,7 +187,9 @@ impl Selection {
         differences
             .originals
             .insert(path.to_owned(), (secret.path.to_string(), latest.version));
+        let reverse_origin = stored.as_ref().map(|stored| Origin::of(Some(&secret.metadata), stored));
         self.candidates.push(Candidate {
+            exported_version: reverse_origin.and_then(|origin| origin.source_versions.into_values().max()),
             origin,
             source_path: secret.path.clone(),
             source_settings,
@@ -289,6 +298,17 @@ impl Selection {
             (true, true) => {}
         }
         true
+    }
+}
+
+/// Repeats an erasure that has destroyed the key at `path`, but not all stored values.
+async fn finish_erasure(client: &Client, path: &str, differences: &mut Differences) {
+    match has_remaining_values(client, path).await {
+        Ok(remains) => differences.revocations.extend(remains.then(|| Revocation::erase(path))),
+        Err(error) => differences.note(format!(
+            "the person at {path} is erased, but their encrypted values may remain: {}",
+            error.message
+        )),
     }
 }
 

@@ -6,10 +6,12 @@ use symbolon_cli_common::bulk_write::{self, combine_failures};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::secret_path;
-use symbolon_client::{Client, Opened, v1};
+use symbolon_client::{Client, Opened, PutOptions, v1};
+use symbolon_crypto::secret::SecretBytes;
 use symbolon_data::erase::values_folder_of_key;
 use symbolon_recovery::revocation::cluster_time_ms;
 use symbolon_wire::Code;
+use symbolon_wire::ids::SecretId;
 use symbolon_wire::path::Path;
 
 pub(super) const READ_PURPOSE: &str = "import into another cluster";
@@ -82,6 +84,12 @@ pub(super) async fn read(
             }
             result = symbolon_data::read_key(client, path.as_str(), READ_PURPOSE).await;
         }
+        if let Ok(metadata) = &metadata
+            && symbolon_data::is_relation(path.as_str())
+            && result.as_ref().is_err_and(Error::are_fragments_lost)
+        {
+            result = rebuild_relation(client, metadata);
+        }
         let read_error = result
             .as_ref()
             .err()
@@ -113,6 +121,21 @@ pub(super) async fn read(
         secrets,
         targets,
         error: combine_failures(failures, paths.len()),
+    })
+}
+
+/// Returns the lost value of a secret that relates two ids. Without that secret, an erasure would miss one of them.
+fn rebuild_relation(client: &Client, metadata: &v1::MetadataReply) -> Result<Opened, Error> {
+    Ok(Opened {
+        value: SecretBytes::copy_from(symbolon_data::RELATION_VALUE),
+        content_type: PutOptions::default().content_type,
+        version: metadata.latest,
+        secret: SecretId::parse(&metadata.secret).map_err(|error| Error::new(Code::Malformed, error.to_string()))?,
+        author: client.identity().principal(),
+        record_index: 0,
+        state_index: 0,
+        receipts: Vec::new(),
+        culprits: Vec::new(),
     })
 }
 

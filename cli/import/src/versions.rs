@@ -368,7 +368,7 @@ pub(super) fn describe_harm(
     path: &Path,
     stored: &v1::MetadataReply,
     origin: &Origin,
-    source_version: u64,
+    (source_version, exported_version): (u64, Option<u64>),
 ) -> Option<String> {
     // A copy differs from its original only if a restore has lost its fragments. Version 2 then replaces it.
     let is_repair = stored.latest == 1 && origin.source_versions.get(&1) == Some(&source_version);
@@ -402,8 +402,11 @@ pub(super) fn describe_harm(
         .versions
         .last()
         .filter(|latest| !origin.source_versions.contains_key(&latest.version));
-    let follows_import =
-        !origin.source_versions.is_empty() || origin.forgotten_copy.is_some_and(|copy| copy < stored.latest);
+    let follows_import = !origin.source_versions.is_empty()
+        || origin
+            .forgotten_copy
+            .or(exported_version)
+            .is_some_and(|copy| copy < stored.latest);
     if let Some(own) = own_latest
         .filter(|own| !own.deleted && follows_import && own.version != origin::marked_version(stored, REPLACE_KEY))
     {

@@ -10,6 +10,7 @@ mod plan;
 pub mod revocation;
 pub mod secrets;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
@@ -102,6 +103,15 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
         let advice = "a log names newer ones, so whatever opened the backups opens the nodes again: symbolon ceremony \
                       rekey, or ceremony init if there are none";
         plan.advise("unseal keys", advice);
+    }
+    let faults = answers
+        .iter()
+        .flat_map(|(_, answer)| answer)
+        .flat_map(|status| &status.platform_faults);
+    for name in BTreeSet::from_iter(faults.map(|fault| &fault.name)) {
+        let advice = "a node cannot fetch its keys, so those of the backups may be trusted although they were withdrawn; make \
+                      the provider reachable, or remove the issuer";
+        plan.advise(&format!("issuers/{name}"), advice);
     }
     for (node, answer) in answers.iter().filter(|_| recover.frozen.is_some()) {
         if answer

@@ -72,7 +72,7 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
     let since_ms = exported
         .first()
         .map_or(since_ms, |(first, _)| first.log_time_ms.min(since_ms));
-    let (live, _) = read_logs(client, since_ms, |_| true).await?;
+    let (live, omissions) = read_logs(client, since_ms, |_| true).await?;
     let live: BTreeMap<Change, BTreeSet<u16>> = live.into_changes().collect();
     // Only the log of the newest backup has all changes that have survived.
     exported.retain(|(change, _)| is_wanted(change) || !live.contains_key(change));
@@ -89,6 +89,13 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
              therefore only suspends and deletes, and lists the rest",
         );
     }
+    let may_have_successor = may_have_reused_name(&exported, (&live, &omissions), threshold);
+    if may_have_successor {
+        say(
+            "warning: a name may have been used again since the loss, but too few of the cluster's logs show it. This command \
+             therefore only suspends and deletes, and lists the rest. If a node is down, start it first",
+        );
+    }
     let live = live.into_iter().filter(|(_, nodes)| nodes.len() >= threshold);
     let (mut live, surviving): (BTreeSet<Change>, BTreeSet<Change>) =
         live.map(|(change, _)| change).partition(is_wanted);
@@ -102,7 +109,7 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
     }
 
     let mut changes = LostChanges {
-        is_certain: !is_forked && !may_have_survived,
+        is_certain: !is_forked && !may_have_survived && !may_have_successor,
         unseal_generation: exports.unseal_generation,
         ..LostChanges::default()
     };
@@ -136,6 +143,38 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
     }
     changes.later = live.into_iter().collect();
     Ok(changes)
+}
+
+/// Returns whether the subject of an `exported` change may have been registered again without t of the cluster's logs
+/// showing that, because nodes have skipped it with snapshots.
+fn may_have_reused_name(
+    exported: &[(Change, BTreeSet<u16>)],
+    (live, omissions): (&BTreeMap<Change, BTreeSet<u16>>, &BTreeMap<u16, Omissions>),
+    threshold: usize,
+) -> bool {
+    let subjects: BTreeSet<&str> = exported.iter().map(|(change, _)| change.subject.as_str()).collect();
+    let first_index = exported
+        .iter()
+        .map(|(change, _)| change.log_index)
+        .min()
+        .unwrap_or(u64::MAX);
+    let is_skipped_by_all = |index| {
+        omissions
+            .values()
+            .all(|log| log.skipped.iter().any(|indices| indices.contains(index)))
+    };
+    let mut snapshots = omissions.values().flat_map(|log| &log.skipped).map(RangeInclusive::end);
+    snapshots.any(|index| *index >= first_index && is_skipped_by_all(index))
+        || live.iter().any(|(change, nodes)| {
+            let registers =
+                change.effect() == Effect::AgentRegistered || ["setIssuer", "setAudience"].contains(&&*change.action);
+            registers
+                && nodes.len() < threshold
+                && subjects.contains(&*change.subject)
+                && exported
+                    .first()
+                    .is_some_and(|(first, _)| first.log_time_ms < change.log_time_ms)
+        })
 }
 
 /// Removes the changes that an earlier restore has lost, whose steps were confirmed. They have later indices than the
@@ -438,6 +477,37 @@ fn is_addition(change: &Change) -> bool {
 mod tests {
     use super::*;
     use symbolon_wire::v1::AuditLeaf;
+
+    #[test]
+    fn a_registration_that_snapshots_hide_may_have_reused_a_name() {
+        let change = |action: &str, state_index| {
+            let leaf = symbolon_wire::v1::AuditLeaf {
+                state_index,
+                log_time_ms: state_index,
+                action: action.to_owned(),
+                allowed: true,
+                policies: vec!["signed by op-1".to_owned()],
+                ..Default::default()
+            };
+            Change::of(&leaf).unwrap()
+        };
+        let exported = [(change("removeAgent", 5), [1, 2].into())];
+        for (holders, expected) in [(&[1, 2][..], false), (&[1], true), (&[], true)] {
+            let registration = (change("registerAgent", 9), holders.iter().copied().collect());
+            let live = BTreeMap::from_iter((!holders.is_empty()).then_some(registration));
+            let omissions = [1, 2].map(|node| {
+                let skipped = Vec::from_iter((!holders.contains(&node)).then_some(7..=20));
+                (
+                    node,
+                    Omissions {
+                        skipped,
+                        gaps: Vec::new(),
+                    },
+                )
+            });
+            assert_eq!(may_have_reused_name(&exported, (&live, &omissions.into()), 2), expected);
+        }
+    }
 
     #[test]
     fn a_later_change_that_all_nodes_have_hides_no_lost_revocation() {

@@ -167,7 +167,7 @@ async fn erase_or_hide(client: &Client, key_path: &str) -> Result<(), Error> {
         Ok(())
     };
     Err(match hide_key(client, key_path).await.and(hide_other_spellings.await) {
-        Ok(()) => error.because("the person's key is only deleted now"),
+        Ok(()) => error.because("the person is hidden now, but not completely erased"),
         Err(second) => error.because(format!("deleting the person's key failed too: {}", second.message)),
     })
 }

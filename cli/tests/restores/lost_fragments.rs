@@ -71,3 +71,48 @@ async fn lost_keys_names_and_rotation_records_can_be_repaired() {
         "cannot be repaired",
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn keys_names_and_relations_are_replaced_after_their_fragments_are_lost() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.add_patient();
+    // A rule set with the same keys shows the paths that a new person will get.
+    world.expect_exit(
+        0,
+        r"for name in keys rules; do symbolon get data/clinic/$name | symbolon put data/twin/$name -; done
+          printf 'id,name\n123-456,New Name\n' >new.csv; symbolon data hide twin new.csv >copy.csv",
+    );
+    let paths = world
+        .ok(&["list", "data/twin", "--recursive", "--field", "path"])
+        .replace("twin", "clinic");
+    let paths: Vec<&str> = paths
+        .lines()
+        .filter(|path| symbolon_data::erase::is_personal(path))
+        .collect();
+    world.wait_for_replication();
+    [1, 2].into_iter().for_each(|node| world.back_up(node));
+    world.write_until_purged(3, &paths.repeat(2)).await;
+    world.back_up(3);
+    NODES.into_iter().for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.expect_exit(0, "symbolon audit gap record 1 2 3; symbolon recover --done");
+    for path in paths.iter().filter(|path| !symbolon_data::is_relation(path)) {
+        world.expect_exit(
+            0,
+            &format!(
+                "symbolon get {} | symbolon put {path} -",
+                path.replace("clinic", "twin")
+            ),
+        );
+    }
+    eventually("the third versions count", async || {
+        text(&world.run(&["data", "reveal", "clinic", "copy.csv"]).stdout).contains("New Name")
+    })
+    .await;
+
+    let new = World::with_a_bot().await;
+    new.add_old_context(&world, &world.cluster.paths().identity("op-1"));
+    new.expect_exit(0, "symbolon import --from old --secrets-only --yes data/clinic");
+    new.expect_output(0, "symbolon list data/clinic/values --recursive --field path", "/same-");
+}
