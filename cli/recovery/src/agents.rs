@@ -170,7 +170,9 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
         plan.revocations
             .extend(full_suspension.filter(|_| is_revoked && !is_vouched_for));
         let advice = match (may_be_successor, is_vouched_for) {
-            (false, _) => "it was removed, and is only suspended now",
+            (false, _) => {
+                "it was removed, and is only suspended now. If a new agent has taken the name, resume that one; otherwise"
+            }
             (true, false) => "an earlier agent of this name was removed; if this is that one",
             (true, true) => {
                 "an earlier agent of this name was removed, and this one was resumed since; if it is that one"

@@ -487,6 +487,7 @@ mod tests {
                 action: action.to_owned(),
                 allowed: true,
                 policies: vec!["signed by op-1".to_owned()],
+                request_hash: vec![1].into(),
                 ..Default::default()
             };
             Change::of(&leaf).unwrap()

@@ -81,7 +81,7 @@ async fn keys_names_and_relations_are_replaced_after_their_fragments_are_lost() 
     world.expect_exit(
         0,
         r"for name in keys rules; do symbolon get data/clinic/$name | symbolon put data/twin/$name -; done
-          printf 'id,name\n123-456,New Name\n' >new.csv; symbolon data hide twin new.csv >copy.csv",
+          printf 'id,name\n123-456-789,New Name\n' >new.csv; symbolon data hide twin new.csv >copy.csv",
     );
     let paths = world
         .ok(&["list", "data/twin", "--recursive", "--field", "path"])

@@ -1,6 +1,7 @@
 //! Admission of a booted node to consensus: it asks the other nodes for their log positions, and answers the same
 //! question for them. See docs/contributing/design/boot-and-restore.md.
 
+use crate::audit_gap;
 use crate::duplicate_processes;
 use crate::histories;
 use crate::member::{Member, ServingState, error};
@@ -196,6 +197,15 @@ pub(crate) async fn ask(member: &Member, node: u16, question: v1::AdmissionQuest
     }
 }
 
+/// Returns whether `node` answers this boot, or will once it has compared their logs.
+pub(crate) async fn responds(member: &Member, node: u16, question: v1::AdmissionQuestion) -> bool {
+    let request = peer_request::Kind::Admission(question);
+    match member.peers.ask(node, request, ANSWER_TIMEOUT).await {
+        Ok(peer_response::Result::Error(rejection)) => rejection.code == Code::Booting as u32,
+        response => matches!(response, Ok(peer_response::Result::Admission(_))),
+    }
+}
+
 async fn wait_for_same_history(member: Arc<Member>, node: u16) {
     while !member.is_lost(node) && member.consensus.fault().is_none() {
         let question = admission_question(&member).await;
@@ -219,15 +229,17 @@ async fn wait_for_same_history(member: Arc<Member>, node: u16) {
 }
 
 /// Gives this node's audit log a gap if `node`, which it has skipped, shows a boot that this node has forgotten. A restore
-/// explains such a boot, and has a gap of its own.
+/// or an earlier gap may already explain such a boot.
 async fn note_lost_boot(member: &Member, node: u16, statement: &v1::BootKeys) -> Result<(), StoreFault> {
     let own = &member.boot.statement;
     let is_forgotten = statement.node == own.node
         && statement.boot_counter >= own.boot_counter
         && statement.signing_key != own.signing_key
         && check_boot(&member.rosters, member.provider.as_ref(), statement).is_some();
-    if is_forgotten && member.restore.time_ms() == 0 && member.skipped_nodes().contains(&node) {
-        crate::audit_gap::note_reused_boot(member).await?;
+    let is_explained =
+        || member.restore.time_ms() != 0 || audit_gap::recorded(member).is_ok_and(|gaps| !gaps.is_empty());
+    if is_forgotten && !is_explained() && member.skipped_nodes().contains(&node) {
+        audit_gap::note_reused_boot(member).await?;
     }
     Ok(())
 }
@@ -387,14 +399,13 @@ async fn build_answer(
             true => histories::chain_points(member, u64::MAX).map_err(|fault| fault.to_string())?,
             false => chain,
         };
+        let logged_boot = u16::try_from(requester.node)
+            .ok()
+            .and_then(|node| member.logged_boot(node));
         return Ok(v1::AdmissionAnswer {
             chain,
-            // A node never fences itself, but this may show it a rollback.
-            fences: Vec::from_iter(
-                u16::try_from(requester.node)
-                    .ok()
-                    .and_then(|node| member.logged_boot(node)),
-            ),
+            // A node never fences itself, but this may show it a rollback. A backup may be from a rehearsal.
+            fences: Vec::from_iter(logged_boot.filter(|_| !member.is_rejoining())),
             ..sign(LogReport::default())?
         });
     }

@@ -25,6 +25,8 @@ fn key(node: u16) -> Vec<u8> {
 pub struct Fences {
     local: LocalRecords,
     newest: Mutex<BTreeMap<u16, v1::BootKeys>>,
+    /// What `newest` was when it was read from the disk.
+    initial: BTreeMap<u16, v1::BootKeys>,
     /// The lock that is held for reading while a Raft message is processed. Before this node records a newer boot of
     /// another node, it waits for those messages. That way, no older boot can change this node's log after this node
     /// has reported its log position.
@@ -50,6 +52,7 @@ impl Fences {
         }
         Ok(Self {
             local,
+            initial: newest.clone(),
             newest: Mutex::new(newest),
             frame_lock: tokio::sync::RwLock::default(),
         })
@@ -58,6 +61,11 @@ impl Fences {
     /// Returns the newest known boot of `node`.
     pub fn newest(&self, node: u16) -> Option<v1::BootKeys> {
         self.newest.lock().get(&node).cloned()
+    }
+
+    /// Returns whether the fence of `node` has risen since it was read from the disk.
+    pub(crate) fn has_risen(&self, node: u16) -> bool {
+        self.newest.lock().get(&node) != self.initial.get(&node)
     }
 
     /// Returns the newest known boot of every node.

@@ -48,7 +48,7 @@ pub(crate) fn successor(member: &Member, node: u16, statement: &v1::BootKeys) ->
 
 /// Returns whether an older boot of `node` may learn of its [`successor`].
 pub(crate) fn may_supersede(member: &Member, node: u16) -> bool {
-    if member.consensus.is_admitted() {
+    if member.consensus.is_admitted() || member.fences.has_risen(node) {
         return true;
     }
     let now_ms = member.host.boot_ms();

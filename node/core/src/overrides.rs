@@ -2,7 +2,7 @@
 //! `operator lost`. The booting node's own state may be as old as a backup, so it also checks them against the answers
 //! of the other nodes. See docs/contributing/design/boot-and-restore.md.
 
-use crate::boot_admission::{admission_question, ask, set_aside};
+use crate::boot_admission::{admission_question, ask, responds, set_aside};
 use crate::histories;
 use crate::machine::ViewAdapter;
 use crate::member::{Member, error};
@@ -66,7 +66,7 @@ pub(crate) async fn continue_without_nodes(
     let mut question = admission_question(member).await;
     // The command may be older than the repair of that node.
     for node in &skipped {
-        if ask(member, *node, question.clone()).await.is_some() {
+        if responds(member, *node, question.clone()).await {
             let message = format!("node {node} responds to node {}, so it is not lost", member.node);
             return Err(error(Code::Conflict, message, "symbolon status"));
         }

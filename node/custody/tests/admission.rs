@@ -183,3 +183,15 @@ fn another_history_neither_counts_nor_is_waited_for() {
     assert_eq!(admission.verdict(), Some(raft_state(5, (3, 41), true)));
     assert_eq!(admission.unmatched(), [2].into());
 }
+
+#[test]
+fn a_fenced_boot_can_contradict_a_node_but_never_admits_it() {
+    let fixture = Fixture::new(3);
+    let mut admission = fixture.admission();
+    admission.record_fenced_difference(2, 40);
+    admission.record_fenced_difference(3, 41);
+    assert_eq!(admission.contradicted_index(false), Some(41));
+    fixture.receive_answer(&mut admission, 2, raft_state(5, (3, 41), true));
+    assert_eq!((admission.verdict(), admission.contradicted_index(false)), (None, None));
+    assert_eq!(admission.missing(), [2]);
+}
