@@ -465,7 +465,7 @@ mod tests {
             entry
         };
         assert_eq!(
-            grouped_nodes(vec![change(1, 0), change(2, 1), change(3, 60_000)]),
+            grouped_nodes(vec![change(1, 1), change(2, 2), change(3, 60_000)]),
             ["1 2 3"]
         );
     }
