@@ -126,8 +126,8 @@ async fn report_unbound_names(existing: &BTreeSet<String>, comparison: &mut Comp
     for name in added.difference(existing).map(|name| format!("issuers/{name}")) {
         if !comparison.accepted.contains(&name) && comparison.last_import.issuer_removal_count(&name) == 0 {
             comparison.differences.permission_conflict(format!(
-                "the other cluster has no {name}, but permits for its jobs, which any provider would get that is added here \
-                 under that name; remove them there, or add --accept {name}"
+                "the other cluster has permits for the jobs of {name}, but no such issuer. Any provider that is added here under \
+                 that name would get them; remove them there, or add --accept {name}"
             ));
         }
     }

@@ -102,7 +102,7 @@ pub(crate) async fn plan(
             _ if ["dealSigningKey", "dealCaKey"].contains(&change.action.as_str()) => {
                 let command = if change.action == "dealCaKey" { "ca" } else { "token" };
                 let situation = match later.iter().any(|other| other.action == change.action) {
-                    true => "a key was created since, so nothing is left to do if the command was",
+                    true => "a key was created since; check that one of these commands created it",
                     false => "that key is gone, and any that it replaced is back",
                 };
                 let commands = format!("symbolon {command} rekey --leaked, or without an earlier key, symbolon {command} setup");

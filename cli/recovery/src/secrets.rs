@@ -250,7 +250,7 @@ pub fn holds_rules(path: &str) -> bool {
 
 fn describe_authors(changes: &[&Change]) -> String {
     let authors: BTreeSet<&str> = changes.iter().map(|change| change.author.as_str()).collect();
-    Vec::from_iter(authors).join(" and ")
+    authors.into_iter().collect::<Vec<_>>().join(" and ")
 }
 
 fn written_versions(changes: &[&Change]) -> Vec<u64> {
