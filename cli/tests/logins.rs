@@ -8,12 +8,14 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Output};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use symbolon_crypto::sign::SigningKey;
 use symbolon_devcluster::Spec;
 use symbolon_logins::testing::IssuerSigningKey;
 
 use crate::every_step::can_trace;
+use crate::live::eventually;
 use crate::on_a_cluster::{World, text};
 
 const VALUE: &str = "postgres://shop:s3cret@db/shop";
@@ -29,6 +31,7 @@ const KUBERNETES: &str = r#""sub":"system:serviceaccount:shop:web",
 struct FakeIssuer {
     url: String,
     key: IssuerSigningKey,
+    is_key_withdrawn: AtomicBool,
 }
 
 impl FakeIssuer {
@@ -38,6 +41,7 @@ impl FakeIssuer {
         let platform = Arc::new(Self {
             url: format!("http://{}", listener.local_addr().unwrap()),
             key: IssuerSigningKey::new("k1", SigningKey::generate(&mut rand::rng())),
+            is_key_withdrawn: AtomicBool::new(false),
         });
         let server = Arc::clone(&platform);
         std::thread::spawn(move || {
@@ -65,6 +69,7 @@ impl FakeIssuer {
         let url = &self.url;
         Some(match path {
             "/.well-known/openid-configuration" => format!(r#"{{"issuer":"{url}","jwks_uri":"{url}/keys"}}"#),
+            "/keys" if self.is_key_withdrawn.load(Ordering::Relaxed) => r#"{"keys":[]}"#.to_owned(),
             "/keys" => self.key.key_set_json(),
             "/repos/acme/shop" => r#"{"id":1296269,"full_name":"acme/shop","owner":{"id":583231}}"#.to_owned(),
             "/api/v4/projects/acme%2Fshop" => {
@@ -295,4 +300,45 @@ async fn each_page_about_logins_works_as_printed() {
         .unwrap();
     assert_eq!(again.status.code(), Some(3), "{}", text(&again.stderr));
     assert!(!world.path("again").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_withdrawn_key_gets_no_new_grace_period_from_a_backup_or_an_old_disk() {
+    for is_backup in [true, false] {
+        let mut world = World::with(Spec::default()).await;
+        let platform = FakeIssuer::start();
+        world.ok(&[
+            "issuer",
+            "add",
+            "oidc",
+            "--name",
+            "ci",
+            "--url",
+            &platform.url,
+            "--inner",
+        ]);
+        let trusts = async |world: &World, key_count| {
+            let Ok(operator) = world.cluster.operator().await else {
+                return false;
+            };
+            operator
+                .issuers()
+                .await
+                .is_ok_and(|reply| reply.issuers[0].trusted.len() == key_count)
+        };
+        eventually("the key is trusted", async || trusts(&world, 1).await).await;
+        world.cluster.stop_all().await.unwrap();
+
+        platform.is_key_withdrawn.store(true, Ordering::Relaxed);
+        let clock = symbolon_fault_injection::ClockShim::new(&world.path("clock"));
+        clock.set_offset_ms(if is_backup { 0 } else { 3_600_000 }).unwrap();
+        for node in 1..=3 {
+            if is_backup {
+                world.back_up(node);
+                world.restore(node);
+            }
+            world.cluster.start_with(node, clock.variables()).unwrap();
+        }
+        eventually("the key is no longer trusted", async || trusts(&world, 0).await).await;
+    }
 }

@@ -164,7 +164,17 @@ async fn an_export_from_after_the_restore_is_not_enough_and_costs_no_new_agent()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn nodes_that_replay_the_log_open_the_fragments_of_expired_sealing_sessions() {
+    replay_expired_sealing_sessions(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_during_a_replay_loses_no_fragment() {
+    replay_expired_sealing_sessions(true).await;
+}
+
+async fn replay_expired_sealing_sessions(crashes: bool) {
     let mut world = World::with_a_bot().await;
     world.cluster.stop_all().await.unwrap();
     let clock = symbolon_fault_injection::ClockShim::new(&world.path("clock"));
@@ -187,6 +197,21 @@ async fn nodes_that_replay_the_log_open_the_fragments_of_expired_sealing_session
     })
     .await;
     [1, 2].into_iter().for_each(|node| world.restore(node));
+    if crashes {
+        // These processes apply the log, but open no fragment.
+        let sabotage = [("SYMBOLON_SABOTAGE", "sessions-unseen".into())];
+        for node in [1, 2] {
+            world
+                .cluster
+                .start_with(node, [&clock.variables()[..], &sabotage].concat())
+                .unwrap();
+        }
+        world.wait_until_serving(&NODES).await;
+        assert!(!world.run(&["get", "late/key20"]).status.success());
+        for node in [1, 2] {
+            world.cluster.kill(node).unwrap();
+        }
+    }
     for node in [1, 2] {
         world.cluster.start_with(node, clock.variables()).unwrap();
     }

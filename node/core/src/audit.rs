@@ -238,6 +238,11 @@ impl NodeAudit {
         }
     }
 
+    /// Waits until all written entries are on disk.
+    pub(crate) async fn sync(&self) -> Result<(), StoreFault> {
+        self.log.sync().await
+    }
+
     /// Schedules a sync of the audit log, unless one is already scheduled. The sync covers everything written before it
     /// begins.
     fn sync_soon(&self) {

@@ -29,8 +29,8 @@ const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
 /// How often this node searches for dealings whose fragments it has not checked yet. It may have missed them because of
 /// a restart or a snapshot.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a restored node that stops may take to store the fragments that it has replayed.
-const STORE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How many writes for replayed dealings are collected, and must be repeated after an interruption.
+const REPLAY_WRITES_MAX: usize = 256;
 /// The first key byte of the local (unreplicated) records that hold this node's fragments.
 pub const OWN_RECORD_KIND: u8 = 0x01;
 /// The first key byte of the local (unreplicated) records that hold unproven fragments. These are repaired fragments
@@ -171,6 +171,7 @@ pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceive
     let mut confirm = tokio::time::interval(CONFIRM_INTERVAL);
     confirm.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut work = PendingWork::default();
+    work.resume_replay(&member).await;
     // The task that proposes this node's confirmations and complaints. That takes a long time while there is no leader,
     // so fragments are stored and erased in the meantime.
     let mut proposals = JoinSet::new();
@@ -179,11 +180,7 @@ pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceive
             // The timers come first, because events may arrive continuously.
             biased;
             _ = confirm.tick() => {
-                let was_idle = work.writes.is_empty() && events.is_empty();
                 let stored = work.store(&member).await;
-                if was_idle {
-                    member.restore.fragments_stored.notify_waiters();
-                }
                 if stored && proposals.is_empty() && let Some(proposal) = work.propose_statements(&member) {
                     proposals.spawn(proposal);
                 }
@@ -203,18 +200,9 @@ pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceive
     }
 }
 
-/// Waits until the fragments of replayed dealings are stored. The next boot does not replay those dealings, and their
-/// sealing sessions may be gone by then.
-pub(crate) async fn wait_until_stored(member: &Member) {
-    // The second round includes a dealing that was just being applied.
-    let two_idle_rounds = async {
-        for _ in 0..2 {
-            member.restore.fragments_stored.notified().await;
-        }
-    };
-    if tokio::time::timeout(STORE_TIMEOUT, two_idle_rounds).await.is_err() {
-        tracing::warn!("not all replayed fragments were stored; the other nodes must repair the rest");
-    }
+/// Stores the fragments of replayed dealings once [`work`] has stopped, because another restore keeps only fragments.
+pub(crate) async fn finish_replay(member: &Member) {
+    PendingWork::default().resume_replay(member).await;
 }
 
 /// The work that the fragment task has not completed yet: fragments to write to disk, and log entries that confirm
@@ -251,9 +239,30 @@ struct StatementProgress {
 }
 
 impl PendingWork {
+    /// Stores the fragments of the dealings that were replayed, but not checked.
+    async fn resume_replay(&mut self, member: &Member) {
+        let dealings = match member.restore.replayed_dealings.load(member.published.load().applied) {
+            Ok(dealings) if dealings.is_empty() => return,
+            Ok(dealings) => dealings,
+            Err(fault) => return tracing::error!(%fault, "failed to read the replayed dealings"),
+        };
+        for dealing in dealings {
+            self.check_dealing(member, dealing);
+            if self.writes.len() >= REPLAY_WRITES_MAX {
+                self.store(member).await;
+            }
+            tokio::task::yield_now().await;
+        }
+        self.store(member).await;
+        member.inventory.request_recount();
+    }
+
     /// Checks this node's fragment of a dealing. A valid fragment is queued to be stored and confirmed in the log. For
     /// an invalid one, a complaint is queued.
     fn check_dealing(&mut self, member: &Member, dealing: AppliedDealing) {
+        let replayed_key = member.restore.replayed_dealings.key_to_delete(&dealing);
+        #[cfg(feature = "sabotage")]
+        let replayed_key = replayed_key.filter(|_| !symbolon_sabotage::Bug::SessionsUnseen.on());
         let AppliedDealing {
             index,
             secret,
@@ -263,6 +272,7 @@ impl PendingWork {
         let Some(holder) = member.holder.load_full() else {
             return;
         };
+        let replayed_deletion = replayed_key.map(|key| (key, None));
         let reader = member.store.reader();
         let view = crate::machine::ViewAdapter::new(&reader);
         let lookup = query::version(&view, secret, version);
@@ -271,7 +281,7 @@ impl PendingWork {
         let chain = query::pending_chain(&view, index);
         let (record, chain) = match (lookup, chain) {
             (Ok(Some((record, _))), Ok(chain)) if record.log_index == index => (record, chain),
-            (Ok(_), Ok(_)) => return,
+            (Ok(_), Ok(_)) => return self.writes.extend(replayed_deletion),
             (Err(fault), _) | (_, Err(fault)) => {
                 return tracing::error!(%fault, index, "failed to read a dealing");
             }
@@ -279,7 +289,9 @@ impl PendingWork {
         if chain.is_some_and(|chain| self.complained.contains(&(index, chain))) {
             return;
         }
-        match check(member, &holder, &record, session) {
+        let result = check(member, &holder, &record, session);
+        self.writes.extend(replayed_deletion.filter(|_| result.is_ok()));
+        match result {
             Ok(Some(FragmentCheck::Good { at_rest })) => {
                 // Stored even if no confirmation is due: a restored node finds dealings that it confirmed before it was
                 // restored.

@@ -53,6 +53,8 @@ pub(crate) struct IssuerKeyFetcher {
     source: Arc<dyn IssuerKeySource>,
     issuers: Mutex<HashMap<Bytes, IssuerState>>,
     fetch_requested: Notify,
+    /// How old the node's state was when it started, in milliseconds.
+    downtime_ms: u64,
 }
 
 /// The progress of fetching one OIDC issuer's signing keys during this boot. Times are milliseconds since the machine
@@ -114,9 +116,10 @@ impl IssuerState {
 }
 
 impl IssuerKeyFetcher {
-    pub(crate) fn new(source: Arc<dyn IssuerKeySource>) -> Self {
+    pub(crate) fn new(source: Arc<dyn IssuerKeySource>, downtime_ms: u64) -> Self {
         Self {
             source,
+            downtime_ms,
             issuers: Mutex::default(),
             fetch_requested: Notify::new(),
         }
@@ -188,12 +191,12 @@ async fn refresh_issuer(member: &Arc<Member>, issuer: &Issuer) {
     {
         let mut states = key_fetcher.issuers.lock();
         let state = states.entry(id.clone()).or_insert_with(|| IssuerState {
-            // The keys that an earlier boot reported stay trusted for the grace period. For those of a backup, that may
-            // have ended long ago.
+            // The keys that an earlier boot reported stay trusted for the grace period. For those of a backup or a
+            // disk snapshot, that may have ended long ago.
             keys: issuer
                 .keys_reported_by(member.node)
                 .into_iter()
-                .filter(|_| !was_just_restored)
+                .filter(|_| !was_just_restored && key_fetcher.downtime_ms < KEY_GRACE_PERIOD_MS)
                 .map(|key| (key, member.host.boot_ms()))
                 .collect(),
             ..IssuerState::default()

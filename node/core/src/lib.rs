@@ -52,6 +52,7 @@ mod rate_limits;
 mod release;
 mod repair;
 mod repair_helper;
+mod replayed_dealings;
 pub mod requests;
 mod restore;
 #[cfg(feature = "sabotage")]

@@ -4,6 +4,7 @@
 use crate::changes::Changes;
 use crate::host::Host;
 use crate::operator_actions;
+use crate::replayed_dealings::ReplayedDealings;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use prost::Message;
@@ -132,6 +133,8 @@ pub struct NodeMachine {
     batch_changes: Vec<v1::Change>,
     /// Whether the stored state was loaded, so that any further one comes from a snapshot.
     is_loaded: bool,
+    /// Where a restored node records dealings until it has caught up.
+    replayed_dealings: Option<Arc<ReplayedDealings>>,
 }
 
 impl NodeMachine {
@@ -155,6 +158,7 @@ impl NodeMachine {
             changes: Arc::default(),
             changes_until: None,
             is_loaded: false,
+            replayed_dealings: None,
             batch_changes: Vec::new(),
         }
     }
@@ -178,12 +182,21 @@ impl NodeMachine {
         self
     }
 
-    /// Returns the time for the audit entry of the change that is being applied. Until its own boot is in the log, a node
-    /// is catching up on earlier changes, so it uses the clock readings that were logged with them.
-    fn change_time_ms(&self, host: &dyn Host) -> u64 {
+    pub(crate) fn with_replayed_dealings(mut self, dealings: Arc<ReplayedDealings>) -> Self {
+        self.replayed_dealings = Some(dealings);
+        self
+    }
+
+    /// Returns whether this process's boot is in the log. Until then, the node applies earlier changes.
+    fn has_caught_up(&self) -> bool {
         let mut logged_keys = self.next.boots.values().map(|boot| &boot.signing_key);
-        let is_current = logged_keys.any(|key| Some(key) == self.own_boot_key.as_ref());
-        match is_current {
+        logged_keys.any(|key| Some(key) == self.own_boot_key.as_ref())
+    }
+
+    /// Returns the time for the audit entry of the change that is being applied. An earlier change gets the time of the clock
+    /// readings that were logged with it.
+    fn change_time_ms(&self, host: &dyn Host) -> u64 {
+        match self.has_caught_up() {
             true => host.wall_ms(),
             false => self.next.clocks_ms.max(self.next.log_time_ms),
         }
@@ -341,6 +354,9 @@ impl StateMachine for NodeMachine {
         }
         self.machine = Some(machine);
         self.track_entry(&entry, &applied.effects);
+        if let Some(dealings) = self.replayed_dealings.as_ref().filter(|_| !self.has_caught_up()) {
+            applied.effects.iter().for_each(|effect| dealings.add(effect));
+        }
 
         let mark_snapshot = applied.effects.contains(&Effect::SnapshotMark);
         for effect in applied.effects {

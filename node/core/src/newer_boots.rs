@@ -31,7 +31,6 @@ pub(crate) async fn watch(
             crate::audit_gap::note_reused_boot(member).await?;
         }
         if let (ServingState::Superseded(counter), true) = (member.serving_state(), member.is_rejoining()) {
-            crate::fragments::wait_until_stored(member).await;
             return Err(StartError::Superseded { counter });
         }
         let statement = tokio::select! {

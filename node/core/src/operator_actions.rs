@@ -47,6 +47,8 @@ struct Queue {
     receiver: mpsc::UnboundedReceiver<v1::AuditLeaf>,
     /// The audit entries that were taken from the queue and are being written to the audit log.
     batch: Vec<v1::AuditLeaf>,
+    /// Whether the audit log has rejected `batch`. Otherwise it has received it, even if nobody waits for the sync.
+    is_batch_rejected: bool,
 }
 
 impl PendingAuditEntries {
@@ -56,17 +58,23 @@ impl PendingAuditEntries {
         Self(Arc::new(tokio::sync::Mutex::new(Queue {
             receiver,
             batch: Vec::new(),
+            is_batch_rejected: false,
         })))
     }
 
-    /// Writes the entries that [`work`] had not taken when it was stopped.
+    /// Writes the entries that [`work`] had not written when it was stopped, and syncs the audit log.
     pub(crate) async fn flush(&self, member: &Member) -> Result<(), String> {
         let mut queue = self.0.lock().await;
-        let entries: Vec<_> = std::iter::from_fn(|| queue.receiver.try_recv().ok()).collect();
+        let sync = async || member.audit.sync().await.map_err(|fault| fault.to_string());
+        // A full disk may reject the remaining entries. And after a failed write, which may have stored the batch, this fails.
+        sync().await?;
+        let mut entries = std::mem::take(&mut queue.batch);
+        entries.retain(|_| queue.is_batch_rejected);
+        entries.extend(std::iter::from_fn(|| queue.receiver.try_recv().ok()));
         for batch in entries.chunks(BATCH_MAX) {
             append(member, batch, Urgency::Now).await?;
         }
-        Ok(())
+        sync().await
     }
 }
 
@@ -74,7 +82,11 @@ impl PendingAuditEntries {
 /// happened: changes to secrets, changes by operators, and the unsealing of the node.
 pub(crate) async fn work(member: Arc<Member>, PendingAuditEntries(queue): PendingAuditEntries) {
     let mut queue = queue.lock_owned().await;
-    let Queue { receiver, batch } = &mut *queue;
+    let Queue {
+        receiver,
+        batch,
+        is_batch_rejected,
+    } = &mut *queue;
     while !batch.is_empty() || receiver.recv_many(batch, BATCH_MAX).await > 0 {
         // Approvers and `notify` are not interested in plain writes.
         let is_notable = |entry: &v1::AuditLeaf| entry.version == 0 || !entry.policies.is_empty();
@@ -82,7 +94,8 @@ pub(crate) async fn work(member: Arc<Member>, PendingAuditEntries(queue): Pendin
         let was_full = batch.len() == BATCH_MAX;
         // Several plain writes suggest that more will follow, whose sync these entries can share.
         let can_wait = batch.len() > 1 && !has_notable && !was_full;
-        append_with_retry(&member, batch, if can_wait { Urgency::Soon } else { Urgency::Now }).await;
+        let urgency = if can_wait { Urgency::Soon } else { Urgency::Now };
+        append_with_retry(&member, batch, urgency, is_batch_rejected).await;
         batch.clear();
         if has_notable {
             member.permission_events.notify_audit_event();
@@ -108,13 +121,16 @@ pub(crate) fn snapshot_entry(first_index: u64, stamp: ChangeStamp) -> v1::AuditL
 }
 
 /// Appends the entries in `batch` to this node's audit log, and retries until that succeeds.
-async fn append_with_retry(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) {
+async fn append_with_retry(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency, is_rejected: &mut bool) {
     let mut is_reported = false;
+    *is_rejected = false;
     while let Err(reason) = append(member, batch, urgency).await {
         if !std::mem::replace(&mut is_reported, true) {
             tracing::error!(reason, "changes are waiting for the audit log");
         }
+        *is_rejected = true;
         tokio::time::sleep(RETRY_DELAY).await;
+        *is_rejected = false;
     }
 }
 

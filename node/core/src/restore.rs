@@ -4,10 +4,12 @@
 use crate::machine::ViewAdapter;
 use crate::member::Member;
 use crate::older_boots::Comparisons;
+use crate::replayed_dealings::ReplayedDealings;
 use crate::{audit_gap, cosign};
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_custody::gate::describe_clock_skew;
 use symbolon_store::{LocalOp, LocalRecords, Store};
@@ -109,8 +111,7 @@ pub(crate) struct RestoreState {
     pub(crate) started_ms: u64,
     /// When it began to serve. Unlike `started_ms`, this is checked against the other nodes' clocks.
     pub(crate) serving_since_ms: Mutex<u64>,
-    /// Notified regularly while no fragment waits to be checked or stored.
-    pub(crate) fragments_stored: tokio::sync::Notify,
+    pub(crate) replayed_dealings: Arc<ReplayedDealings>,
     /// The other nodes that were rejoining at the same time. It is locked during updates, to keep them in order.
     rejoining_peers: tokio::sync::Mutex<BTreeSet<u16>>,
     /// What each other node has reported since [`crate::known_loss::exchange`] last ran.
@@ -139,7 +140,7 @@ impl RestoreState {
             remains,
             started_ms,
             serving_since_ms: Mutex::new(started_ms),
-            fragments_stored: tokio::sync::Notify::new(),
+            replayed_dealings: Arc::new(ReplayedDealings::new(local.clone())),
             rejoining_peers: tokio::sync::Mutex::default(),
             reported_losses: Mutex::default(),
             comparisons: Comparisons::default(),
@@ -153,6 +154,10 @@ impl RestoreState {
 
     pub(crate) fn status(&self) -> Option<v1::RestoreStatus> {
         *self.status.lock()
+    }
+
+    pub(crate) fn is_rejoining(&self) -> bool {
+        self.status().is_some_and(|status| !status.rejoined)
     }
 
     /// Returns the losses of the cluster that this node has seen itself, newest first.
@@ -171,7 +176,7 @@ impl RestoreState {
 impl Member {
     /// Returns whether this node was restored from a backup, and has not served since.
     pub fn is_rejoining(&self) -> bool {
-        self.restore.status().is_some_and(|status| !status.rejoined)
+        self.restore.is_rejoining()
     }
 
     /// Returns whether another node may know boots of this one from a history that was lost: this node was restored, or

@@ -281,6 +281,10 @@ impl Member {
             (admission_position, reading_sequence) = (handover.reported_log_position, handover.reading_sequence);
             machine = machine.with_changes(handover.changes);
         }
+        let restore = RestoreState::open(&store.local(), restored_ms, host.wall_ms())?;
+        if restore.is_rejoining() {
+            machine = machine.with_replayed_dealings(Arc::clone(&restore.replayed_dealings));
+        }
         let changes = machine.changes();
 
         // Start consensus.
@@ -326,7 +330,7 @@ impl Member {
         let tasks = Tasks::default();
         let audit = Arc::new(NodeAudit::new(store.audit()?, audit, archive, tasks.clone()));
         let audit_witness = AuditWitnessState::open(&store, &roster, &audit)?;
-        let restore = RestoreState::open(&store.local(), restored_ms, host.wall_ms())?;
+        let downtime_ms = host.wall_ms().saturating_sub(published.load().log_time_ms);
         let (releases, decision_queue) = DecisionSender::new();
         let masks = Secret::try_fill(|seed: &mut [u8; 32]| host.random(seed));
         let masks = MaskSeed::new(masks.map_err(StartError::Randomness)?);
@@ -363,7 +367,7 @@ impl Member {
             changes,
             watchers: Arc::default(),
             permission_events: Default::default(),
-            key_fetcher: IssuerKeyFetcher::new(issuer_key_source),
+            key_fetcher: IssuerKeyFetcher::new(issuer_key_source, downtime_ms),
             old_clients: OldClients::default(),
             holder: ArcSwapOption::from_pointee(holder),
             serving_state: watch::Sender::new(ServingState::Booting("opening its store".to_owned())),
@@ -451,14 +455,16 @@ impl Member {
     /// Does what [`Self::stop`] does, and stores what follows from the applied changes, because the next process does not
     /// apply them again.
     pub async fn stop_before_exit(&self, audit_queue: &PendingAuditEntries) {
-        self.consensus.shutdown().await;
-        if self.is_rejoining() {
-            fragments::wait_until_stored(self).await;
-        }
-        self.tasks.shutdown().await;
+        self.stop().await;
         let result = tokio::time::timeout(FLUSH_TIMEOUT, audit_queue.flush(self)).await;
         if let Err(reason) = result.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
             tracing::error!(reason, "the last changes may be missing from the audit log");
+        }
+        if tokio::time::timeout(FLUSH_TIMEOUT, fragments::finish_replay(self))
+            .await
+            .is_err()
+        {
+            tracing::warn!("the next start will store the remaining replayed fragments");
         }
     }
 

@@ -203,7 +203,15 @@ impl LocalRecords {
     /// # Errors
     /// [`StoreFault`]. No part of a failed batch is kept.
     pub fn write_now(&self, batch: Vec<LocalOp>) -> Result<(), StoreFault> {
-        self.store.check_free_space(WriteKind::New)?;
+        self.write_now_as(WriteKind::New, batch)
+    }
+
+    /// Does what [`Self::write_now`] does, and may use as much of the disk's reserve as `kind` allows.
+    ///
+    /// # Errors
+    /// [`StoreFault`]. No part of a failed batch is kept.
+    pub fn write_now_as(&self, kind: WriteKind, batch: Vec<LocalOp>) -> Result<(), StoreFault> {
+        self.store.check_free_space(kind)?;
         let (keys, ops) = self.prepare_batch(batch)?;
         let result = self.store.engine.write(ops);
         self.store.local_cache.invalidate(&keys);
