@@ -364,7 +364,7 @@ pub fn decide_read(
         subject.approvals.retain(|active| !active.approval.expires_soon(now_ms));
     }
     let access = access_request(context, requester, &subject, Action::Read, Some(path), false);
-    let decision = access.decide(context.policies);
+    let decision = context.decide(&access);
     note_decision(&mut leaf, context, &access, &decision);
     let allowed = decision.allowed();
     #[cfg(feature = "sabotage")]
@@ -404,15 +404,14 @@ pub fn decide_answer(
     if action == Action::Write && query::feature_level(context.view)? >= levels::METADATA {
         access.cas = Some(true);
     }
-    let mut decision = access.decide(context.policies);
+    let mut decision = context.decide(&access);
     // Before a write, it is unknown whether its author will use check-and-set. A principal that may write in either way
     // may therefore learn what it needs for the write. The state machine decides about the write itself.
     if !decision.allowed() && access.cas.is_some() {
-        let without_cas = Access {
+        let without_cas = context.decide(&Access {
             cas: Some(false),
             ..access
-        }
-        .decide(context.policies);
+        });
         decision = Some(without_cas).filter(Decision::allowed).unwrap_or(decision);
     }
     note_decision(&mut leaf, context, &access, &decision);
@@ -429,8 +428,15 @@ pub fn is_allowed_on_cluster(
     caller: &Caller,
     action: Action,
 ) -> bool {
-    access_request(context, requester, &caller.subject, action, None, false)
-        .decide(context.policies)
+    context
+        .decide(&access_request(
+            context,
+            requester,
+            &caller.subject,
+            action,
+            None,
+            false,
+        ))
         .allowed()
 }
 
@@ -444,8 +450,15 @@ pub fn is_allowed_at(
     path: &str,
     folder: bool,
 ) -> bool {
-    access_request(context, requester, &caller.subject, action, Some(path), folder)
-        .decide(context.policies)
+    context
+        .decide(&access_request(
+            context,
+            requester,
+            &caller.subject,
+            action,
+            Some(path),
+            folder,
+        ))
         .allowed()
 }
 
@@ -470,6 +483,27 @@ pub fn describe_clock_skew(clock_ms: u64, clocks_ms: u64) -> Option<String> {
     let skew_ms = clock_ms.abs_diff(clocks_ms);
     let direction = if clock_ms > clocks_ms { "ahead of" } else { "behind" };
     (skew_ms > CLOCKS_APART_MS_MAX).then(|| format!("is {} s {direction} those of the other nodes", skew_ms / 1000))
+}
+
+impl DecisionContext<'_> {
+    /// Evaluates the policies. Log time lags for up to a minute after an outage, and a permit that has expired meanwhile must
+    /// not work again, so a request must then be allowed at the time of the nodes' clocks too.
+    fn decide(&self, access: &Access<'_>) -> Decision {
+        let decision = access.decide(self.policies);
+        if !decision.allowed() || self.clocks_ms <= self.log_time_ms {
+            return decision;
+        }
+        let by_clocks = Access {
+            log_time_ms: self.clocks_ms,
+            ..*access
+        }
+        .decide(self.policies);
+        // The audit entry has only log time, so its digest should be from that time if possible.
+        match by_clocks.allowed() && by_clocks.determining() == decision.determining() {
+            true => decision,
+            false => by_clocks,
+        }
+    }
 }
 
 /// Returns the later of log time and the local clock, so that anything that has expired by either counts as expired.

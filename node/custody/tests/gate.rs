@@ -716,3 +716,23 @@ fn a_listing_shows_only_what_the_asker_may_see() {
 fn each_seeded_bug_is_found_by_its_test_here() {
     symbolon_sabotage::caught_in(file!());
 }
+
+#[test]
+fn a_permit_must_apply_both_at_a_lagging_log_time_and_by_the_clocks() {
+    let mut fixture = SecretFixture::new();
+    let (middle_ms, now_ms) = (CREATED_MS + 600_000, CREATED_MS + 1_200_000);
+    for (comparison, is_allowed) in [("<", false), (">", false), ("!=", true)] {
+        let text = format!(
+            r#"permit(principal, action == Action::"read", resource) when {{ context.logTime {comparison} {middle_ms} }};"#
+        );
+        assert_eq!(fixture.world.set_policies(&text).code, 0);
+        let request = RequestParams {
+            log_time_ms: CREATED_MS,
+            local_time_ms: now_ms,
+            clocks_ms: now_ms,
+            ..fixture.request()
+        };
+        let ruling = fixture.decide_read(&request, PATH, 0);
+        assert_eq!(ruling.released_record_hash().is_some(), is_allowed, "{text}");
+    }
+}

@@ -133,7 +133,7 @@ pub(super) fn authorize_issue(
         subject.approvals.retain(|active| !active.approval.expires_soon(now_ms));
     }
     let access = access_request(context, requester, subject, Action::Issue, Some(path), false);
-    let decision = access.decide(context.policies);
+    let decision = context.decide(&access);
     note_decision(leaf, context, &access, &decision);
     if !decision.allowed() {
         return Err(denial(context, &access, &decision));
@@ -168,7 +168,7 @@ fn decide_without_approvals(context: &DecisionContext<'_>, access: &Access<'_>) 
         subject: &subject,
         ..*access
     };
-    unapproved_access.decide(context.policies)
+    context.decide(&unapproved_access)
 }
 
 /// Returns when the registration of `subject` ends. A job's login lasts only minutes, so it sets no limit.
