@@ -11,7 +11,7 @@ use symbolon_devcluster::Spec;
 use symbolon_devcluster::limits::READY_TIMEOUT;
 
 use crate::live::eventually;
-use crate::on_a_cluster::World;
+use crate::on_a_cluster::{World, text};
 
 /// The id of the user `nobody`, and of its group.
 const NOBODY: u32 = 65_534;
@@ -467,4 +467,25 @@ async fn a_signal_during_a_login_does_not_empty_the_token() {
     let login = world.node_line(1, "check-token");
     world.expect_exit(143, &format!("LD_PRELOAD=$PWD/signal.so {login} || exit $?"));
     world.expect_exit(0, &login);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backup_of_a_node_that_has_not_caught_up_has_the_date_of_its_data() {
+    let mut world = World::with(Spec::default()).await;
+    world.cluster.stop_all().await.unwrap();
+    let stopped = std::time::SystemTime::now();
+    // Dates have whole seconds.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    world.cluster.start(1).unwrap();
+    eventually("the node boots", async || {
+        text(&world.run(&["status"]).stderr).contains("node 1 is booting")
+    })
+    .await;
+    world.back_up(1);
+    world.cluster.kill(1).unwrap();
+    let summary = world.expect_exit(0, &world.node_line(1, "restore --from backups/node-1-*.tar --replace"));
+    let date = summary
+        .split([' ', ','])
+        .find_map(|word| humantime::parse_rfc3339(word).ok());
+    assert!(date.is_some_and(|date| date <= stopped), "{summary}");
 }

@@ -75,37 +75,32 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
     }
     let partial = path.with_extension(PARTIAL_EXTENSION);
     let write = || write_tar_backup(config, &path, &partial);
+    let removable = || {
+        let mut earlier = dated_files(directory, &prefix, "tar")?;
+        earlier.retain(|other| *other < path);
+        in_order_of_removal(config, earlier, &last_known)
+    };
     let mut summary = match write() {
         Err(BackupCommandError::NoRoom {
             free_mib,
             needed_mib,
             includes_reserve: true,
             ..
-        }) if make_room(directory, (&prefix, &path), (needed_mib - free_mib) << 20)? => write(),
+        }) if make_room(&removable()?, (needed_mib - free_mib) << 20)? => write(),
         result => result,
     }?;
 
     // Nothing shows whether the clock is wrong now or was then, so backups with later names are neither counted nor removed.
-    let mut earlier = dated_files(directory, &prefix, "tar")?;
-    for later in earlier.iter().filter(|other| **other > path) {
+    for later in dated_files(directory, &prefix, "tar")?
+        .iter()
+        .filter(|other| **other > path)
+    {
         eprintln!(
             "warning: {} is dated in the future; check the clock, or remove it",
             later.display()
         );
     }
-    earlier.retain(|other| *other < path);
-    // A node that is down or cut off for a week may need a backup from before, so its copies replace each other.
-    let is_running = live_copy::is_running(config).map_err(file_error(&config.data))?;
-    let is_repeated = |newest: &PathBuf| match is_running {
-        true => Mark::Stalled.is_older_than(&config.data, newest),
-        false => is_unchanged_since(&config.data, newest) || Mark::Started.is_older_than(&config.data, newest),
-    };
-    if earlier
-        .last()
-        .is_some_and(|newest| *newest <= last_known && is_repeated(newest))
-    {
-        earlier.rotate_right(1);
-    }
+    let earlier = removable()?;
     let (expired, retained) = earlier.split_at(earlier.len().saturating_sub(keep.get() - 1));
     // One protected backup must not make the others pile up.
     let mut removal = Ok(());
@@ -130,6 +125,27 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
         .take(count_to_remove(&sizes_of(retained), shortage))
         .for_each(remove);
     removal.map(|()| summary)
+}
+
+/// Sorts `backups`, which are oldest first. A node that is down or cut off for a week may need a backup from before, so its
+/// copies replace each other. `last_known` is the name of the last backup of which its disk knows.
+fn in_order_of_removal(
+    config: &Config,
+    mut backups: Vec<PathBuf>,
+    last_known: &Path,
+) -> Result<Vec<PathBuf>, BackupCommandError> {
+    let is_running = live_copy::is_running(config).map_err(file_error(&config.data))?;
+    let is_repeated = |newest: &PathBuf| match is_running {
+        true => Mark::Stalled.is_older_than(&config.data, newest),
+        false => is_unchanged_since(&config.data, newest) || Mark::Started.is_older_than(&config.data, newest),
+    };
+    if backups
+        .last()
+        .is_some_and(|newest| newest.as_path() <= last_known && is_repeated(newest))
+    {
+        backups.rotate_right(1);
+    }
+    Ok(backups)
 }
 
 /// Returns how the names of this node's backups begin. Nodes of several clusters may share a directory.
@@ -170,11 +186,9 @@ fn sizes_of(files: &[PathBuf]) -> Vec<u64> {
         .collect()
 }
 
-/// Removes the oldest backups before `next` if that frees `shortage` bytes and leaves two. Returns whether it has.
-fn make_room(directory: &Path, (prefix, next): (&str, &Path), shortage: u64) -> Result<bool, BackupCommandError> {
-    let mut earlier = dated_files(directory, prefix, "tar")?;
-    earlier.retain(|path| path.as_path() < next);
-    let sizes = sizes_of(&earlier);
+/// Removes the first of the `earlier` backups if that frees `shortage` bytes and leaves two. Returns whether it has.
+fn make_room(earlier: &[PathBuf], shortage: u64) -> Result<bool, BackupCommandError> {
+    let sizes = sizes_of(earlier);
     let count = (1..sizes.len().saturating_sub(1)).find(|count| sizes.iter().take(*count).sum::<u64>() >= shortage);
     for path in earlier.iter().take(count.unwrap_or(0)) {
         std::fs::remove_file(path).map_err(file_error(path))?;
@@ -496,7 +510,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = |day| directory.path().join(format!("node-2027010{day}T000000Z.tar"));
         (1..=4).for_each(|day| std::fs::write(path(day), [0; 10]).unwrap());
-        let results = [21, 20].map(|shortage| make_room(directory.path(), ("node-", &path(5)), shortage).unwrap());
+        let results = [21, 20].map(|shortage| make_room(&[1, 2, 3, 4].map(path), shortage).unwrap());
         assert_eq!(results, [false, true]);
         assert_eq!(dated_files(directory.path(), "node-", "tar").unwrap(), [3, 4].map(path));
     }

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 pub(super) enum Mark {
     Frozen,
     Restored,
-    /// Its log stood still at its last backup. The file has the log index and the log time.
+    /// Its log stood still or lagged at its last backup. The file has the log index and the log time.
     Stalled,
     /// It has opened its store.
     Started,

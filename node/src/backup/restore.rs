@@ -17,6 +17,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use symbolon_consensus::StoreFault;
 use symbolon_node_core::{OWN_RECORD_KIND, UNPROVEN_RECORD_KIND};
 use symbolon_store::backup::{self, BackupError};
 
@@ -139,7 +140,13 @@ fn copy_replaced_fragments(data: &Path, backup: &Path) -> Result<u64, BackupComm
     let mut count = 0;
     for directory in [data.to_owned()].into_iter().chain(replaced_data(data)) {
         match require_same_node(&directory, backup) {
-            Ok(()) => count += copy_fragments(&directory, backup)?,
+            Ok(()) => match copy_fragments(&directory, backup) {
+                // The backup has just been verified, so the old store is the damaged one.
+                Err(BackupCommandError::Store(error @ BackupError::Store(StoreFault::Corrupt { .. }))) => {
+                    warn_of_damage(&error, &directory);
+                }
+                result => count += result?,
+            },
             Err(BackupCommandError::Store(BackupError::NoStore { .. }))
                 if !directory
                     .join(STORE_DIR)
@@ -191,7 +198,17 @@ fn copy_fragments(old_data: &Path, backup: &Path) -> Result<u64, BackupCommandEr
 
 /// Fails for another node's data, whose records could never be decrypted. Each node's wrapped epoch keys differ.
 fn require_same_node(old_data: &Path, backup: &Path) -> Result<(), BackupCommandError> {
-    match wrapped_epoch_key(&old_data.join(STORE_DIR))? == wrapped_epoch_key(&backup.join(STORE_DIR))? {
+    let key_file = |data: &Path| std::fs::read(data.join(KEY_FILE)).ok();
+    let old_key = match wrapped_epoch_key(&old_data.join(STORE_DIR)) {
+        // An equal key file shows it too.
+        Err(BackupError::Store(StoreFault::Corrupt { .. }))
+            if key_file(old_data).is_some_and(|keys| Some(keys) == key_file(backup)) =>
+        {
+            return Ok(());
+        }
+        result => result?,
+    };
+    match old_key == wrapped_epoch_key(&backup.join(STORE_DIR))? {
         true => Ok(()),
         false => Err(BackupCommandError::OtherData {
             data: old_data.to_owned(),

@@ -2,7 +2,7 @@
 
 use super::{BackupCommandError, file_error};
 use crate::config::Config;
-use nix::sys::statfs::{EXT4_SUPER_MAGIC, TMPFS_MAGIC, statfs};
+use nix::sys::statfs::{EXT4_SUPER_MAGIC, FUSE_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, statfs};
 use nix::sys::statvfs::statvfs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ pub(crate) struct Room {
 const FREE_SPACE_DRIFT_BYTES: u64 = 8 << 20;
 
 /// Returns whether writing to one path takes space from the other. The subvolumes of a btrfs and the datasets of a ZFS pool
-/// have different device numbers, but the same free space.
+/// have different device numbers, but the same free space. So does an overlay or a FUSE file system on top of a disk.
 fn share_free_space(first: &Path, second: &Path) -> std::io::Result<bool> {
     let describe = |path: &Path| -> std::io::Result<_> {
         let disk = statvfs(path)?;
@@ -27,10 +27,11 @@ fn share_free_space(first: &Path, second: &Path) -> std::io::Result<bool> {
     let ((device, kind, free_bytes), (other_device, other_kind, other_free_bytes)) =
         (describe(first)?, describe(second)?);
     let may_have_subvolumes = kind == other_kind && ![EXT4_SUPER_MAGIC, TMPFS_MAGIC].contains(&kind);
-    Ok(
-        device == other_device
-            || may_have_subvolumes && free_bytes.abs_diff(other_free_bytes) <= FREE_SPACE_DRIFT_BYTES,
-    )
+    let may_be_layered = [kind, other_kind]
+        .iter()
+        .any(|kind| [OVERLAYFS_SUPER_MAGIC, FUSE_SUPER_MAGIC].contains(kind));
+    Ok(device == other_device
+        || (may_have_subvolumes || may_be_layered) && free_bytes.abs_diff(other_free_bytes) <= FREE_SPACE_DRIFT_BYTES)
 }
 
 impl Room {

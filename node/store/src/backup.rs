@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
-use rocksdb::{DB, IteratorMode, Options, ReadOptions};
+use rocksdb::{DB, IteratorMode, Options, ReadOptions, ReadTier};
 use symbolon_consensus::StoreFault;
 
 use crate::engine::Space;
@@ -269,11 +269,15 @@ pub fn copy_local_records(from: &Path, to: &Path, kinds: &[u8]) -> Result<Copied
 
     let mut copied = CopiedRecords::default();
     // A damaged block ends an iteration, so many small ranges lose less than one large one.
-    for prefix in kinds
+    let prefixes = kinds
         .iter()
-        .flat_map(|kind| (0..=u8::MAX).map(|byte| crate::keys::local(&[*kind, byte])))
-    {
-        for pair in source.iterator_cf(source_family, IteratorMode::From(&prefix, rocksdb::Direction::Forward)) {
+        .flat_map(|kind| (0..=u8::MAX).map(|byte| crate::keys::local(&[*kind, byte])));
+    // It would also hide the newest records, which come from the write-ahead log, so those are read separately too.
+    for (prefix, tier) in prefixes.flat_map(|prefix| [(prefix.clone(), ReadTier::All), (prefix, ReadTier::Memtable)]) {
+        let mut options = ReadOptions::default();
+        options.set_read_tier(tier);
+        let start = IteratorMode::From(&prefix, rocksdb::Direction::Forward);
+        for pair in source.iterator_cf_opt(source_family, options, start) {
             let pair = pair.map_err(|cause| copied.damage = Some(error(cause)));
             let Some((key, value)) = pair.ok().filter(|(key, _)| key.starts_with(&prefix)) else {
                 break;
@@ -406,8 +410,18 @@ mod tests {
     }
 
     #[test]
-    fn the_records_after_a_damaged_block_are_copied() {
+    fn the_records_around_a_damaged_block_are_copied() {
         let (from, to) = (store_with(&[Space::Local]), store_with(&[]));
+        let (options, path) = (crate::rocks::database_options(), from.path().join(DATABASE_DIRECTORY));
+        let db = DB::open_cf_descriptors(&options, path, family_descriptors(BLOCK_CACHE_BYTES)).unwrap();
+        let newest_key = [1, 0, 7];
+        db.put_cf(
+            db.cf_handle(Space::Local.name()).unwrap(),
+            crate::keys::local(&newest_key),
+            [7],
+        )
+        .unwrap();
+        drop(db);
         let table = oldest_file(from.path(), ".sst").unwrap();
         let mut bytes = std::fs::read(&table).unwrap();
         bytes[10] ^= 1;
@@ -417,5 +431,6 @@ mod tests {
             copied.damage.is_some() && (200..256).contains(&copied.count),
             "{copied:?}"
         );
+        assert!(first_local_record(to.path(), &newest_key).unwrap().is_some());
     }
 }
