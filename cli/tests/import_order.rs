@@ -70,6 +70,7 @@ async fn a_new_reader_never_meets_the_revoked_value_nor_a_former_one_its_success
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn grants_wait_for_a_revocation_that_fails_but_restrictions_do_not() {
     let (old, new) = old_and_new().await;
     old.add_bots(&["joiner", "allowed", "leaver", "forbidden"]);
@@ -240,4 +241,68 @@ async fn what_the_other_cluster_revokes_before_the_confirmation_is_not_created()
     }
     new.expect_exit(7, "symbolon get prod/leaked");
     assert!(!new.can_read(&old.path("bot"), "prod/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn changes_of_agents_before_the_confirmation_cost_neither_a_value_nor_a_revocation() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["removed", "rekeyed"]);
+    old.put("prod/key", b"first");
+    new.expect_exit(0, IMPORT);
+    let import_around = |change: &str| {
+        let wait = "timeout 120 sh -c 'until grep -qs \"Write \" screen; do sleep 0.1; done'";
+        format!(
+            "rm -f screen; {{ {wait}; {change} >&2; echo yes; }} | script -qefc 'symbolon import --from old --access' screen"
+        )
+    };
+    old.ok(&["agent", "remove", "removed"]);
+    old.put("prod/key", b"second");
+    new.expect_exit(0, &import_around("symbolon agent remove removed"));
+    assert_eq!(new.ok(&["get", "prod/key"]), "second");
+
+    old.rekey_bot("rekeyed");
+    old.put("prod/key", b"third");
+    new.expect_exit(8, &import_around("symbolon agent change rekeyed --owner security"));
+    assert!(!new.can_read(&old.path("rekeyed"), "prod/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_plan_names_a_value_that_expired_only_there_and_an_issuer_that_needs_two_signatures() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"first");
+    add_issuer(&old, "");
+    new.expect_exit(0, IMPORT);
+    new.expect_exit(0, "printf second | symbolon put prod/key - --ttl 90d");
+    old.expect_exit(0, "printf second | symbolon put prod/key - --ttl 10s");
+    crate::live::eventually("the value expires", async || {
+        old.run(&["get", "prod/key"]).status.code() == Some(7)
+    })
+    .await;
+    let dry_run = "symbolon import --from old --access --dry-run";
+    new.expect_output(8, dry_run, "has expired only in the other cluster");
+
+    add_issuer(&old, "");
+    new.expect_exit(
+        0,
+        "symbolon operator new spiffe://acme/operator/bob --out bob; symbolon operator add bob.pub --signatures 2",
+    );
+    new.expect_output(8, dry_run, "has changed issuers/vendor");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_denied_erasure_holds_back_only_its_own_rule_set() {
+    let (old, new) = old_and_new().await;
+    old.add_patient();
+    new.expect_exit(0, IMPORT);
+    old.expect_exit(0, "symbolon data erase clinic 1002 --yes; symbolon data add shop patients.csv --rule id=person --rule name=name --yes");
+    apply(
+        &old,
+        "people",
+        r#"forbid(principal, action == Action::"destroy", resource in Folder::"data/clinic/people");"#,
+    );
+    new.expect_output(0, &format!("! {IMPORT}"), "nothing in the folder data/clinic/");
+    new.ok(&["get", "data/shop/rules"]);
 }

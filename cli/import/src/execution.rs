@@ -158,15 +158,7 @@ pub(super) fn drop_writes(plan: &mut Plan, is_unsafe: impl Fn(&ImportItem, &Chan
 async fn write_secrets(client: &Client, plan: &mut Plan) -> (Result<(), Error>, Result<(), Error>) {
     let revocations = plan.secret_differences.revocations.iter().cloned();
     let (erasures, mut others): (Vec<_>, Vec<_>) = revocations.partition(Revocation::hides_person);
-    let erasure_result = revocation::apply_all(client, &erasures).await;
-    // With a rule set, an agent would get the records of a person whose erasure is missing.
-    if erasure_result.is_err() {
-        drop_writes(plan, |item, change| {
-            item.path.as_str().starts_with("data/") || rule_set_of_new_key(item, change).is_some()
-        });
-    }
-    let erasure_result = erasure_result
-        .map_err(|error| error.because("nothing in the folder data was imported, and no new key with a rule set"));
+    let erasure_result = erase_people(client, erasures, plan).await;
     let after_writes = split_off_replaced(&mut others, &plan.items, &plan.changes);
     let revocation_result = first_error(erasure_result, revocation::apply_all(client, &others).await);
     let write_result = write(client, &plan.items, &plan.changes).await;
@@ -175,6 +167,27 @@ async fn write_secrets(client: &Client, plan: &mut Plan) -> (Result<(), Error>, 
         write_result,
         first_error(revocation_result, complete_erasures(client, plan).await),
     )
+}
+
+/// Applies `erasures`. If one fails, this drops the writes for its rule set, with which agents would get that person's records.
+async fn erase_people(client: &Client, erasures: Vec<Revocation>, plan: &mut Plan) -> Result<(), Error> {
+    let mut by_rule_set: BTreeMap<String, Vec<Revocation>> = BTreeMap::new();
+    for erasure in erasures {
+        let name = erasure.subject.split('/').nth(1).unwrap_or_default().to_owned();
+        by_rule_set.entry(name).or_default().push(erasure);
+    }
+    let mut result = Ok(());
+    for (name, erasures) in by_rule_set {
+        if let Err(error) = revocation::apply_all(client, &erasures).await {
+            let folder = format!("data/{name}/");
+            drop_writes(plan, |item, change| {
+                item.path.as_str().starts_with(&folder) || rule_set_of_new_key(item, change) == Some(&name)
+            });
+            let cause = format!("nothing in the folder {folder} was imported, and no new key with that rule set");
+            result = first_error(result, Err(error.because(cause)));
+        }
+    }
+    result
 }
 
 /// Destroys the values that were written for a person whom somebody has erased during the import.

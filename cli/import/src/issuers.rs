@@ -44,13 +44,13 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
     let ids = |issuers: &[(v1::SetIssuer, u64)]| issuers.iter().map(|(issuer, _)| issuer.id.clone()).collect();
     let removed_there = revoked(comparison.old, ids(&issuers)).await?;
     let removed_here = revoked(comparison.new, ids(&originals)).await?.unwrap_or_default();
-    let may_remove = comparison.new.operators().await?.identity_signatures <= 1;
+    let may_change = comparison.new.operators().await?.identity_signatures <= 1;
     let names = originals.iter().chain(&issuers).map(|(issuer, _)| issuer.name.clone());
     report_unbound_names(&names.collect(), comparison).await?;
     issuers.retain(|(issuer, _)| {
         let is_removed = removed_there.as_ref().map(|ids| ids.contains(&issuer.id));
         originals.iter().any(|(original, _)| original.id == issuer.id)
-            || stays(issuer, is_removed, may_remove, comparison)
+            || stays(issuer, is_removed, may_change, comparison)
     });
 
     for (issuer, _) in &issuers {
@@ -81,9 +81,13 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
                 None
             }
             None => comparison.may_add(&name, &subject(&original)).then_some(0),
-            Some((issuer, revision)) if issuer.id == original.id => {
-                should_follow((issuer, *revision), (&original, original_revision), comparison).then_some(*revision)
-            }
+            Some((issuer, revision)) if issuer.id == original.id => should_follow(
+                (issuer, *revision),
+                (&original, original_revision),
+                may_change,
+                comparison,
+            )
+            .then_some(*revision),
             // The old policies would give access to the jobs of another identity provider.
             Some((issuer, _)) if issuer.url != original.url && comparison.may_add => {
                 comparison.differences.permission_conflict(format!(
@@ -250,7 +254,7 @@ async fn may_name_jobs(client: &Client) -> Result<bool, Error> {
 fn stays(
     issuer: &v1::SetIssuer,
     is_removed_there: Option<bool>,
-    may_remove: bool,
+    may_change: bool,
     comparison: &mut Comparison<'_>,
 ) -> bool {
     let name = format!("issuers/{}", issuer.name);
@@ -261,7 +265,7 @@ fn stays(
         comparison.last_import.note_issuer_removal(subject(issuer), &name);
     }
     match is_removed_there {
-        Some(true) if !may_remove => differences.permission_conflict(format!(
+        Some(true) if !may_change => differences.permission_conflict(format!(
             "{name} was removed in the other cluster: symbolon issuer remove {} --save FILE",
             issuer.name
         )),
@@ -302,6 +306,7 @@ fn only_removes_keys(before: &v1::SetIssuer, after: &v1::SetIssuer) -> bool {
 fn should_follow(
     (issuer, revision): (&v1::SetIssuer, u64),
     (original, original_revision): (&v1::SetIssuer, u64),
+    may_change: bool,
     comparison: &mut Comparison<'_>,
 ) -> bool {
     let name = format!("issuers/{}", issuer.name);
@@ -323,6 +328,9 @@ fn should_follow(
     }
     match changed {
         Changed::Nowhere => last_import.note_own_revision(&subject, revision),
+        Changed::There if !may_change => comparison.differences.permission_conflict(format!(
+            "the other cluster has changed {name}, and an import has only one signature; repeat that: symbolon issuer add"
+        )),
         Changed::There => {
             // The jobs of an issuer keep their permissions if only its keys change, and the old keys may have leaked.
             let with_new_keys = v1::SetIssuer {

@@ -319,12 +319,21 @@ fn without_grants(current: &[v1::PolicySource], policies: &v1::SetPolicies) -> O
         .iter()
         .filter(|file| current.iter().all(|other| other.name != file.name));
     let mut sources = current.to_vec();
+    let all_in = |files: &[v1::PolicySource], policies_in: fn(&str) -> BTreeSet<String>| -> BTreeSet<String> {
+        files.iter().flat_map(|file| policies_in(&file.text)).collect()
+    };
     let keeps_lasting_policies = |candidate: &[v1::PolicySource]| {
         [permits_in, forbids_in].into_iter().all(|policies_in| {
-            let [before, after, between] = [current, &policies.sources, candidate]
-                .map(|files| BTreeSet::from_iter(files.iter().flat_map(|file| policies_in(&file.text))));
+            let [before, after, between] =
+                [current, &policies.sources, candidate].map(|files| all_in(files, policies_in));
             (&before & &after).is_subset(&between)
         })
+    };
+    // A forbid that disappears may have moved, with an edit, into a file that waits. That must not delay a revocation.
+    let keeps_moved_forbids = |previous: &[v1::PolicySource], candidate: &[v1::PolicySource]| {
+        let [before, after, between] = [previous, &policies.sources, candidate].map(|files| all_in(files, forbids_in));
+        let withdraws_permit = !all_in(previous, permits_in).is_subset(&all_in(candidate, permits_in));
+        withdraws_permit || !between.is_subset(&before) || between == before || after.is_subset(&between)
     };
     // A wider permit in a file that waits may replace one in another file.
     let final_loss = before.access_change_to(&compile(&policies.sources).ok()?).lost;
@@ -337,7 +346,7 @@ fn without_grants(current: &[v1::PolicySource], policies: &v1::SetPolicies) -> O
             .collect();
         let change = compile(&candidate).map(|after| before.access_change_to(&after));
         let only_restricts = change.is_ok_and(|change| change.gained.is_empty() && final_loss.includes(&change.lost));
-        match only_restricts && keeps_lasting_policies(&candidate) {
+        match only_restricts && keeps_lasting_policies(&candidate) && keeps_moved_forbids(&sources, &candidate) {
             true => sources = candidate,
             false => warn_of_waiting(&format!("the policy file {name}")),
         }
@@ -417,6 +426,10 @@ mod tests {
         let forbid = r#"forbid(principal, action == Action::"destroy", resource);"#;
         for (before, after) in [
             (forbid.to_owned(), permit("prod") + forbid),
+            (
+                forbid.to_owned(),
+                permit("prod") + &forbid.replace("resource", r#"resource in Folder::"prod""#),
+            ),
             (permit("prod/shop"), permit("prod")),
         ] {
             let current = [file("old", before), file("other", permit("removed"))];

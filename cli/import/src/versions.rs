@@ -64,19 +64,21 @@ pub(super) fn carry_revocations(
     is_latest_revoked
 }
 
-/// Reports that this cluster's own latest version never expires, if the other cluster's has. They may have the same value.
+/// Reports that this cluster's own latest version outlasts the other cluster's expired one. They may have the same value.
 fn report_missing_expiry(
     secret: &SourceSecret,
     (stored, own): (&v1::MetadataReply, &[u64]),
     differences: &mut Differences,
 ) {
-    let has_expiry = |secret: &v1::MetadataReply| {
-        secret
-            .versions
-            .last()
-            .is_some_and(|latest| !latest.deleted && latest.expires_ms != 0)
+    let expiry = |secret: &v1::MetadataReply| {
+        let latest = secret.versions.last().filter(|latest| !latest.deleted);
+        latest
+            .map(|latest| latest.expires_ms)
+            .filter(|expires_ms| *expires_ms != 0)
     };
-    if secret.latest.is_none() && secret.read_error.is_none() && has_expiry(&secret.metadata) && !has_expiry(stored) {
+    let lasts_longer = expiry(&secret.metadata)
+        .is_some_and(|source_ms| expiry(stored).is_none_or(|own_ms| own_ms > source_ms + CLOCK_TOLERANCE_MS));
+    if secret.latest.is_none() && secret.read_error.is_none() && lasts_longer {
         let (path, version) = (secret.target.as_str(), stored.latest);
         let versions = describe_versions(own).unwrap_or_default();
         let text = format!(

@@ -11,6 +11,9 @@ use crate::lost_changes::LostChanges;
 use crate::plan::{Plan, describe};
 use crate::revocation::{Revocation, active_suspensions, describe_suspension};
 
+const REUSED_NAME_ADVICE: &str =
+    "an agent of this name was revoked, and the name was registered again since; check that it has a new key";
+
 /// What a series of changes has done to the agent that had a name when the series began.
 #[derive(Default)]
 struct History<'a> {
@@ -85,11 +88,23 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
     let agents: BTreeMap<&str, &v1::Principal> = agents.iter().map(|agent| (agent.name.as_str(), agent)).collect();
     let later_histories = histories(&changes.later);
     let unchanged = History::default();
+    let last_lost_ms = changes.lost.iter().map(|change| change.log_time_ms).max();
+    let removed_since: BTreeSet<&str> = changes
+        .later
+        .iter()
+        .filter(|change| change.effect() == Effect::AgentRemoved && Some(change.log_time_ms) > last_lost_ms)
+        .map(|change| change.subject.as_str())
+        .collect();
     for (name, lost) in histories(&changes.lost) {
         let later = later_histories.get(name).unwrap_or(&unchanged);
         advise_on_registration(name, (&lost, later), plan);
-        if let Some(agent) = agents.get(name).filter(|_| later.registration.is_none()) {
-            plan_agent(agent, &lost, later, context, plan);
+        match agents.get(name).filter(|_| later.registration.is_none()) {
+            // Logs that have skipped the registration of a successor still show the removal before it.
+            Some(_) if lost.is_removed && lost.registration.is_none() && removed_since.contains(name) => {
+                plan.advise(name, REUSED_NAME_ADVICE)
+            }
+            Some(agent) => plan_agent(agent, &lost, later, context, plan),
+            None => {}
         }
     }
 
@@ -127,9 +142,7 @@ fn advise_on_registration(name: &str, (lost, later): (&History<'_>, &History<'_>
     let was_revoked =
         lost.is_removed || lost.change.has_new_keys || lost.change.is_cut_off || !lost.suspensions.is_empty();
     if later.registration.is_some() && (was_revoked || lost.is_successor_revoked) {
-        let advice =
-            "an agent of this name was revoked, and the name was registered again since; check that it has a new key";
-        plan.advise(name, advice);
+        plan.advise(name, REUSED_NAME_ADVICE);
     }
     let Some(registration) = lost.registration else { return };
     let is_removed = lost
@@ -327,5 +340,51 @@ fn advise_on_groups(agent: &v1::Principal, lost: &AgentChange, is_changed_since:
             name,
             format!("its groups were changed{caveat}: symbolon agent change {name}{options}"),
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_agent_whose_name_was_freed_since_the_loss_is_left_alone() {
+        let leaf = v1::AuditLeaf {
+            state_index: 5,
+            log_time_ms: 5,
+            action: "removeAgent".to_owned(),
+            allowed: true,
+            policies: vec!["signed by op-1".to_owned()],
+            request_hash: vec![1].into(),
+            ..v1::AuditLeaf::default()
+        };
+        let removal = Change::of(&leaf).unwrap();
+        let agents = [v1::Principal {
+            name: removal.subject.clone(),
+            ..v1::Principal::default()
+        }];
+        for (log_time_ms, expected_count) in [(4, 1), (6, 0)] {
+            let later = vec![
+                Change::of(&v1::AuditLeaf {
+                    log_time_ms,
+                    ..leaf.clone()
+                })
+                .unwrap(),
+            ];
+            let changes = LostChanges {
+                lost: vec![removal.clone()],
+                later,
+                ..LostChanges::default()
+            };
+            let (context, mut steps) = (
+                Context {
+                    may_change: false,
+                    now_ms: 1,
+                },
+                Plan::default(),
+            );
+            plan(&changes, &agents, context, &mut steps);
+            assert_eq!((steps.revocations.len(), steps.manual_steps.len()), (expected_count, 1));
+        }
     }
 }

@@ -232,6 +232,11 @@ fn add_removal(change: &Change, removal: Option<Payload>, (sequel, may_change): 
             change,
             "it was changed or added since; unless that was meant to keep it, remove it",
         ),
+        (None, false) if matches!(change.effect(), Effect::IssuerRemoved(_)) => plan.report(
+            change,
+            "it does not exist now, so do not add it again from your own records. Its name is free, so remove the permits \
+             for its jobs from your policy files",
+        ),
         (None, false) => plan.report(
             change,
             "it does not exist now, so do not add it again from your own records",

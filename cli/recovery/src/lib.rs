@@ -233,7 +233,11 @@ async fn confirm_restore(client: &Client, restore: Option<ClusterRestore>) -> Re
         let payload = Payload::ConfirmRestore(v1::ConfirmRestore {
             restored_ms: restore.time_ms,
         });
-        while_waiting("submitting", revocation::sign_and_submit(client, payload)).await?;
+        let result = while_waiting("submitting", revocation::sign_and_submit(client, payload)).await;
+        result.map_err(|error| match error.code {
+            Code::Malformed => error.because("while a node is missing, the cluster's time needs a minute to catch up"),
+            _ => error,
+        })?;
     }
     say(&format!(
         "the restore of {} is confirmed",

@@ -118,13 +118,7 @@ impl Revocation {
     async fn apply(&self, client: &Client) -> Result<(), Error> {
         let path = self.subject.as_str();
         match &self.operation {
-            Operation::Command(payload) => match (sign_and_submit(client, Payload::clone(payload)).await, &**payload) {
-                (Err(error), Payload::Limit(limit)) if error.code == Code::TooLarge => {
-                    sign_and_submit(client, Payload::Suspend(v1::SuspendPrincipal { id: limit.id.clone() })).await?;
-                    return Err(error.because("it is suspended from everything instead"));
-                }
-                (result, _) => result?,
-            },
+            Operation::Command(payload) => submit_or_suspend(client, payload).await?,
             Operation::Delete(versions) => {
                 for versions in versions.chunks(DELETE_VERSIONS_MAX) {
                     client.delete(path, versions).await?;
@@ -142,6 +136,48 @@ impl Revocation {
         }
         Ok(())
     }
+}
+
+/// Submits a command, which is not needed if somebody has removed its subject meanwhile. If an agent would keep a replaced
+/// key or lack a partial suspension, this at least tries to suspend it.
+async fn submit_or_suspend(client: &Client, payload: &Payload) -> Result<(), Error> {
+    let Err(error) = sign_and_submit(client, payload.clone()).await else {
+        return Ok(());
+    };
+    let (id, needs_suspension) = match payload {
+        Payload::Limit(limit) => (&limit.id, error.code == Code::TooLarge),
+        Payload::Change(change) => (&change.id, may_have_replaced_key(client, change).await),
+        Payload::Remove(v1::RemovePrincipal { id })
+        | Payload::Suspend(v1::SuspendPrincipal { id })
+        | Payload::RemoveIssuer(v1::RemoveIssuer { id }) => (id, false),
+        _ => return Err(error),
+    };
+    if client
+        .revoked(std::slice::from_ref(id))
+        .await
+        .is_ok_and(|revoked| revoked.contains(id))
+    {
+        return Ok(());
+    }
+    if !needs_suspension {
+        return Err(error);
+    }
+    let suspension = Payload::Suspend(v1::SuspendPrincipal { id: id.clone() });
+    Err(match sign_and_submit(client, suspension).await {
+        Ok(()) => error.because("it is suspended from everything instead, until you resume it"),
+        Err(second) => error.because(format!("suspending it failed too: {}", second.message)),
+    })
+}
+
+/// Returns whether the agent may still have a key that `change` was to replace.
+async fn may_have_replaced_key(client: &Client, change: &v1::ChangePrincipal) -> bool {
+    let has_only_new_keys =
+        |agent: &v1::Principal| agent.id == change.id && agent.keys.iter().all(|key| change.keys.contains(key));
+    !change.keys.is_empty()
+        && !client
+            .principals()
+            .await
+            .is_ok_and(|reply| reply.principals.iter().any(has_only_new_keys))
 }
 
 /// Destroys versions. If that fails, for example for lack of a permission, it at least tries to make them unreadable.

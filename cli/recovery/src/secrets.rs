@@ -40,9 +40,7 @@ fn by_path(changes: &[Change]) -> BTreeMap<&str, Vec<&Change>> {
 /// Adds the steps for secrets and erased people.
 pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan) -> Result<(), Error> {
     let later_by_path = by_path(&changes.later);
-    let all_changes = changes.lost.iter().chain(&changes.later);
-    let metadata_changes = all_changes.filter(|change| change.action == "writeMetadata");
-    let reconfigured: BTreeSet<&str> = metadata_changes.map(|change| change.subject.as_str()).collect();
+    let reconfigured = paths_with_uncertain_limit(changes);
     let mut new_people = 0;
     let mut erased_folders = BTreeSet::new();
     let rotated_paths = rotated_paths(&changes.lost);
@@ -210,6 +208,26 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         plan.advise("data", advice);
     }
     Ok(())
+}
+
+/// Returns the secrets that may have kept another number of versions at a lost write than they do now.
+fn paths_with_uncertain_limit(changes: &LostChanges) -> BTreeSet<&str> {
+    let sets_metadata = |change: &&Change| change.action == "writeMetadata";
+    let mut paths: BTreeSet<&str> = changes
+        .later
+        .iter()
+        .filter(sets_metadata)
+        .map(|change| change.subject.as_str())
+        .collect();
+    let mut reconfigured = BTreeSet::new();
+    for change in &changes.lost {
+        if sets_metadata(&change) {
+            reconfigured.insert(&change.subject);
+        } else if matches!(change.effect(), Effect::Written(_)) && reconfigured.contains(&change.subject) {
+            paths.insert(&change.subject);
+        }
+    }
+    paths
 }
 
 /// Returns false if there is and was no such rule set, so that its folder has ordinary secrets.
@@ -548,19 +566,31 @@ fn plan_versions(
 mod tests {
     use super::*;
 
+    fn change(action: &str, state_index: u64, request: u8) -> Change {
+        let leaf = v1::AuditLeaf {
+            state_index,
+            version: 2,
+            action: action.to_owned(),
+            allowed: true,
+            request_hash: vec![request].into(),
+            ..v1::AuditLeaf::default()
+        };
+        Change::of(&leaf).unwrap()
+    }
+
+    #[test]
+    fn only_metadata_from_before_a_lost_write_may_have_kept_the_displaced_version() {
+        for (actions, expected_count) in [(["writeMetadata", "write"], 1), (["write", "writeMetadata"], 0)] {
+            let changes = LostChanges {
+                lost: actions.map(|action| change(action, 5, 1)).into(),
+                ..LostChanges::default()
+            };
+            assert_eq!(paths_with_uncertain_limit(&changes).len(), expected_count);
+        }
+    }
+
     #[test]
     fn a_write_that_both_histories_have_hides_no_lost_destruction() {
-        let change = |action: &str, state_index, request| {
-            let leaf = v1::AuditLeaf {
-                state_index,
-                version: 2,
-                action: action.to_owned(),
-                allowed: true,
-                request_hash: vec![request].into(),
-                ..v1::AuditLeaf::default()
-            };
-            Change::of(&leaf).unwrap()
-        };
         let version = v1::VersionInfo {
             version: 2,
             log_index: 7,
