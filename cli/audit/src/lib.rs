@@ -3,6 +3,7 @@
 
 pub mod changes;
 pub mod events;
+pub mod exported_gaps;
 pub mod filter;
 pub mod follow;
 pub mod gap;

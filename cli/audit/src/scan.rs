@@ -7,7 +7,6 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use symbolon_client::audit::verify_dir;
 use symbolon_client::{AuditPage, AuditRange, Client, Error};
 use symbolon_crypto::Hash;
 use symbolon_crypto::merkle::leaf_hash;
@@ -19,6 +18,7 @@ use symbolon_wire::limits::AUDIT_PAGE_MAX;
 use symbolon_wire::rosters::Rosters;
 use symbolon_wire::v1::{AuditGap, AuditLeaf};
 
+use crate::exported_gaps::verify_with_gaps;
 use crate::follow::{Entry, decode};
 
 /// The assumed maximum difference between a node's own clock and log time while the node decides requests. A scan of
@@ -233,7 +233,7 @@ pub fn scan_export(
     span: ScanRange,
     mut on_entry: impl FnMut(Entry) -> Result<(), Error>,
 ) -> Result<(u16, ScanCounts), Error> {
-    let verified = verify_dir(directory, genesis)?;
+    let verified = verify_with_gaps(directory, genesis)?;
     let node = verified.node;
     let gaps = verified.gaps.into_iter().map(|signed| signed.gap);
     let mut counts = ScanCounts {

@@ -1,6 +1,6 @@
 //! The table of signed changes: policies, identities, approvals and suspensions, each with its signers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_audit::follow::Entry;
 use symbolon_audit::scan::latest_time_ms;
@@ -20,6 +20,9 @@ pub(crate) const COLUMNS: [&str; 7] = [
     "signatures",
     "entries",
 ];
+
+/// What the tables show instead of the signers of a policy file.
+pub(crate) const UNKNOWN_SIGNERS: &str = "unknown, because the logs lack a change of policies";
 
 pub(crate) fn is_signed_change(leaf: &AuditLeaf) -> bool {
     leaf.source.is_empty() && leaf.policies.iter().any(|line| line.starts_with(SIGNED_BY))
@@ -191,6 +194,22 @@ impl PolicyHistory<'_> {
         }
     }
 
+    /// Returns whether all logs lack a version of the policies, among the first `length` changes, that may have changed `file`
+    /// last.
+    pub(crate) fn lacks_version_of(&self, file: &str, length: usize) -> bool {
+        let version = |(change, _): &(&Change, bool)| change.subject.strip_prefix("policies/")?.parse::<u64>().ok();
+        let changes = self.0.iter().take(length);
+        let first = changes
+            .clone()
+            .rfind(|(change, _)| change.may_touch(file))
+            .and_then(version);
+        let last = changes.clone().rfind(|(_, is_certain)| *is_certain).and_then(version);
+        let known: BTreeSet<u64> = changes.filter_map(version).collect();
+        first
+            .zip(last)
+            .is_some_and(|(first, last)| (first..last).any(|number| !known.contains(&number)))
+    }
+
     /// Returns the history from which earlier builds have made their reports.
     pub(crate) fn only_certain(&self) -> Self {
         Self(self.0.iter().copied().filter(|(_, is_certain)| *is_certain).collect())
@@ -200,6 +219,22 @@ impl PolicyHistory<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_version_that_all_logs_lack_may_have_changed_any_file() {
+        let changes = [(1, "a"), (2, "b"), (4, "b")].map(|(version, file)| Change {
+            state_index: version,
+            time_ms: 0,
+            action: "applyPolicies".to_owned(),
+            subject: format!("policies/{version}"),
+            details: format!("changed {file}"),
+            signers: Vec::new(),
+            policy_hashes: Vec::new(),
+        });
+        let history = PolicyHistory(changes.iter().map(|change| (change, true)).collect());
+        let results = [("a", 2), ("a", 3), ("b", 3)].map(|(file, length)| history.lacks_version_of(file, length));
+        assert_eq!(results, [false, true, false]);
+    }
 
     #[test]
     fn a_change_that_few_logs_have_is_named_beside_the_last_certain_one() {

@@ -5,6 +5,7 @@ use std::io::{BufWriter, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use symbolon_audit::exported_gaps::verify_with_gaps;
 use symbolon_audit::gap::describe_loss;
 use symbolon_audit::scan::{known_rosters, replacements};
 use symbolon_baseline::limits::DAY_MS;
@@ -96,6 +97,7 @@ pub async fn create(client: &Client, report: &Path, options: &Options<'_>) -> Re
         threshold,
         policy_history: &policy_history,
         times: &times,
+        is_earlier_form: false,
     };
     let requests = write_use_table(&table, |entry| {
         inventory.add_entry(entry, times.time_ms(&entry.leaf));
@@ -240,7 +242,7 @@ async fn copy_logs(client: &Client, report: &Path, options: &Options<'_>) -> Res
     }
     for (node, saved) in &options.replaced_nodes {
         if saved.exists() {
-            let recorded = audit::verify_dir(saved, client.endpoint().genesis())?.gaps;
+            let recorded = verify_with_gaps(saved, client.endpoint().genesis())?.gaps;
             let lost = recorded.iter().map(|signed| &signed.gap);
             for gap in lost.filter(|gap| gap.overlaps(period.since_ms, period.until_ms)) {
                 add_gap(describe_loss(gap), gap.from_ms..gap.until_ms);
@@ -345,6 +347,12 @@ fn findings(
             "rotation is",
             "rotations are",
             "overdue or blocked: secrets.csv",
+        ),
+        (
+            metrics.rotation.unknown,
+            "rotation is",
+            "rotations are",
+            "in an unknown state, and may be overdue: symbolon rotation list",
         ),
         (
             metrics.sprawl.keys_outside_the_cluster.unwrap_or(0),

@@ -20,7 +20,7 @@ use symbolon_policy::{Action, Effect, PolicySet};
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1;
 
-use crate::changes::PolicyHistory;
+use crate::changes::{PolicyHistory, UNKNOWN_SIGNERS};
 use crate::csv;
 use crate::manifest::{Period, format_day};
 
@@ -213,6 +213,7 @@ impl Inventory {
             "last use in the period",
             "policy signed by",
         ]);
+        let mut signers_by_file = HashMap::new();
         for principal in principals {
             let identity = [
                 principal.name.clone(),
@@ -236,7 +237,13 @@ impl Inventory {
                     .last_uses
                     .get(&principal.id[..])
                     .and_then(|uses| uses.get(&*rule.policy.id));
-                let signers = history.describe_signers(&rule.policy.file, usize::MAX, period);
+                let file = &rule.policy.file;
+                let signers = signers_by_file.entry(file.clone()).or_insert_with(|| {
+                    match history.lacks_version_of(file, usize::MAX) {
+                        true => UNKNOWN_SIGNERS.to_owned(),
+                        false => history.describe_signers(file, usize::MAX, period),
+                    }
+                });
                 let permission = [
                     actions.join(", "),
                     rule.resource.clone(),
@@ -244,7 +251,7 @@ impl Inventory {
                     rule.policy.id.to_string(),
                     format!("{}:{}", rule.policy.file, rule.policy.line),
                     describe_last_use(last_ms.copied(), &actions),
-                    signers,
+                    signers.clone(),
                 ];
                 table += &csv::row(&[&identity[..], &permission].concat());
             }

@@ -33,6 +33,8 @@ pub(crate) struct Rotation {
     pub(crate) highest_age_days: Option<u64>,
     pub(crate) share_rotated_automatically: Option<f64>,
     pub(crate) overdue: usize,
+    /// The rotations that may be overdue too, such as imported ones that have not run since.
+    pub(crate) unknown: usize,
     pub(crate) leaked_and_not_replaced: usize,
 }
 
@@ -77,6 +79,7 @@ impl Metrics {
                     ages.len(),
                 ),
                 overdue: count(&Secret::is_overdue),
+                unknown: count(&|secret| secret.rotation == Some("unknown")),
                 leaked_and_not_replaced: count(&|secret| secret.has_leaked),
             },
             coverage: Coverage {

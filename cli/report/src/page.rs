@@ -157,6 +157,7 @@ impl Page<'_> {
                 percent(rotation.share_rotated_automatically),
             ),
             ("Rotations that are overdue or blocked", number(rotation.overdue)),
+            ("Rotations whose state is unknown", number(rotation.unknown)),
             (
                 "Leaked secrets that were not replaced",
                 number(rotation.leaked_and_not_replaced),

@@ -11,7 +11,7 @@ use symbolon_cli_common::failure::Error;
 use symbolon_wire::Code;
 use symbolon_wire::v1::AuditLeaf;
 
-use crate::changes::{PolicyHistory, is_replicated, is_signed_change};
+use crate::changes::{PolicyHistory, UNKNOWN_SIGNERS, is_replicated, is_signed_change};
 use crate::csv;
 use crate::entry_times::EntryTimes;
 use crate::logs::LogReader;
@@ -75,6 +75,8 @@ pub(crate) struct UseTable<'a> {
     pub(crate) threshold: usize,
     pub(crate) policy_history: &'a PolicyHistory<'a>,
     pub(crate) times: &'a EntryTimes,
+    /// Whether this verifies the report of an earlier build, which has not noticed missing versions of the policies.
+    pub(crate) is_earlier_form: bool,
 }
 
 impl UseTable<'_> {
@@ -135,13 +137,16 @@ impl UseTable<'_> {
         let history_length = self.policy_history.length_at(leaf.state_index);
         let mut signed_by: Vec<String> = Vec::new();
         for (_, file) in policies.iter().filter_map(|line| parse_permit(line)) {
-            let text = signers
-                .entry((file.to_owned(), history_length))
-                .or_insert_with(|| self.policy_history.describe_signers(file, history_length, self.period));
+            let text = signers.entry((file.to_owned(), history_length)).or_insert_with(|| {
+                match !self.is_earlier_form && self.policy_history.lacks_version_of(file, history_length) {
+                    true => UNKNOWN_SIGNERS.to_owned(),
+                    false => self.policy_history.describe_signers(file, history_length, self.period),
+                }
+            });
             signed_by.extend((!text.is_empty() && !signed_by.contains(text)).then(|| text.clone()));
         }
         if !signed_by.is_empty() && self.policy_history.lacks_change_to(&leaf.policy_hash, history_length) {
-            signed_by = vec!["unknown, because the logs lack a change of policies".to_owned()];
+            signed_by = vec![UNKNOWN_SIGNERS.to_owned()];
         }
         let approvers: Vec<&str> = leaf
             .policies
@@ -280,6 +285,7 @@ mod tests {
             threshold: 1,
             policy_history: &changes.policy_history(1),
             times: &EntryTimes::new(1),
+            is_earlier_form: false,
         };
         let mut rows = Vec::new();
         let on_row = |row: Use<'_>| {

@@ -7,7 +7,7 @@ use std::path::Path;
 use base64::Engine as _;
 use symbolon_cli_common::failure::{Error, file};
 use symbolon_cli_common::limits::PROOF_FILE_BYTES_MAX;
-use symbolon_cli_common::output::printable;
+use symbolon_cli_common::output::{printable, say};
 use symbolon_client::Code;
 use symbolon_client::audit::{self, ProofFile};
 use symbolon_crypto::Hash;
@@ -126,6 +126,7 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
         threshold,
         policy_history: &changes.policy_history(threshold),
         times: &times,
+        is_earlier_form: false,
     };
     let certain_history = table.policy_history.only_certain();
     let check_earlier_form = |error| {
@@ -135,6 +136,7 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
                 &UseTable {
                     policy_history,
                     times,
+                    is_earlier_form: true,
                     ..table
                 },
                 &changes,
@@ -143,6 +145,7 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
         check(table.policy_history)
             .or_else(|_| check(&certain_history))
             .or(Err(error))
+.inspect(|_| say("warning: the tables match only the rules of earlier builds, which can give a wrong day or signer after an outage or a restore; create the report again"))
     };
     match check_tables(&table, &changes).or_else(check_earlier_form) {
         // A gap is the likeliest cause, so it comes first.

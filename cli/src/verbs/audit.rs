@@ -225,7 +225,7 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
         for node in nodes {
             let directory = to.join(format!("node-{node}"));
             let result = while_waiting("fetching and verifying", audit::export(&client, node, &directory)).await;
-            let result = result.and_then(|log| audit_gap::mark_export(&directory, gaps.get(&node)).map(|()| log));
+            let result = result.and_then(|log| audit_gap::mark_export(&directory, &log, gaps.get(&node)).map(|()| log));
             if result.is_ok() {
                 audit_saved_logs::mark_if_frozen(&client, node, &directory).await?;
             }
@@ -271,7 +271,7 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
         }
         result => result?,
     };
-    audit_gap::mark_export(to, gaps.get(&node))?;
+    audit_gap::mark_export(to, &result, gaps.get(&node))?;
     audit_saved_logs::mark_if_frozen(&client, node, to).await?;
     print_hint();
     print_verification(&result, &incomplete, settings)
@@ -380,13 +380,14 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
         }
         let genesis = pinned_genesis(verify.genesis, settings)?;
         let verify_export = |dir: &PathBuf| {
-            let log = audit::verify_dir(dir, &genesis).map_err(|error| match error.code {
-                Code::AuditBroken => error.because(format!(
-                    "unless {} was changed since it was exported: symbolon audit verify asks the node itself",
-                    dir.display()
-                )),
-                _ => error,
-            })?;
+            let log =
+                symbolon_audit::exported_gaps::verify_with_gaps(dir, &genesis).map_err(|error| match error.code {
+                    Code::AuditBroken => error.because(format!(
+                        "unless {} was changed since it was exported: symbolon audit verify asks the node itself",
+                        dir.display()
+                    )),
+                    _ => error,
+                })?;
             audit_gap::require_unmarked_export(dir).map(|()| log)
         };
         let exports = find_exports(dir)?;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use clap::Subcommand;
+use symbolon_audit::exported_gaps;
 use symbolon_audit::gap::describe_loss;
 use symbolon_audit::scan::{CLOCK_SKEW_MAX_MS, UNRECORDED_GAP_FILE, replaced_nodes, unrecorded_gap_of_export};
 use symbolon_cli_common::failure::{DONE, Error, file, usage};
@@ -196,38 +197,44 @@ pub(super) fn note_gaps(log: &Audited) {
     }
 }
 
+/// Describes what a node's log has lost, unless operators have recorded that. A restored node knows its gap only once it serves.
+fn describe_unrecorded_loss(node: u16, status: &v1::StatusReply) -> Option<String> {
+    let is_rejoining = status.restore.is_some_and(|restore| !restore.rejoined);
+    let unknown_loss =
+        is_rejoining.then(|| format!("node {node} was restored, and its log lacks what followed its backup"));
+    status.unrecorded_gap.as_ref().map(describe_loss).or(unknown_loss)
+}
+
 /// Fails if a node reports a gap that operators have not recorded. After a restore of the whole cluster, no anchor shows it.
 pub(super) async fn require_no_unrecorded_gap(client: &Client, node: u16) -> Result<(), Error> {
-    match client.node_status(node).await?.unrecorded_gap {
+    match describe_unrecorded_loss(node, &client.node_status(node).await?) {
         None => Ok(()),
-        Some(gap) => Err(Error::new(Code::AuditBroken, describe_loss(&gap)).next(format!(
+        Some(loss) => Err(Error::new(Code::AuditBroken, loss).next(format!(
             "if you have restored this node, record the gap: symbolon audit gap record {node}"
         ))),
     }
 }
 
-/// Warns of the gaps that no entry shows, because operators have not recorded them, and returns them by node.
-pub(super) async fn warn_of_unrecorded_gaps(client: &Client) -> BTreeMap<u16, v1::AuditGap> {
+/// Warns of the gaps that no entry shows, because operators have not recorded them, and returns their descriptions by node.
+pub(super) async fn warn_of_unrecorded_gaps(client: &Client) -> BTreeMap<u16, String> {
     let statuses = while_waiting("querying every node", client.status()).await;
-    let gaps: BTreeMap<_, _> = statuses
+    let losses: BTreeMap<_, _> = statuses
         .into_iter()
-        .filter_map(|(node, status)| Some((node, status.ok()?.unrecorded_gap?)))
+        .filter_map(|(node, status)| Some((node, describe_unrecorded_loss(node, &status.ok()?)?)))
         .collect();
-    for gap in gaps.values() {
-        say(&format!(
-            "warning: {}; this gap is not recorded yet",
-            describe_loss(gap)
-        ));
+    for loss in losses.values() {
+        say(&format!("warning: {loss}; this gap is not recorded yet"));
     }
-    gaps
+    losses
 }
 
-/// Stores an unrecorded gap with the exported log in `directory`, so that an auditor learns of it.
-pub(super) fn mark_export(directory: &Path, gap: Option<&v1::AuditGap>) -> Result<(), Error> {
-    let (path, Some(gap)) = (directory.join(UNRECORDED_GAP_FILE), gap) else {
+/// Stores all gaps of `log` with its export in `directory`, so that an auditor learns of them.
+pub(super) fn mark_export(directory: &Path, log: &Audited, unrecorded_loss: Option<&String>) -> Result<(), Error> {
+    exported_gaps::save(directory, log)?;
+    let (path, Some(loss)) = (directory.join(UNRECORDED_GAP_FILE), unrecorded_loss) else {
         return Ok(());
     };
-    std::fs::write(&path, describe_loss(gap)).map_err(|error| file(&path, &error))
+    std::fs::write(&path, loss).map_err(|error| file(&path, &error))
 }
 
 /// Notes in an exported log that the other nodes do not confirm it.

@@ -50,7 +50,8 @@ pub(super) async fn save(client: &Client, node: u16, settings: &Settings) -> Res
     remove_directory(&partial_directory)?;
     let saved_ms = client.ask_the_time().await;
     match while_waiting("saving the audit log", audit::export(client, node, &partial_directory)).await {
-        Ok(_) => {
+        Ok(log) => {
+            symbolon_audit::exported_gaps::save(&partial_directory, &log)?;
             mark_if_frozen(client, node, &partial_directory).await?;
             let time_file = partial_directory.join(SAVED_AT_FILE);
             std::fs::write(&time_file, saved_ms.to_string()).map_err(|error| file(&time_file, &error))?;

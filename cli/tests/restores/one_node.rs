@@ -619,3 +619,24 @@ async fn a_node_that_stops_during_writes_logs_each_of_them() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_export_names_a_gap_whose_entry_its_node_has_skipped() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.back_up(3);
+    world.restore_and_start(3).await;
+    world.ok(&["audit", "gap", "record", "3", "--save", "gap.command"]);
+    world.cut_off(3).await;
+    world.ok(&["command", "submit", "gap.command", "--timeout", "60s"]);
+    for node in [1, 2] {
+        world.write_until_purged(node, &["prod/key"]).await;
+    }
+    world.cluster.resume(3).unwrap();
+    world.export_log_with("installSnapshot", 3).await;
+    world.expect_output(
+        0,
+        "symbolon audit export --node 3 --to later; symbolon audit verify --dir later",
+        "(unverified)",
+    );
+}
