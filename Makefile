@@ -1,5 +1,5 @@
 # Two commands for a fresh machine: `make demo` and `make test`. Each installs what it lacks.
-.PHONY: sdk demo-sdk bench-sdk bench-data bench-console bench-anomalies bench-report demo demo-agent demo-ceremony demo-regions demo-members bench-proxy test test-all test-clients test-servers test-siem test-verifiers test-recovery test-restores soak recording package check bench build sabotaged setup setup-build fuzz constant-time
+.PHONY: sdk demo-sdk bench-sdk bench-data bench-console bench-anomalies bench-report demo demo-agent demo-ceremony demo-regions demo-members bench-proxy test test-all test-clients test-servers test-siem test-verifiers test-recovery test-restores test-long soak recording package check bench build sabotaged setup setup-build fuzz constant-time
 
 # Build tools, a PKCS#11 token in software, and gcore for the demo's core dumps.
 setup-build:
@@ -61,6 +61,7 @@ sabotaged: setup
 
 # What finds defects quickly. The package that is tried is made of the programs at hand.
 TEST = SYMBOLON_BIN=$(CURDIR)/target/sabotaged/debug scripts/test
+LONG_TESTS = SYMBOLON_BIN=$(CURDIR)/target/sabotaged/debug cargo test --workspace --test all --no-fail-fast -- --ignored
 test: sabotaged
 	scripts/try-package "$$(DPKG_DEB_COMPRESSOR_LEVEL=1 scripts/package target/sabotaged/debug)"
 	$(TEST)
@@ -68,7 +69,7 @@ test: sabotaged
 
 # Every suite, including those that are too long for CI. It continues after a failure, and names the suites that failed.
 test-all:
-	$(MAKE) --keep-going test test-clients test-servers test-siem test-verifiers test-recovery test-restores soak
+	$(MAKE) --keep-going test test-clients test-servers test-siem test-verifiers test-recovery test-restores test-long soak
 
 # Clients through the proxy of `symbolon run`, against APIs on loopback: those of this machine, then libraries and an agent
 # from PyPI and npm. Then cloud libraries and verifiers with our JWTs and certificates, .env files under real tools and loaders, ten MCP servers whose keys are taken out of a client's settings, and MCP's conformance suite, with and without symbolon between client and server.
@@ -90,7 +91,8 @@ test-clients: setup build
 # The same tests with long campaigns: more operations, seeds, kills and strangers, and every crash point.
 soak: sabotaged
 	SYMBOLON_OPERATIONS=100000 SYMBOLON_KILLS=100 SYMBOLON_SEEDS=2000 SYMBOLON_STRANGERS=10000 \
-		SYMBOLON_CRASH_STRIDE=1 SYMBOLON_CRASH_SEEDS=20 SYMBOLON_PAUSE_S=70 SYMBOLON_TOWNS=20 SYMBOLON_IMPORT_SEEDS=50 SYMBOLON_MODEL_TERMS=2 $(TEST)
+		SYMBOLON_CRASH_STRIDE=1 SYMBOLON_CRASH_SEEDS=20 SYMBOLON_PAUSE_S=70 SYMBOLON_TOWNS=20 SYMBOLON_MODEL_TERMS=2 $(TEST)
+	SYMBOLON_STRANGERS=10000 SYMBOLON_IMPORT_SEEDS=50 $(LONG_TESTS) flood:: random_imports::
 
 # Rotations and leases on versions of servers that this release of Debian does not have, and crashes of real gateways on all.
 # Before that, whether five drivers verify the server of their lease.
@@ -115,7 +117,11 @@ test-recovery: sabotaged
 
 # The long or rare sequences of restores and imports.
 test-restores: sabotaged
-	SYMBOLON_BIN=$(CURDIR)/target/sabotaged/debug cargo test --workspace --test all -- --ignored restores:: import_
+	$(LONG_TESTS) restore import
+
+# The other tests with real processes that are too long for CI.
+test-long: sabotaged
+	$(LONG_TESTS) --skip restore --skip import
 
 # Regenerates the terminal recording in the README.
 recording: build

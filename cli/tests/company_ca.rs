@@ -12,6 +12,7 @@ fn documented_signing_command() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-long"]
 async fn a_verifier_that_trusts_only_the_companys_ca_accepts_certificates_across_a_change_of_key() {
     let world = World::with_a_bot().await;
     world.expect_exit(

@@ -195,6 +195,7 @@ async fn the_importer_s_clock_changes_no_expiry_and_ends_no_suspension() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn a_restore_of_the_other_cluster_takes_nothing_back_here() {
     let (mut old, new) = old_and_new().await;
     old.add_bots(&["demoted"]);
@@ -387,6 +388,7 @@ async fn an_import_completes_settings_and_brings_back_no_value_person_or_host() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn after_a_restore_of_this_cluster_nothing_returns_until_the_operator_asks() {
     let (old, mut new) = old_and_new().await;
     new.expect_exit(0, IMPORT);

@@ -263,6 +263,7 @@ async fn a_repeated_import_carries_revocations_over_and_keeps_what_was_created_h
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn an_import_warns_of_hidden_secrets_renumbers_leaks_and_rejects_its_own_cluster() {
     let (old, new) = tokio::join!(World::with_a_bot(), World::with(Spec::default()));
     let operator = old.cluster.paths().identity("op-1");
@@ -352,6 +353,7 @@ async fn an_import_reports_a_conflict_instead_of_destroying_a_value_or_keeping_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn each_import_follows_the_other_cluster_until_this_one_changes_the_same_thing() {
     let (old, new) = tokio::join!(World::with(Spec::default()), World::with(Spec::default()));
     old.ok(&["policy", "apply", "policies"]);

@@ -427,6 +427,7 @@ async fn a_gateway_rotates_on_its_own_databases_and_gets_nothing_of_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-long"]
 async fn leases_outlast_the_quorum_and_a_database_that_hangs_holds_up_no_other() {
     let server = Redis::start().await;
     let other = Redis::start().await;

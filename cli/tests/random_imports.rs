@@ -329,6 +329,7 @@ struct State {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn no_series_of_changes_and_imports_undoes_a_revocation_or_loses_a_value() {
     let number = |name: &str| std::env::var(name).map_or(1, |text| text.parse::<u64>().expect("a number"));
     let first = number("SYMBOLON_IMPORT_SEED");

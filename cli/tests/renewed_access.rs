@@ -50,6 +50,7 @@ async fn a_service_whose_copy_of_the_identity_is_outdated_exits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-long"]
 async fn publishing_names_each_root_that_it_removes() {
     let world = World::with_ca().await;
     let publish = "symbolon ca publish roots";

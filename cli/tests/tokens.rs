@@ -367,6 +367,7 @@ async fn a_token_waits_for_its_approval_and_expires_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn the_key_survives_a_restore_from_an_older_backup_and_the_replacement_of_the_other_nodes() {
     let mut world = World::with_a_bot().await;
     let node_command = |world: &World, arguments: &str| {

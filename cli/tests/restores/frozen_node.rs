@@ -13,6 +13,7 @@ async fn a_false_leader_freezes_an_honest_node_and_the_manual_brings_its_revocat
 
 /// The revocation then needs an election without node 2, which can give the true log the later term.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn the_manual_also_works_if_the_deceived_node_was_the_leader() {
     recover_from_a_false_leader(true).await;
 }

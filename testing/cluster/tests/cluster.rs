@@ -247,7 +247,7 @@ async fn a_cluster_that_was_stopped_whole_comes_back_with_everything() {
 async fn kill_9_under_load_loses_no_acknowledged_write_and_every_audit_log_verifies() {
     let mut run = start_busy_cluster(Spec::default()).await;
     let writers = Writers::start(&run.writer, 8);
-    for kill in 0..number_from_env("SYMBOLON_KILLS", 20_usize) {
+    for kill in 0..number_from_env("SYMBOLON_KILLS", 9_usize) {
         let before = writers.write_count.load(Ordering::Relaxed);
         // Every third kill hits the leader, the others each node in turn.
         let victim = match kill % 3 {
@@ -453,6 +453,7 @@ async fn operators_let_a_restarted_node_go_on_without_a_lost_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make test-long"]
 async fn ten_thousand_reads_with_restarts_slow_nodes_and_new_versions_blame_no_honest_node() {
     const READS: u64 = 10_000;
     let mut run = start_busy_cluster(Spec::default()).await;

@@ -240,6 +240,7 @@ async fn agents_and_a_node_get_in_while_thousands_of_strangers_connect_from_one_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make test-long"]
 async fn agents_and_a_node_get_in_while_strangers_connect_from_more_addresses_than_there_are_places() {
     let addresses: Vec<String> = (0..1_250)
         .map(|n| format!("127.0.{}.{}:0", 1 + n / 250, 1 + n % 250))

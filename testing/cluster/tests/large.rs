@@ -105,6 +105,7 @@ async fn a_value_of_1_mib_is_read_back_and_never_on_disk_and_a_larger_one_is_ref
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make test-long"]
 async fn a_node_that_missed_many_large_values_catches_up_and_releases_its_fragments_of_them() {
     const VALUES: u8 = 12;
     let mut run = start_cluster().await;

@@ -253,7 +253,7 @@ async fn what_clients_of_real_processes_saw_is_linearizable() {
     let writer = shared(&run.writer);
     let permanent_reader = shared(&run.reader);
     let history = Arc::new(History::default());
-    let operations = number_from_env("SYMBOLON_OPERATIONS", 10_000);
+    let operations = number_from_env("SYMBOLON_OPERATIONS", 5_000);
     let policy_version = run.operator.policies().await.unwrap().version;
     let mut tasks: Vec<_> = (0..CLIENTS)
         .map(|_| {

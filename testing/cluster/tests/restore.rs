@@ -152,6 +152,7 @@ const WRITES_AFTER_BACKUP: u64 = 11_000;
 const WRITERS: u64 = 64;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make test-restores"]
 async fn a_restored_node_regains_thousands_of_lost_fragments_from_the_others() {
     // One mark is set during these writes, and no other for hours after.
     let spec = Spec {
@@ -305,6 +306,7 @@ async fn a_cluster_restored_from_backups_has_their_state() {
 
 /// The backups are further apart than the log that nodes keep, so two nodes need a snapshot from the newest backup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make test-restores"]
 async fn backups_that_were_taken_apart_under_load_restore_a_cluster() {
     let spec = Spec {
         snapshot_entries: Some(1_000),

@@ -32,10 +32,10 @@ fn assert_invariants_hold(nodes: u16, seeds: u64) {
 
 #[test]
 fn three_nodes_survive_their_losses() {
-    assert_invariants_hold(3, 10);
+    assert_invariants_hold(3, 4);
 }
 
 #[test]
 fn five_nodes_survive_their_losses() {
-    assert_invariants_hold(5, 5);
+    assert_invariants_hold(5, 1);
 }

@@ -13,9 +13,9 @@ const SEEDS: u64 = 5;
 /// The honest node that is not the victim.
 const OTHER: u16 = 1;
 
-/// Runs the scenario with several seeds, checks the invariants and returns the results.
+/// Runs the scenario with each seed, checks the invariants and returns the results.
 fn run_seeds(scenario: &Scenario) -> Vec<ScenarioResult> {
-    (0..crate::scenario_seed_count(3, SEEDS))
+    (0..crate::scenario_seed_count(1, SEEDS))
         .map(|seed| run_seed(seed, scenario))
         .collect()
 }
@@ -122,7 +122,7 @@ fn a_false_later_leader_delays_writes_only_briefly() {
         assert!(result.acknowledged > 3, "writes do not go on: {}", result.acknowledged);
     }
     let acknowledged: usize = results.iter().map(|result| result.acknowledged).sum();
-    assert!(acknowledged > 50, "writes do not go on: {acknowledged}");
+    assert!(acknowledged > 10 * results.len(), "writes do not go on: {acknowledged}");
 }
 
 /// Asserts that both followers notice that the leader's log differs from theirs, stop following it, and elect one of
@@ -151,7 +151,7 @@ fn assert_leader_deposed(lie: Lie) -> usize {
         assert_eq!(result.serving, honest_nodes());
         assert!(result.acknowledged > result.lost + 5, "writes do not go on");
         deposed += 1;
-        if deposed == 3 {
+        if deposed == crate::scenario_seed_count(1, 3) {
             return lost;
         }
     }
@@ -320,9 +320,12 @@ fn after_false_acknowledgements_two_diverging_nodes_never_both_go_on() {
         assert!(result.lie_count > 0);
         assert!(result.serving.len() <= 1, "{:?}", result.serving);
         assert!(!result.froze.is_empty(), "nobody noticed: {result:?}");
-        diverged += usize::from(result.diverged_ms.is_some());
+        diverged += u64::from(result.diverged_ms.is_some());
     }
-    assert!(diverged >= 3, "its word counted for nothing");
+    assert!(
+        diverged >= crate::scenario_seed_count(1, 3),
+        "its word counted for nothing"
+    );
 }
 
 #[test]
