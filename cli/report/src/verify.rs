@@ -142,10 +142,12 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
                 &changes,
             )
         };
+        let warning = "warning: the tables match only the rules of earlier builds, which can give a wrong day or signer \
+                       after an outage or a restore; create the report again";
         check(table.policy_history)
             .or_else(|_| check(&certain_history))
             .or(Err(error))
-.inspect(|_| say("warning: the tables match only the rules of earlier builds, which can give a wrong day or signer after an outage or a restore; create the report again"))
+            .inspect(|_| say(warning))
     };
     match check_tables(&table, &changes).or_else(check_earlier_form) {
         // A gap is the likeliest cause, so it comes first.
