@@ -200,7 +200,7 @@ fn copy_fragments(old_data: &Path, backup: &Path) -> Result<u64, BackupCommandEr
 fn require_same_node(old_data: &Path, backup: &Path) -> Result<(), BackupCommandError> {
     let key_file = |data: &Path| std::fs::read(data.join(KEY_FILE)).ok();
     let old_key = match wrapped_epoch_key(&old_data.join(STORE_DIR)) {
-        // An equal key file shows it too.
+        // If the epoch key is unreadable, an equal key file identifies the node.
         Err(BackupError::Store(StoreFault::Corrupt { .. }))
             if key_file(old_data).is_some_and(|keys| Some(keys) == key_file(backup)) =>
         {

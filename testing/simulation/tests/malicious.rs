@@ -122,7 +122,10 @@ fn a_false_later_leader_delays_writes_only_briefly() {
         assert!(result.acknowledged > 3, "writes do not go on: {}", result.acknowledged);
     }
     let acknowledged: usize = results.iter().map(|result| result.acknowledged).sum();
-    assert!(acknowledged > 10 * results.len(), "writes do not go on: {acknowledged}");
+    assert!(
+        acknowledged > 10 * results.len(),
+        "too few writes succeed: {acknowledged}"
+    );
 }
 
 /// Asserts that both followers notice that the leader's log differs from theirs, stop following it, and elect one of
