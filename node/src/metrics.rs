@@ -139,7 +139,7 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
         "audit_contradicted",
         "gauge",
         "1 if this node's audit log does not verify, or differs from the one that other nodes know",
-        u64::from(!status.audit_fault.is_empty()),
+        u64::from(!status.audit_fault.is_empty() || status.unrecorded_gap.is_some()),
     );
     line(
         "old_client_keys",

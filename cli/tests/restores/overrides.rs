@@ -154,3 +154,60 @@ async fn a_skipped_node_shows_two_others_that_they_were_rolled_back() {
     .await;
     world.expect_output(0, "symbolon audit verify --node 2", "gap 1, signed by");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_frozen_node_shows_another_that_it_has_lost_anchored_entries() {
+    let mut world = World::with_a_bot().await;
+    world.wait_for_replication();
+    world.cluster.stop(2).await.unwrap();
+    world.copy_disk(3).await;
+    world.put("prod/key", b"lost");
+    world.ok(&["get", "prod/key"]);
+    world.wait_until_anchored(3).await;
+    world.cluster.kill(1).unwrap();
+    world.put_old_disk_back(3);
+    world.continue_without(1, &[2, 3]).await;
+    world.cluster.start(1).unwrap();
+    let record = "symbolon audit gap record 3";
+    world.wait_for_warning(record).await;
+    world.expect_exit(0, record);
+    eventually("the gap is recorded", async || {
+        !world.status().contains("audit gap record")
+    })
+    .await;
+    assert_eq!(world.records(&["audit", "gap", "list"]).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_permit_that_has_expired_during_an_outage_allows_no_write() {
+    let mut world = World::with_a_bot().await;
+    world.add_bots(&["writer"]);
+    let write = "printf value | symbolon --identity writer put other/key -";
+    let until_ms = symbolon_cli_common::times::now_ms().unwrap() + 3_600_000;
+    let permit = r#"permit(principal in Group::"bots", action == Action::"write", resource)"#;
+    crate::import_order::apply(
+        &world,
+        "writer",
+        &format!("{permit} when {{ context.logTime < {until_ms} }};"),
+    );
+    world.expect_exit(0, write);
+    world.wait_for_replication();
+    world.cluster.stop_all().await.unwrap();
+    let clock = symbolon_fault_injection::ClockShim::new(&world.path("clock"));
+    clock.set_offset_ms(2 * 3_600_000).unwrap();
+    for node in [2, 3] {
+        world.cluster.start_with(node, clock.variables()).unwrap();
+        world.wait_for_warning(&format!("node {node} is booting")).await;
+    }
+    let run_later = |line| world.line(line).envs(clock.variables()).output().unwrap();
+    run_later("symbolon operator override 1");
+    eventually("the operator can write and read", async || {
+        run_later("printf value | symbolon put prod/new - && symbolon get prod/new --reveal")
+            .status
+            .success()
+    })
+    .await;
+    assert!(!run_later(write).status.success());
+}

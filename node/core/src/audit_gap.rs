@@ -5,6 +5,7 @@ use crate::cosign::{self, RoundError};
 use crate::machine::ViewAdapter;
 use crate::member::{Member, ServingState};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_crypto::Hash;
 use symbolon_crypto::witness::TreeHead;
@@ -12,25 +13,52 @@ use symbolon_state::{Fault, query, restores};
 use symbolon_store::{AuditFault, LocalOp};
 use symbolon_wire::{audit, v1};
 
-/// The key of the local record with the boot counters that this node has used a second time, in eight bytes each.
+/// The key of the local record with the counters of the boots that have followed a rollback, in eight bytes each.
 const REUSED_BOOT_KEY: &[u8] = &[0x0f, 3];
 
 /// Notes that another boot had the counter of this one, so that the entries of this one have followed a rollback.
 pub(crate) async fn note_reused_boot(member: &Member) -> Result<(), StoreFault> {
-    let counter = member.boot.signer.boot_counter.to_be_bytes();
+    note_rollback_before(member, member.boot.signer.boot_counter).await
+}
+
+/// Notes a rollback if this node has signed one of `checkpoints` for entries that it no longer has, and no gap explains
+/// that. A frozen node may be the only one that knows them. Call this only while serving, when all gaps are known.
+pub(crate) async fn compare_checkpoints(member: &Member, checkpoints: &[Bytes]) -> Result<(), RoundError> {
+    if member.restore.time_ms() != 0 && member.is_restore_unrecorded() {
+        return Ok(());
+    }
+    let first_boot = recorded(member)?.last().map_or(0, |gap| gap.boot_counter);
+    for checkpoint in checkpoints.iter().take(2) {
+        if let Some((head, boot_counter)) = cosign::verify_own_checkpoint(member, checkpoint)?
+            && (first_boot..member.boot.signer.boot_counter).contains(&boot_counter)
+            && !member.audit.has_prefix(head)?
+        {
+            note_rollback_before(member, boot_counter + 1)
+                .await
+                .map_err(AuditFault::from)?;
+        }
+    }
+    Ok(())
+}
+
+async fn note_rollback_before(member: &Member, boot_counter: u64) -> Result<(), StoreFault> {
+    let counter = boot_counter.to_be_bytes();
     let earlier = member.local.get(REUSED_BOOT_KEY)?.unwrap_or_default();
-    if earlier.ends_with(&counter) {
+    if earlier.as_chunks().0.contains(&counter) {
         return Ok(());
     }
     let record = LocalOp::Put(REUSED_BOOT_KEY.to_vec(), [&earlier[..], &counter].concat().into());
     member.local.write_from_reserve(vec![record], Durability::Synced).await
 }
 
-/// Returns the first boot of [`note_reused_boot`] that none of the `recorded` gaps has followed.
+/// Returns the first boot after a rollback that none of the `recorded` gaps has followed.
 fn reused_boot(member: &Member, recorded: &[v1::AuditGap]) -> Result<Option<u64>, AuditFault> {
     let bytes = member.local.get(REUSED_BOOT_KEY)?.unwrap_or_default();
-    let counters = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes);
-    for counter in counters.filter(|counter| recorded.iter().all(|gap| gap.boot_counter <= *counter)) {
+    let counters: BTreeSet<u64> = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
+    for counter in counters
+        .into_iter()
+        .filter(|counter| recorded.iter().all(|gap| gap.boot_counter <= *counter))
+    {
         let gap = recorded.last().filter(|gap| gap.boot_counter == counter);
         if !gap.map_or(Ok(false), |gap| is_of_surviving_boot(member, gap))? {
             return Ok(Some(counter));

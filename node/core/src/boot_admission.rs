@@ -1,22 +1,19 @@
-//! Admission of a booted node to consensus: it asks the other nodes for their log positions, and answers the same
-//! question for them. See docs/contributing/design/boot-and-restore.md.
+//! Admission of a booted node to consensus: it asks the other nodes for their log positions. See
+//! docs/contributing/design/boot-and-restore.md.
 
 use crate::audit_gap;
-use crate::duplicate_processes;
 use crate::histories;
-use crate::member::{Member, ServingState, error};
-use crate::older_boots;
+use crate::member::{Member, ServingState};
 use crate::overrides;
 use crate::start::StartError;
 use crate::succession::check_boot;
 use bytes::Bytes;
-use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use symbolon_consensus::{StoreFault, TermAndLogEnd};
-use symbolon_custody::admission::{self, Admission, LogReport};
+use symbolon_custody::admission::Admission;
 use symbolon_wire::Code;
 use symbolon_wire::v1::{self, peer_request, peer_response};
 use tokio::sync::mpsc;
@@ -118,6 +115,11 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
     // A restored node may need a snapshot, for which an outvoted node cannot vouch.
     let is_without_a_node = has_lost_node || has_outvoted_peer && member.is_rejoining();
     member.is_without_a_node.store(is_without_a_node, Ordering::Relaxed);
+    // The only signers of the surviving snapshot may all have been restored.
+    let is_whole_restore = member.is_rejoining() && member.restore.status().is_some_and(|status| status.with_cluster);
+    member
+        .is_rejoining_with_cluster
+        .store(is_whole_restore, Ordering::Relaxed);
     for node in admission.unmatched() {
         set_aside(member, node);
     }
@@ -207,6 +209,7 @@ pub(crate) async fn responds(member: &Member, node: u16, question: v1::Admission
 }
 
 async fn wait_for_same_history(member: Arc<Member>, node: u16) {
+    let mut compared_checkpoints = Vec::new();
     while !member.is_lost(node) && member.consensus.fault().is_none() {
         let question = admission_question(&member).await;
         let applied = question.applied;
@@ -215,6 +218,16 @@ async fn wait_for_same_history(member: Arc<Member>, node: u16) {
             && let Err(fault) = note_lost_boot(&member, node, statement).await
         {
             tracing::error!(%fault, "failed to record that this node's disk was rolled back");
+        }
+        if let Some(answer) = answer
+            .as_ref()
+            .filter(|answer| answer.checkpoints != compared_checkpoints)
+            && member.serving_state() == ServingState::Serving
+        {
+            match audit_gap::compare_checkpoints(&member, &answer.checkpoints).await {
+                Ok(()) => compared_checkpoints.clone_from(&answer.checkpoints),
+                Err(fault) => tracing::error!(%fault, "failed to check whether this node's disk was rolled back"),
+            }
         }
         if let Some(answer) = answer
             && !histories::is_from_outvoted_node(&answer)
@@ -314,139 +327,4 @@ async fn poll_log_position(member: Arc<Member>, node: u16, answers: mpsc::Unboun
         };
         tokio::time::sleep(pause).await;
     }
-}
-
-/// Answers `node`, which is booting and wants to join consensus, with this node's Raft term and last log position.
-/// `requester` is the requesting boot. From then on this node accepts nothing from earlier boots of `node`.
-pub(crate) async fn answer(
-    member: &Arc<Member>,
-    node: u16,
-    requester: &v1::BootKeys,
-    question: &v1::AdmissionQuestion,
-) -> peer_response::Result {
-    // A frozen node answers, because no other could restart otherwise.
-    let state = member.serving_state();
-    if let Some(code) = state
-        .stopped_code()
-        .filter(|_| !matches!(state, ServingState::Frozen(_)))
-    {
-        let message = format!("node {} {}", member.node, state.reason());
-        return peer_response::Result::Error(error(code, message, ""));
-    }
-    if member.fences.newest(node).as_ref() != Some(requester)
-        && let Err(rejection) = duplicate_processes::reject_duplicate(member, node, requester).await
-    {
-        return peer_response::Result::Error(rejection);
-    }
-    match member.fences.raise(node, requester).await {
-        Ok(None) => {}
-        Ok(Some(newer)) => return peer_response::Result::Superseded(newer),
-        Err(fault) => return peer_response::Result::Error(error(Code::DiskFull, fault.to_string(), "")),
-    }
-    member.peers.disconnect_old_boot(node).await;
-    if question.rejoining {
-        member.note_rejoining_peer(node).await;
-    }
-    overrides::follow(member, (node, requester), &question.overrides);
-    match build_answer(member, requester, question).await {
-        Ok(answer) => peer_response::Result::Admission(answer),
-        Err(reason) => peer_response::Result::Error(error(Code::Internal, reason, "")),
-    }
-}
-
-/// Answers any request of a boot of `node` that `newer` has followed. `question` is the request if it asks for admission.
-pub(crate) async fn answer_older_boot(
-    member: &Member,
-    (node, requester): (u16, &v1::BootKeys),
-    question: Option<&v1::AdmissionQuestion>,
-    newer: v1::BootKeys,
-) -> peer_response::Result {
-    // A restored node merely takes the next counter.
-    if question.is_some_and(|question| question.rejoining) || older_boots::may_supersede(member, node) {
-        return peer_response::Result::Superseded(newer);
-    }
-    let answer = match question {
-        // This process will never take part, so it has nothing to fence.
-        Some(question) if histories::is_outvoted(member) => build_answer(member, requester, question).await,
-        _ => Err(format!(
-            "node {} knows a later boot of node {node}, perhaps from another history",
-            member.node
-        )),
-    };
-    match answer {
-        Ok(answer) => peer_response::Result::Admission(answer),
-        Err(reason) => peer_response::Result::Error(error(Code::Booting, reason, "")),
-    }
-}
-
-async fn build_answer(
-    member: &Member,
-    requester: &v1::BootKeys,
-    question: &v1::AdmissionQuestion,
-) -> Result<v1::AdmissionAnswer, String> {
-    let chain = histories::chain_points(member, question.applied).map_err(|fault| fault.to_string())?;
-    let sign = |report: LogReport| {
-        let boot = &member.boot;
-        admission::answer(&boot.signer, &boot.statement, requester, &report, |message| {
-            boot.signing.sign(message)
-        })
-        .map_err(|_| "cannot sign the response to a booted node".to_owned())
-    };
-    // No leader will ever have this log, so a node that is too far behind to see the difference must not wait for it.
-    if histories::is_outvoted(member) {
-        // Without any chain value, this would look like a new node's answer.
-        let chain = match chain.is_empty() {
-            true => histories::chain_points(member, u64::MAX).map_err(|fault| fault.to_string())?,
-            false => chain,
-        };
-        let logged_boot = u16::try_from(requester.node)
-            .ok()
-            .and_then(|node| member.logged_boot(node));
-        return Ok(v1::AdmissionAnswer {
-            chain,
-            // A node never fences itself, but this may show it a rollback. A backup may be from a rehearsal.
-            fences: Vec::from_iter(logged_boot.filter(|_| !member.is_rejoining())),
-            ..sign(LogReport::default())?
-        });
-    }
-    if !member.consensus.is_admitted() && histories::was_outvoted(member).map_err(|fault| fault.to_string())? {
-        return Err(format!(
-            "node {} was frozen, and is still comparing its log",
-            member.node
-        ));
-    }
-    let position = member.consensus.term_and_log_end().await;
-    let TermAndLogEnd { term, last } = position.map_err(|stopped| stopped.to_string())?;
-    let progress = histories::Progress::of(member);
-    let admitted = member
-        .consensus
-        .counts_for_admission(question.last.map(|last| (last.term, last.index)));
-    let fences = member.fences.all();
-    #[cfg(feature = "sabotage")]
-    let fences = match symbolon_sabotage::Bug::FencesNotHandedOn.on() {
-        true => Vec::new(),
-        false => fences,
-    };
-    Ok(progress.add_to(v1::AdmissionAnswer {
-        fences,
-        rejoining: member.is_rejoining(),
-        chain,
-        operator_changes: overrides::operator_changes(member, &question.operators_head)
-            .map_err(|fault| fault.to_string())?,
-        lost: member.published.load().lost.iter().copied().map(u32::from).collect(),
-        ..sign(LogReport { term, last, admitted })?
-    }))
-}
-
-/// Encodes the response that tells a node why all of its boots are rejected.
-pub(crate) fn encode_rejection(reason: String) -> Bytes {
-    let result = Some(peer_response::Result::Error(error(Code::Superseded, reason, "")));
-    v1::PeerResponse { result }.encode_to_vec().into()
-}
-
-/// Encodes the response that tells a node's process that a later boot of the same node has replaced it. `newer` is the
-/// later boot's statement.
-pub(crate) fn encode_superseded(newer: v1::BootKeys) -> Bytes {
-    let result = Some(peer_response::Result::Superseded(newer));
-    v1::PeerResponse { result }.encode_to_vec().into()
 }

@@ -290,6 +290,16 @@ pub(crate) fn newest_anchor(member: &Member, node: u16) -> Result<Option<Anchor>
     }))
 }
 
+/// Returns the last anchored and the last cosigned checkpoint of the audit log of `node`.
+pub(crate) fn known_checkpoints(member: &Member, node: u16) -> Result<Vec<Bytes>, RoundError> {
+    let anchored = newest_anchor(member, node)?.map(|anchor| anchor.note);
+    let cosigned = member.local.get(&record_key(COSIGNED_RECORD_KIND, node, 0));
+    Ok(anchored
+        .into_iter()
+        .chain(cosigned.map_err(AuditFault::from)?)
+        .collect())
+}
+
 /// Answers a request from node `from` to cosign a checkpoint (size and Merkle root) of its audit log. The connection
 /// has already authenticated `from`.
 pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) -> Result<v1::Cosigned, v1::Error> {
@@ -585,7 +595,7 @@ async fn send_cosign_request(member: &Member, node: u16, offer: v1::Cosign) -> O
 
 /// Returns the audit log size and Merkle root that the checkpoint `note` states, and the counter of the boot that signed
 /// it. Returns `None` unless that is one of this node's boots.
-fn verify_own_checkpoint(member: &Member, note: &[u8]) -> Result<Option<(TreeHead, u64)>, RoundError> {
+pub(crate) fn verify_own_checkpoint(member: &Member, note: &[u8]) -> Result<Option<(TreeHead, u64)>, RoundError> {
     let origin = audit::origin(member.roster.cluster, member.node);
     let reader = member.store.reader();
     let statements = own_boots::all(&member.local, &ViewAdapter::new(&reader), member.node)?;

@@ -165,8 +165,9 @@ pub fn claim(meta: &SnapshotMeta) -> Claim {
     }
 }
 
-/// A guard that accepts a snapshot only if t other nodes have signed it. While a node is lost, there may be fewer others,
-/// so a signature that this node made before it was restored counts too. Any t signers still include an honest one.
+/// A guard that accepts a snapshot only if t other nodes have signed it. While a node is lost, and after a restore of the
+/// whole cluster, there may be fewer others, so a signature that this node made before its restore counts too.
+/// Any t signers still include an honest one.
 pub struct Guard {
     /// The current roster.
     pub roster: Arc<Roster>,
@@ -185,6 +186,8 @@ pub struct Guard {
     pub snapshot_wanted: Arc<AtomicBool>,
     /// Whether another node cannot vouch for snapshots, because it is lost, skipped by operators, or outvoted.
     pub is_without_a_node: Arc<AtomicBool>,
+    /// Whether t nodes, including this one, were restored, and this one has not served since.
+    pub is_rejoining_with_cluster: Arc<AtomicBool>,
 }
 
 impl SnapshotGuard for Guard {
@@ -195,7 +198,9 @@ impl SnapshotGuard for Guard {
         };
         let evidence = v1::SnapshotEvidence::decode(evidence).map_err(|_| rejection("the evidence does not parse"))?;
         let keys_of = |node: u16, counter: u64| self.boots.signing_keys(node, counter);
-        let ignored_signer = (!self.is_without_a_node.load(Ordering::Relaxed)).then_some(self.node);
+        let counts_own_signature =
+            self.is_without_a_node.load(Ordering::Relaxed) || self.is_rejoining_with_cluster.load(Ordering::Relaxed);
+        let ignored_signer = (!counts_own_signature).then_some(self.node);
         let checked = snapshots::check(
             &claim(meta),
             &evidence,
@@ -209,7 +214,7 @@ impl SnapshotGuard for Guard {
 
     fn evidence(&self, meta: &SnapshotMeta, to: u64) -> Option<Bytes> {
         let evidence = self.collected.lock().evidence(&claim(meta));
-        // The receiver counts its own signature only while a node is lost, so it may need another mark.
+        // The receiver normally ignores its own signature, so it may need another mark.
         let other_signatures = evidence
             .signatures
             .iter()

@@ -397,6 +397,7 @@ pub(crate) async fn announce_boot_keys(member: Arc<Member>) {
             // This node has caught up, so only a permanent loss still excuses a node from vouching for a snapshot.
             let has_lost_node = !member.published.load().lost.is_empty();
             member.is_without_a_node.fetch_and(has_lost_node, Ordering::Relaxed);
+            member.is_rejoining_with_cluster.store(false, Ordering::Relaxed);
             member.set_serving_state(ServingState::Serving);
             return;
         }

@@ -15,6 +15,7 @@ mod audit_gap;
 mod audit_pages;
 mod audit_self_check;
 mod boot_admission;
+mod boot_answers;
 mod certificates;
 mod changes;
 mod clock_readings;

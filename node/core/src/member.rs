@@ -231,6 +231,8 @@ pub struct Member {
     /// Whether another node cannot vouch for snapshots. A lost one never can; a skipped or outvoted one is excused only
     /// until this boot serves.
     pub(crate) is_without_a_node: Arc<AtomicBool>,
+    /// See [`crate::evidence::Guard::is_rejoining_with_cluster`].
+    pub(crate) is_rejoining_with_cluster: Arc<AtomicBool>,
     /// The nodes that may have another history. No Raft frame is exchanged with them until a comparison shows otherwise.
     pub(crate) unmatched_nodes: Arc<Mutex<BTreeSet<u16>>>,
     /// When the newest complete backup of this node began, in Unix milliseconds, or 0 if none is known.

@@ -1,7 +1,7 @@
 //! Requests from other nodes. A node introduces itself on each of its connections with its boot statement. From then on
 //! this node answers it, until a newer boot replaces that one.
 
-use crate::boot_admission;
+use crate::boot_answers;
 use crate::cosign;
 use crate::duplicate_processes;
 use crate::evidence::VerifiedBootStatement;
@@ -83,19 +83,19 @@ pub fn verify_introduction(
     // An earlier build would skip the entry that declared a node lost, and continue from a different state.
     let too_old = boot.feature_level < levels::LOST_NODES && !member.published.load().lost.is_empty();
     let refusal = if member.is_lost(node) {
-        Some(boot_admission::encode_rejection(format!(
+        Some(boot_answers::encode_rejection(format!(
             "operators declared node {node} lost: it takes no part any more"
         )))
     } else if too_old {
         tracing::warn!(node, "a node's build is too old for this cluster: upgrade it");
-        Some(boot_admission::encode_rejection(format!(
+        Some(boot_answers::encode_rejection(format!(
             "the build of node {node} is too old: upgrade it"
         )))
     } else {
         // Until this node is admitted, its response depends on the request.
         newer
             .filter(|_| member.consensus.is_admitted())
-            .map(boot_admission::encode_superseded)
+            .map(boot_answers::encode_superseded)
     };
     if let Some(refusal) = refusal {
         return Err(IntroductionError::Rejected(refusal));
@@ -118,7 +118,7 @@ pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys
             Ok(Some(peer_request::Kind::Admission(question))) => Some(question),
             _ => None,
         };
-        let result = Some(boot_admission::answer_older_boot(member, (node, statement), question, newer).await);
+        let result = Some(boot_answers::answer_older_boot(member, (node, statement), question, newer).await);
         return Some(v1::PeerResponse { result }.encode_to_vec().into());
     }
     let screening = match &request {
@@ -131,7 +131,7 @@ pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys
     // While this guard is held, this node does not report its log position to a newer boot of that node.
     let fence_guard = match member.fences.admit_frame(node, &BootId::of(statement)).await {
         Ok(fence_guard) => fence_guard,
-        Err(newer) => return Some(boot_admission::encode_superseded(*newer)),
+        Err(newer) => return Some(boot_answers::encode_superseded(*newer)),
     };
     if let Err(rejection) = screening {
         let result = Some(peer_response::Result::Error(rejection));
@@ -140,7 +140,7 @@ pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys
     let result = match request {
         Ok(Some(peer_request::Kind::Admission(question))) => {
             drop(fence_guard);
-            boot_admission::answer(member, node, statement, &question).await
+            boot_answers::answer(member, node, statement, &question).await
         }
         Ok(Some(peer_request::Kind::Raft(_))) if member.unmatched_nodes.lock().contains(&node) => {
             let message = format!("node {node} may have another history than node {}", member.node);

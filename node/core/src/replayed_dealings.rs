@@ -91,10 +91,12 @@ impl ReplayedDealings {
     pub(crate) fn load(&self, applied: u64) -> Result<Vec<AppliedDealing>, StoreFault> {
         let mut dealings = Vec::new();
         for (_, bytes) in self.local.scan(KEY_PREFIX, None, usize::MAX)? {
-            let dealing = decode(bytes).ok_or(StoreFault::Corrupt {
-                what: "replayed dealing",
-                kind: 0x0f,
-            })?;
+            let Some(dealing) = decode(bytes) else {
+                tracing::error!(
+                    "the record of a replayed fragment is damaged, so other nodes must repair that fragment"
+                );
+                continue;
+            };
             self.last_index.fetch_max(dealing.index, Ordering::SeqCst);
             dealings.push(dealing);
         }

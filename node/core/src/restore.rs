@@ -231,7 +231,7 @@ impl Member {
             && self.audit_witness.contradiction().is_some()
     }
 
-    fn is_restore_unrecorded(&self) -> bool {
+    pub(crate) fn is_restore_unrecorded(&self) -> bool {
         let restored_ms = self.restore.time_ms();
         audit_gap::recorded(self).is_ok_and(|gaps| gaps.iter().all(|gap| gap.until_ms != restored_ms))
     }

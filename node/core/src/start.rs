@@ -290,6 +290,7 @@ impl Member {
         // Start consensus.
         snapshot_signatures::load_signatures(&store, (&roster, dyn_provider.as_ref()), &boots_seen, &snapshots)?;
         let is_without_a_node = Arc::new(AtomicBool::new(false));
+        let is_rejoining_with_cluster = Arc::new(AtomicBool::new(false));
         let guard = Guard {
             roster: Arc::clone(&roster),
             node,
@@ -299,6 +300,7 @@ impl Member {
             heads: Arc::clone(&heads),
             snapshot_wanted: Arc::clone(&snapshot_wanted),
             is_without_a_node: Arc::clone(&is_without_a_node),
+            is_rejoining_with_cluster: Arc::clone(&is_rejoining_with_cluster),
         };
         settings.awaits_admission = true;
         settings.vital_kinds = &Kind::VITAL;
@@ -356,6 +358,7 @@ impl Member {
             unseal,
             restore,
             is_without_a_node,
+            is_rejoining_with_cluster,
             unmatched_nodes,
             backed_up_ms: AtomicU64::new(0),
             address,

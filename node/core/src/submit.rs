@@ -13,9 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use symbolon_consensus::{self as consensus, AppliedProposal, ProposeError};
 use symbolon_crypto::Hash;
-use symbolon_custody::gate::describe_clock_skew;
+use symbolon_custody::caller::Caller;
+use symbolon_custody::gate::{DecisionContext, describe_clock_skew};
 use symbolon_state::entry::Kind;
-use symbolon_state::{levels, query};
+use symbolon_state::{Subject, is_allowed_only_by_log_time, levels, query};
 use symbolon_wire::Code;
 use symbolon_wire::command::{ParsedCommand, may_leave_no_record};
 use symbolon_wire::ids::SecretId;
@@ -263,7 +264,7 @@ pub(crate) async fn submit(context: &RequestContext<'_>, submit: v1::Submit) -> 
     }
     // A joining client is not registered until this command is applied. Only the key of an invitation can sign it.
     if !matches!(parsed.payload, Payload::Join(_)) {
-        require_registered(member, client)?;
+        require_unexpired_permission(context, &member.require_caller(client)?.subject, &parsed.payload)?;
     } else if !member.unregistered_denial_limit.take(0) {
         return Err(error(
             Code::Overloaded,
@@ -355,6 +356,34 @@ fn check_ttl_clock(member: &Member, payload: &Payload) -> Result<(), v1::Error> 
         }
         _ => Ok(()),
     }
+}
+
+/// Rejects a change whose permit or approval has expired during an outage. Changes are applied by log time, which then lags.
+fn require_unexpired_permission(
+    request: &RequestContext<'_>,
+    author: &Subject,
+    payload: &Payload,
+) -> Result<(), v1::Error> {
+    let has_expired = |context: &DecisionContext<'_>| {
+        let lagging = DecisionContext {
+            local_time_ms: context.log_time_ms,
+            ..*context
+        };
+        let earlier = Caller::find(&lagging, &request.client.key, request.client.login.load().as_deref())?;
+        let earlier = earlier.as_ref().map_or(author, |caller| &caller.subject);
+        let authors = [(earlier, context.log_time_ms), (author, context.clocks_ms)];
+        Ok(is_allowed_only_by_log_time(context.policies, payload, authors))
+    };
+    let published = request.member.published.load();
+    if published.log_time_ms < published.clocks_ms && request.with_context(has_expired)? {
+        let message = "the permission for this change has expired by the nodes' clocks, and log time is behind them";
+        return Err(error(
+            Code::ClockApart,
+            message,
+            "renew the permission, and try again in a minute",
+        ));
+    }
+    Ok(())
 }
 
 /// Waits until `node` has stopped sending clock readings, before it is declared lost. Fails if the readings continue,

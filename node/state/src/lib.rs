@@ -63,4 +63,5 @@ pub use dealings::{dealing_of, holder_position};
 pub use entry::{Entry, Kind};
 pub use machine::{Applied, BootView, Effect, Machine, check_boot};
 pub use names::{NameEntry, names_of};
+pub use secrets::is_allowed_only_by_log_time;
 pub use view::{Fault, Records, View};

@@ -256,6 +256,50 @@ fn decide(
     }
 }
 
+/// Returns the action, the path and [`Access::cas`] of a command that changes a secret.
+fn requested_change(payload: &v1::command_body::Payload) -> Option<(Action, &String, Option<bool>)> {
+    use v1::command_body::Payload;
+    Some(match payload {
+        Payload::Put(put) => (Action::Write, &put.path, Some(put.cas)),
+        Payload::Delete(selection) => (Action::Delete, &selection.path, None),
+        Payload::Undelete(selection) => (Action::Undelete, &selection.path, None),
+        Payload::Destroy(selection) => (Action::Destroy, &selection.path, None),
+        Payload::Metadata(change) => (Action::WriteMetadata, &change.path, None),
+        _ => return None,
+    })
+}
+
+/// Returns whether `payload` needs a permission that its author has by log time, but no longer by the clocks. Each of the
+/// two times comes with the author as of then, because approvals expire.
+pub fn is_allowed_only_by_log_time(
+    policies: &symbolon_policy::PolicySet,
+    payload: &v1::command_body::Payload,
+    [by_log_time, by_clocks]: [(&Subject, u64); 2],
+) -> bool {
+    let Some((action, path, cas)) = requested_change(payload) else {
+        return false;
+    };
+    let may_destroy = matches!(payload, v1::command_body::Payload::Metadata(change) if change.settings.is_some());
+    [action]
+        .into_iter()
+        .chain(may_destroy.then_some(Action::Destroy))
+        .any(|action| {
+            let is_allowed = |(subject, log_time_ms)| {
+                let access = Access {
+                    subject,
+                    action,
+                    path: Some(path),
+                    folder: false,
+                    log_time_ms,
+                    cas,
+                    local: None,
+                };
+                access.decide(policies).allowed()
+            };
+            is_allowed(by_log_time) && !is_allowed(by_clocks)
+        })
+}
+
 /// Returns the audit entry for a command that changes a secret, given the command's outcome `code` and its `effects`.
 /// Returns `None` unless the change was applied, or a policy with `@alert` denied it.
 pub(crate) fn audit_entry(
@@ -265,15 +309,7 @@ pub(crate) fn audit_entry(
     command: &ParsedCommand,
     (code, effects): (u32, &[Effect]),
 ) -> Option<Effect> {
-    use v1::command_body::Payload;
-    let (action, path, cas) = match &command.payload {
-        Payload::Put(put) => (Action::Write, &put.path, Some(put.cas)),
-        Payload::Delete(selection) => (Action::Delete, &selection.path, None),
-        Payload::Undelete(selection) => (Action::Undelete, &selection.path, None),
-        Payload::Destroy(selection) => (Action::Destroy, &selection.path, None),
-        Payload::Metadata(change) => (Action::WriteMetadata, &change.path, None),
-        _ => return None,
-    };
+    let (action, path, cas) = requested_change(&command.payload)?;
     let decide = || decide(machine, position, author, (action, path), cas);
     let decision = machine.policies.has_alerts().then(decide);
     let alerts = decision.iter().flat_map(|decision| decision.alerts().iter().take(4));

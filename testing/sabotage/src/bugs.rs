@@ -333,7 +333,7 @@ bugs! {
     RosterOfTheProcess "roster-of-the-process" at "node/state/src/rosters.rs" breaks "all nodes apply an entry alike"
         Fails "node/state/tests/succession.rs" "succession::a_roster_is_in_force_once_each_of_its_nodes_has_signed";
     "A node does not tell a booted one which boots of the others are the newest."
-    FencesNotHandedOn "fences-not-handed-on" at "node/core/src/boot_admission.rs" breaks "no seat counts twice"
+    FencesNotHandedOn "fences-not-handed-on" at "node/core/src/boot_answers.rs" breaks "no seat counts twice"
         Fails "testing/simulation/src/repairs.rs" "repairs::who_answers_a_booted_node_names_the_newest_boots_of_the_others";
     "Two readings of one node count as two clocks."
     ReadingsCountAlone "readings-count-alone" at "node/state/src/machine.rs" breaks "claim 10"
