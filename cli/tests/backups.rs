@@ -271,7 +271,7 @@ async fn overlapping_backups_succeed_and_an_interrupted_drill_leaves_nothing() {
         0,
         "first=$(ls backups/*.tar | head -1); mkdir ${first%-*}-20000101T000000Z.tar",
     );
-    world.expect_output(1, &format!("{backup} --keep 1"), "cannot be removed");
+    world.expect_output(3, &format!("{backup} --keep 1"), "cannot be removed");
     assert_eq!(
         world
             .expect_exit(0, "rmdir backups/*-20000101T*; ls backups")
@@ -279,6 +279,12 @@ async fn overlapping_backups_succeed_and_an_interrupted_drill_leaves_nothing() {
             .count(),
         1
     );
+
+    world.expect_exit(
+        0,
+        "mkdir former; name=$(ls backups); cp backups/$name former/${name%-*}-20000101T000000Z.tar",
+    );
+    world.expect_output(1, &world.node_line(1, "drill --from former"), "backed up elsewhere");
 
     // The drill waits for its input.
     let mut command = world.line(&format!(

@@ -137,7 +137,7 @@ enum Command {
     },
 }
 
-/// The exit code for failures after which a restart could only do harm. systemd then does not restart the node.
+/// The exit code for failures after which a restart could only do harm. systemd then does not restart the unit.
 pub(crate) const EXIT_DO_NOT_RESTART: u8 = 3;
 
 /// Runs the command that the process was started with.
@@ -149,7 +149,8 @@ pub fn main() -> ExitCode {
                 return code;
             }
             eprintln!("error: {failure}");
-            let is_final = failure.downcast_ref::<RunError>().is_some_and(RunError::is_final);
+            let is_final = failure.downcast_ref::<RunError>().is_some_and(RunError::is_final)
+                || matches!(failure.downcast_ref(), Some(backup::BackupCommandError::Pruning(_)));
             if is_final {
                 ExitCode::from(EXIT_DO_NOT_RESTART)
             } else {
@@ -308,7 +309,11 @@ fn restore(path: &Path, from: &Path, old_data: OldData<'_>) -> Result<(), Box<dy
 fn drill(path: &Path, from: &Path, scratch: Option<&Path>) -> Result<(), Box<dyn std::error::Error>> {
     prepare_for_backup_files();
     let config = Config::read(path)?;
-    let newest = backup::newest_in(&config, from)?.inspect(|newest| eprintln!("testing {}", newest.display()));
+    let newest = backup::newest_in(&config, from)?;
+    if let Some(newest) = &newest {
+        backup::require_in_use(&config, from, newest)?;
+        eprintln!("testing {}", newest.display());
+    }
     if newest.is_some() && from.join(backup::STORE_DIR).exists() {
         eprintln!(
             "warning: this directory is itself a backup too, which restore takes unless you name the tested file"

@@ -69,9 +69,12 @@ pub(crate) async fn drill(mut config: Config, source: Source, scratch: Option<&P
     let name = format!("{SCRATCH_DIR}-{}", config.node);
     let (directory, _removal) = backup::working_directory(scratch.unwrap_or(&config.data), &name)?;
     let room = Room::at(&directory, &config)?;
+    room.require(OPEN_STORE_BYTES)?;
     let _claim = backup::claim_working_directory(&directory)?;
     config.data = directory;
+    let watch = room.cancel_when_needed();
     let report = restore_and_verify(&config, source, &room).await;
+    drop(watch);
     backup::remove_working_directory(&config.data)?;
     report
 }

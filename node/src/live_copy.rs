@@ -2,7 +2,7 @@
 //! through an abstract Unix socket. The copy is deleted when that process closes the connection.
 
 use crate::backup::STORE_DIR;
-use crate::backup::times::Event;
+use crate::backup::times::backed_up_ms;
 use crate::config::Config;
 use crate::key_file::KeyFile;
 use std::io::{self, Read};
@@ -82,11 +82,7 @@ pub(crate) fn is_running(config: &Config) -> io::Result<bool> {
 /// Makes copies of the node's database for local backup processes, one at a time, until this process exits.
 pub(crate) async fn serve(member: Arc<Member>, config: Config) {
     let data = config.data.clone();
-    let read_backup_time = || {
-        member
-            .backed_up_ms
-            .store(Event::Backup.time_ms(&data), Ordering::Relaxed)
-    };
+    let read_backup_time = || member.backed_up_ms.store(backed_up_ms(&data), Ordering::Relaxed);
     read_backup_time();
     let listening = remove(&data).and_then(|()| {
         let [address, earlier_address] = addresses(&config)?;

@@ -154,12 +154,13 @@ impl RunError {
     /// the HSM token. If two processes run as the same node, a restart could let the copy take the original's place.
     /// For a replaced node, a restart is useless.
     pub(crate) fn is_final(&self) -> bool {
-        use symbolon_hsm::RootError::{LastTry, PinLocked, WrongPin};
-        matches!(
-            self,
-            Self::Token(TokenError::Root(WrongPin { .. } | LastTry { .. } | PinLocked { .. }))
-                | Self::Member(StartError::DuplicateProcess { .. } | StartError::Replaced)
-        )
+        match self {
+            Self::Token(error) => error.is_about_pin(),
+            other => matches!(
+                other,
+                Self::Member(StartError::DuplicateProcess { .. } | StartError::Replaced)
+            ),
+        }
     }
 }
 

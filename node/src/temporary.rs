@@ -82,7 +82,8 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-fn remove_all_and_exit(signal: i32) {
+/// Removes all protected paths, and ends the process as `signal` would.
+pub(crate) fn remove_all_and_exit(signal: i32) {
     let paths = PATHS.lock();
     let _no_critical_step = CRITICAL_STEPS.try_write_for(CRITICAL_STEP_TIMEOUT);
     for path in paths.iter().flatten() {

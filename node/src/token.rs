@@ -108,6 +108,14 @@ pub(crate) enum TokenError {
     },
 }
 
+impl TokenError {
+    /// Returns whether another attempt to log in could lock the token.
+    pub(crate) fn is_about_pin(&self) -> bool {
+        use symbolon_hsm::RootError::{LastTry, PinLocked, WrongPin};
+        matches!(self, Self::Root(WrongPin { .. } | LastTry { .. } | PinLocked { .. }))
+    }
+}
+
 /// An open HSM token, with the labels of this node's keys.
 pub(crate) struct Token {
     /// The interface to the HSM token, which is the node's root of trust.

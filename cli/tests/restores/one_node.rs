@@ -557,11 +557,12 @@ async fn a_later_node_gets_damaged_rosters_again_from_the_others() {
 async fn an_isolated_node_keeps_its_earlier_backup_and_a_drill_skips_a_misdated_one() {
     let mut world = World::with_a_bot().await;
     world.back_up(3);
+    world.expect_output(1, &world.node_line(3, "backup --to - >&-"), "/dev/null");
     let first = world.expect_exit(0, "ls backups");
     world.cluster.stop_all().await.unwrap();
     world.cluster.start(3).unwrap();
     eventually("the log of node 3 stands still", async || {
-        let backup = world.line(&world.node_line(3, "backup --to - >/dev/null")).output();
+        let backup = world.line(&world.node_line(3, "backup --to - >stream.tar")).output();
         backup.unwrap().status.success() && world.cluster.paths().data(3).join("stalled").exists()
     })
     .await;

@@ -9,9 +9,8 @@ use crate::config::Config;
 use crate::key_file::KeyFile;
 use crate::temporary::{self, RemovedOnSignal};
 use crate::{clocks, live_copy, ownership, token};
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::io::{self, IsTerminal};
-use std::num::NonZeroUsize;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
@@ -21,7 +20,7 @@ const COMPRESSED_EXTENSIONS: [&str; 11] = [
     "gz", "tgz", "bz2", "tbz2", "xz", "txz", "zst", "lz4", "zip", "gpg", "age",
 ];
 /// The extension of a tar file while it is being written.
-const PARTIAL_EXTENSION: &str = "partial";
+pub(super) const PARTIAL_EXTENSION: &str = "partial";
 
 /// Where a backup is written.
 enum Destination<'a> {
@@ -45,200 +44,8 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<String, BackupCommand
     write_backup(config, &destination, to, || Ok(()))
 }
 
-/// Adds a backup to `directory`, and returns a summary for the user. Its name has the node, the start of the genesis hash
-/// and the time. This node's oldest backups there are then removed, so that `keep` remain, or fewer if they crowd the
-/// node's own disk. If that disk has no room for the new backup, some are removed first.
-pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize) -> Result<String, BackupCommandError> {
-    if is_stream(directory) {
-        return Err(BackupCommandError::BadDestination {
-            place: "standard output with --into, only with --to -",
-        });
-    }
-    require_local(directory)?;
-    require_outside_data(config, directory)?;
-    if Mark::Restored.is_set(&config.data) && !Mark::Frozen.is_set(&config.data) {
-        return Err(BackupCommandError::NotRejoined);
-    }
-    token::create_data_directory(directory).map_err(file_error(directory))?;
-    let _lock = lock_directory(directory)?;
-    let prefix = name_prefix(config)?;
-    let path_at = |time_ms| dated_path(directory, &prefix, time_ms);
-    // A disk that was rolled back does not know of its later backups.
-    let last_known = path_at(Event::Backup.time_ms(&config.data));
-    // The previous backup may be from the same second.
-    if path_at(clocks::wall_ms()).exists() {
-        std::thread::sleep(Duration::from_secs(1));
-    }
-    let path = path_at(clocks::wall_ms());
-    for interrupted in dated_files(directory, &prefix, PARTIAL_EXTENSION)? {
-        std::fs::remove_file(&interrupted).map_err(file_error(&interrupted))?;
-    }
-    let partial = path.with_extension(PARTIAL_EXTENSION);
-    let write = || write_tar_backup(config, &path, &partial);
-    let removable = || {
-        let mut earlier = dated_files(directory, &prefix, "tar")?;
-        earlier.retain(|other| *other < path);
-        in_order_of_removal(config, earlier, &last_known)
-    };
-    let mut summary = match write() {
-        Err(BackupCommandError::NoRoom {
-            free_mib,
-            needed_mib,
-            includes_reserve: true,
-            ..
-        }) if make_room(&removable()?, (needed_mib - free_mib) << 20)? => write(),
-        result => result,
-    }?;
-
-    // Nothing shows whether the clock is wrong now or was then, so backups with later names are neither counted nor removed.
-    for later in dated_files(directory, &prefix, "tar")?
-        .iter()
-        .filter(|other| **other > path)
-    {
-        eprintln!(
-            "warning: {} is dated in the future; check the clock, or remove it",
-            later.display()
-        );
-    }
-    let earlier = removable()?;
-    let (expired, retained) = earlier.split_at(earlier.len().saturating_sub(keep.get() - 1));
-    // One protected backup must not make the others pile up.
-    let mut removal = Ok(());
-    let mut remove = |old: &PathBuf| match std::fs::remove_file(old) {
-        Ok(()) => summary += &format!("removed {}\n", old.display()),
-        Err(error) => {
-            eprintln!(
-                "warning: the backup is complete, but {} cannot be removed",
-                old.display()
-            );
-            removal = Err(file_error(old)(error));
-        }
-    };
-    expired.iter().for_each(&mut remove);
-
-    let shortage = Room::at(directory, config)?.shortage_for_growth()?;
-    if shortage > 0 {
-        eprintln!("warning: less than a quarter of the node's disk is free; keep the backups on another disk");
-    }
-    retained
-        .iter()
-        .take(count_to_remove(&sizes_of(retained), shortage))
-        .for_each(remove);
-    removal.map(|()| summary)
-}
-
-/// Sorts `backups`, which are oldest first. A node that is down or cut off for a week may need a backup from before, so its
-/// copies replace each other. `last_known` is the name of the last backup of which its disk knows.
-fn in_order_of_removal(
-    config: &Config,
-    mut backups: Vec<PathBuf>,
-    last_known: &Path,
-) -> Result<Vec<PathBuf>, BackupCommandError> {
-    let is_running = live_copy::is_running(config).map_err(file_error(&config.data))?;
-    let is_repeated = |newest: &PathBuf| match is_running {
-        true => Mark::Stalled.is_older_than(&config.data, newest),
-        false => is_unchanged_since(&config.data, newest) || Mark::Started.is_older_than(&config.data, newest),
-    };
-    if backups
-        .last()
-        .is_some_and(|newest| newest.as_path() <= last_known && is_repeated(newest))
-    {
-        backups.rotate_right(1);
-    }
-    Ok(backups)
-}
-
-/// Returns how the names of this node's backups begin. Nodes of several clusters may share a directory.
-fn name_prefix(config: &Config) -> Result<String, BackupCommandError> {
-    let genesis = crate::rosters::genesis_hash(config)
-        .map_err(|error| file_error(&config.data)(io::Error::other(error.to_string())))?;
-    Ok(format!("node-{}-{:.8}-", config.node, hex::encode(genesis)))
-}
-
-/// Returns this node's newest backup, if `path` is a directory that [`backup_into`] has filled.
-pub(crate) fn newest_in(config: &Config, path: &Path) -> Result<Option<PathBuf>, BackupCommandError> {
-    if !path.is_dir() {
-        return Ok(None);
-    }
-    let prefix = name_prefix(config)?;
-    let now = dated_path(path, &prefix, clocks::wall_ms());
-    // A backup that is dated in the future would be tested every time. Of the others, this takes the last.
-    Ok(dated_files(path, &prefix, "tar")?
-        .into_iter()
-        .max_by_key(|file| *file <= now))
-}
-
-fn dated_path(directory: &Path, prefix: &str, time_ms: u64) -> PathBuf {
-    directory.join(format!("{prefix}{}.tar", format_time(time_ms).replace(['-', ':'], "")))
-}
-
-/// Returns whether the store in `data` is known to be older than the file `backup`.
-fn is_unchanged_since(data: &Path, backup: &Path) -> bool {
-    let modified = symbolon_store::backup::last_modified(&data.join(STORE_DIR));
-    let taken = backup.metadata().and_then(|file| file.modified());
-    matches!((modified, taken), (Ok(modified), Ok(taken)) if modified < taken)
-}
-
-fn sizes_of(files: &[PathBuf]) -> Vec<u64> {
-    files
-        .iter()
-        .map(|path| path.metadata().map_or(0, |file| file.len()))
-        .collect()
-}
-
-/// Removes the first of the `earlier` backups if that frees `shortage` bytes and leaves two. Returns whether it has.
-fn make_room(earlier: &[PathBuf], shortage: u64) -> Result<bool, BackupCommandError> {
-    let sizes = sizes_of(earlier);
-    let count = (1..sizes.len().saturating_sub(1)).find(|count| sizes.iter().take(*count).sum::<u64>() >= shortage);
-    for path in earlier.iter().take(count.unwrap_or(0)) {
-        std::fs::remove_file(path).map_err(file_error(path))?;
-        eprintln!(
-            "warning: removed {}, because the node's disk is almost full",
-            path.display()
-        );
-    }
-    Ok(count.is_some())
-}
-
-/// Returns how many earlier backups to remove so that `shortage` bytes become free. `sizes` is oldest first. The newest
-/// one always stays, and so do all if removing them would not even free a tenth of that.
-fn count_to_remove(sizes: &[u64], shortage: u64) -> usize {
-    let freed = |count: usize| sizes.iter().take(count).sum::<u64>();
-    let most = sizes.len().saturating_sub(1);
-    match freed(most) >= shortage / 10 {
-        true => (0..most).find(|count| freed(*count) >= shortage).unwrap_or(most),
-        false => 0,
-    }
-}
-
-/// Waits until no other backup is being added to `directory`, whose partial file would pass for an interrupted one.
-pub(super) fn lock_directory(directory: &Path) -> Result<File, BackupCommandError> {
-    let lock = File::open(directory).map_err(file_error(directory))?;
-    // Some network file systems cannot lock a directory. There, one of two overlapping backups fails.
-    if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
-        eprintln!("waiting for another backup into {}", directory.display());
-        lock.lock().map_err(file_error(directory))?;
-    }
-    Ok(lock)
-}
-
-/// Returns the files in `directory` whose names are exactly those that [`backup_into`] gives, oldest first.
-fn dated_files(directory: &Path, prefix: &str, extension: &str) -> Result<Vec<PathBuf>, BackupCommandError> {
-    let mut files = Vec::new();
-    for entry in directory.read_dir().map_err(file_error(directory))? {
-        let path = entry.map_err(file_error(directory))?.path();
-        let time = path.file_stem().and_then(|stem| stem.to_str()?.strip_prefix(prefix));
-        let shape = time.map(|time| time.replace(|character: char| character.is_ascii_digit(), "0"));
-        if shape.as_deref() == Some("00000000T000000Z") && path.extension().is_some_and(|found| found == extension) {
-            files.push(path);
-        }
-    }
-    files.sort_unstable();
-    Ok(files)
-}
-
 /// Writes a backup to `partial`, and renames that to `path`, so that a crash leaves no file that passes for a backup.
-fn write_tar_backup(config: &Config, path: &Path, partial: &Path) -> Result<String, BackupCommandError> {
+pub(super) fn write_tar_backup(config: &Config, path: &Path, partial: &Path) -> Result<String, BackupCommandError> {
     require_new(path)?;
     if partial.is_file() && File::open(partial).is_ok_and(|interrupted| interrupted.try_lock().is_ok()) {
         std::fs::remove_file(partial).map_err(file_error(partial))?;
@@ -288,6 +95,9 @@ fn write_backup(
     // A stopped or isolated node has nothing that the cluster has stored since.
     let modified = symbolon_store::backup::last_modified(&store)
         .ok()
+        .into_iter()
+        .chain(Mark::Started.set_since(&config.data))
+        .min()
         .filter(|_| live_copy.is_none());
     let idle_ms = modified.and_then(|time| u64::try_from(time.elapsed().ok()?.as_millis()).ok());
     let stalled_ms = marks::stalled_since_ms(&config.data).filter(|_| live_copy.is_some());
@@ -323,7 +133,10 @@ fn write_backup(
     // The running node reads this time when its copy is released.
     let recorded = ownership::act_as_owner(config)
         .map_err(file_error(&config.data))
-        .and_then(|_owner| Event::Backup.record(&config.data, taken_ms));
+        .and_then(|_owner| {
+            Event::BackedUpData.record(&config.data, data_ms)?;
+            Event::Backup.record(&config.data, taken_ms)
+        });
     if let Err(error) = recorded {
         eprintln!("warning: the backup is complete, but `symbolon status` will not show it: {error}");
     }
@@ -382,7 +195,7 @@ pub(crate) fn format_time(time_ms: u64) -> String {
 }
 
 /// Fails for a destination such as `s3://bucket` or `host:backups`, which would become a local directory.
-fn require_local(path: &Path) -> Result<(), BackupCommandError> {
+pub(super) fn require_local(path: &Path) -> Result<(), BackupCommandError> {
     let text = path.to_string_lossy();
     let is_remote = text.split_once(':').is_some_and(|(host, rest)| {
         // A name may contain a time of day.
@@ -398,7 +211,7 @@ fn require_local(path: &Path) -> Result<(), BackupCommandError> {
 }
 
 /// Fails if a backup at `path` would be lost together with the data directory, or would leave root's files there.
-fn require_outside_data(config: &Config, path: &Path) -> Result<(), BackupCommandError> {
+pub(super) fn require_outside_data(config: &Config, path: &Path) -> Result<(), BackupCommandError> {
     let data = config.data.canonicalize().map_err(file_error(&config.data))?;
     let path = std::path::absolute(path).map_err(file_error(path))?;
     let existing = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
@@ -418,10 +231,12 @@ impl Destination<'_> {
                 return Err(BackupCommandError::BadDestination { place: "a terminal" });
             }
             Self::StandardOutput => {
-                let file = Path::new("/dev/stdout")
-                    .canonicalize()
-                    .ok()
-                    .filter(|path| path.is_file());
+                let target = Path::new("/dev/stdout").canonicalize().ok();
+                // `status` would show a backup that does not exist. A closed standard output ends up there too.
+                if target.as_deref() == Some(Path::new("/dev/null")) {
+                    return Err(BackupCommandError::BadDestination { place: "/dev/null" });
+                }
+                let file = target.filter(|path| path.is_file());
                 file.iter().try_for_each(|file| require_outside_data(config, file))?;
                 return file.map(|file| Room::at(&file, config)).transpose();
             }
@@ -499,25 +314,4 @@ fn write_directory(contents: &Contents, path: &Path, room: &Room) -> Result<(), 
     })?;
     contents.require_unchanged()?;
     Manifest::read(path)?.ok_or(BackupCommandError::Truncated)?.verify(path)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn old_backups_make_room_only_if_that_is_enough_and_two_remain() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = |day| directory.path().join(format!("node-2027010{day}T000000Z.tar"));
-        (1..=4).for_each(|day| std::fs::write(path(day), [0; 10]).unwrap());
-        let results = [21, 20].map(|shortage| make_room(&[1, 2, 3, 4].map(path), shortage).unwrap());
-        assert_eq!(results, [false, true]);
-        assert_eq!(dated_files(directory.path(), "node-", "tar").unwrap(), [3, 4].map(path));
-    }
-
-    #[test]
-    fn a_crowded_disk_costs_only_the_backups_whose_removal_helps() {
-        let counts = [0, 10, 11, 21, 300].map(|shortage| count_to_remove(&[10, 10, 10], shortage));
-        assert_eq!(counts, [0, 1, 2, 2, 0]);
-    }
 }

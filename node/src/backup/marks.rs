@@ -31,6 +31,10 @@ impl Mark {
         self.path(data).exists()
     }
 
+    pub(super) fn set_since(self, data: &Path) -> Option<std::time::SystemTime> {
+        self.path(data).metadata().ok()?.modified().ok()
+    }
+
     /// Returns whether this mark has been set since before `backup` was written.
     pub(super) fn is_older_than(self, data: &Path, backup: &Path) -> bool {
         let modified = |path: &Path| path.metadata()?.modified();

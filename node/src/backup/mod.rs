@@ -6,11 +6,13 @@ mod archive;
 mod create;
 pub(crate) mod marks;
 mod restore;
+mod series;
 mod space;
 pub(crate) mod times;
 
-pub(crate) use create::{backup, backup_into, format_time, newest_in};
+pub(crate) use create::{backup, format_time};
 pub(crate) use restore::{OldData, Source, replaced_data, restore, restore_data};
+pub(crate) use series::{backup_into, newest_in, require_in_use};
 pub(crate) use space::Room;
 
 use crate::key_file::KeyFile;
@@ -41,6 +43,21 @@ pub(crate) enum BackupCommandError {
         path: PathBuf,
         /// The underlying I/O error.
         reason: io::Error,
+    },
+    /// The HSM has rejected the PIN. Each further attempt brings its token closer to being locked.
+    #[error(transparent)]
+    Pin(crate::token::TokenError),
+    /// Repeating the command would replace further daily backups with copies of one night.
+    #[error("the backup is complete, but the old ones were not all removed: {0}")]
+    Pruning(Box<Self>),
+    /// A drill would keep testing the same file.
+    #[error(
+        "{} is the newest backup there, but this node was backed up elsewhere more than a week later; pass that place, \
+         or this file's name", path.display()
+    )]
+    AbandonedDirectory {
+        /// The newest backup in the directory.
+        path: PathBuf,
     },
     /// The backup file is truncated.
     #[error(
@@ -140,18 +157,20 @@ pub(crate) enum BackupCommandError {
     },
     /// A disk has too little free space.
     #[error(
-        "{} has {free_mib} MiB free, but at least {needed_mib} MiB are needed{}; make room, or use another disk \
+        "{} has {} MiB free, but at least {} MiB are needed{}; make room, or use another disk \
          (--to for a backup, --scratch for a drill, --fragments-from for the old data of a restore)",
         path.display(),
+        free_bytes >> 20,
+        needed_bytes.div_ceil(1 << 20),
         if *includes_reserve { ", including the node's reserve" } else { "" }
     )]
     NoRoom {
         /// The directory on that disk.
         path: PathBuf,
         /// The free space.
-        free_mib: u64,
+        free_bytes: u64,
         /// The space that is needed.
-        needed_mib: u64,
+        needed_bytes: u64,
         /// Whether the disk also holds the node's data.
         includes_reserve: bool,
     },
@@ -207,7 +226,7 @@ pub(crate) fn working_directory(parent: &Path, name: &str) -> Result<(PathBuf, R
 /// Creates a working directory, and marks it as in use for the commands of other containers, which cannot see this process.
 pub(crate) fn claim_working_directory(directory: &Path) -> Result<std::fs::File, BackupCommandError> {
     crate::token::create_data_directory(directory).map_err(file_error(directory))?;
-    create::lock_directory(directory)
+    series::lock_directory(directory)
 }
 
 /// Removes the working directories that killed commands have left in `parent`. Replaced keys would still open them.

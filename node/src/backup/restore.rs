@@ -262,6 +262,7 @@ fn verify(config: &Config, backup: &Path) -> Result<Option<u64>, BackupCommandEr
 fn require_own_keys(config: &Config, backup: &Path) -> Result<(), BackupCommandError> {
     let token = match Token::open(config) {
         Ok(token) => token,
+        Err(error) if error.is_about_pin() => return Err(BackupCommandError::Pin(error)),
         Err(error) => {
             eprintln!("warning: the backup's keys were not checked, and the node needs its token to start: {error}");
             return match rosters::are_foreign(config, backup) {
@@ -287,6 +288,7 @@ fn move_into_place(backup: &Path, data: &Path, taken_ms: Option<u64>) -> Result<
     Mark::Restored.set(data)?;
     times::mark_unopened(data, &backup.join(STORE_DIR))?;
     Event::Backup.record(data, taken_ms.unwrap_or_default())?;
+    Event::BackedUpData.record(data, taken_ms.unwrap_or_default())?;
     if rosters::path(backup).exists() {
         rename(&rosters::path(backup), &rosters::path(data))?;
     }

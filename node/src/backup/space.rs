@@ -6,8 +6,11 @@ use nix::sys::statfs::{EXT4_SUPER_MAGIC, FUSE_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC
 use nix::sys::statvfs::statvfs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::time::Duration;
 
 /// A directory to which files are written, and the space that must stay free on its disk.
+#[derive(Clone)]
 pub(crate) struct Room {
     directory: PathBuf,
     reserve_bytes: u64,
@@ -15,6 +18,9 @@ pub(crate) struct Room {
 
 /// How much the free space of one disk may change between two consecutive measurements.
 const FREE_SPACE_DRIFT_BYTES: u64 = 8 << 20;
+
+/// How often a drill checks that the node still has room.
+const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns whether writing to one path takes space from the other. The subvolumes of a btrfs and the datasets of a ZFS pool
 /// have different device numbers, but the same free space. So does an overlay or a FUSE file system on top of a disk.
@@ -65,6 +71,22 @@ impl Room {
         Ok(wanted.saturating_sub(bytes(disk.blocks_available())))
     }
 
+    /// Until the result is dropped, cancels this command if the node is about to need the space of its temporary files.
+    pub(crate) fn cancel_when_needed(&self) -> Sender<()> {
+        let (room, (sender, receiver)) = (self.clone(), channel());
+        std::thread::spawn(move || {
+            while room.shares_disk_with_node()
+                && receiver.recv_timeout(WATCH_INTERVAL) == Err(RecvTimeoutError::Timeout)
+            {
+                if let Err(error) = room.require(FREE_SPACE_DRIFT_BYTES) {
+                    eprintln!("error: {error}");
+                    crate::temporary::remove_all_and_exit(nix::libc::SIGTERM);
+                }
+            }
+        });
+        sender
+    }
+
     /// Fails unless `bytes` more can be written.
     pub(crate) fn require(&self, bytes: u64) -> Result<(), BackupCommandError> {
         let disk = statvfs(&self.directory).map_err(|errno| file_error(&self.directory)(errno.into()))?;
@@ -76,8 +98,8 @@ impl Room {
         }
         Err(BackupCommandError::NoRoom {
             path: self.directory.clone(),
-            free_mib: free_bytes >> 20,
-            needed_mib: needed_bytes.div_ceil(1 << 20),
+            free_bytes,
+            needed_bytes,
             includes_reserve: self.shares_disk_with_node(),
         })
     }

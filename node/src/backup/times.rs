@@ -11,6 +11,8 @@ use symbolon_store::backup::store_version;
 pub(crate) enum Event {
     /// The newest backup that was completed began.
     Backup,
+    /// The data in that backup was last current, which is earlier if the node was stopped or isolated.
+    BackedUpData,
     /// The data was restored.
     Restore,
 }
@@ -19,6 +21,7 @@ impl Event {
     fn file_name(self) -> &'static str {
         match self {
             Self::Backup => "backed-up",
+            Self::BackedUpData => "backed-up-data",
             Self::Restore => "restored",
         }
     }
@@ -32,6 +35,14 @@ impl Event {
     /// Records the time of the event, atomically.
     pub(super) fn record(self, data: &Path, time_ms: u64) -> Result<(), BackupCommandError> {
         replace_file(&data.join(self.file_name()), time_ms.to_string().as_bytes())
+    }
+}
+
+/// Returns the date of the data in the newest backup, or 0. Earlier builds have recorded only when they made it.
+pub(crate) fn backed_up_ms(data: &Path) -> u64 {
+    match Event::BackedUpData.time_ms(data) {
+        0 => Event::Backup.time_ms(data),
+        time_ms => time_ms,
     }
 }
 
