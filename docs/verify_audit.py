@@ -185,8 +185,10 @@ def verify(proof, rosters, seats):
         ecdsa(message(4), statement(b"replies", who, root_from(sha256(b"\0", answer), at, reply(12, 0), beside)), reply(15))
         recorded = sha256(b"\0", statement(b"receipt", who, request, u64(entry), leaf_hash))
         need(who[0] == log and at % 2 == 0 and beside[0] == recorded, "the node signed its reply for another entry or leaf")
+    lookup = told(9) and told(10) in (b"write", b"writeMetadata", b"delete", b"undelete", b"destroy")
+    outcome = "; the request was REFUSED" if not told(15, 0) else "; only a lookup, which changes nothing" if lookup else ""
     return f"{log}:{entry} {told(6 + 1).decode()} {told(10).decode()} {told(11).decode()} " + (
-        f"cosigned by {sorted(cosigners)}, anchored by {sorted(anchored)}" + (", as the node signed" if receipt else ""))
+        f"cosigned by {sorted(cosigners)}, anchored by {sorted(anchored)}" + (", as the node signed" if receipt else "") + outcome)
 
 def main(path, pinned):
     with open(path, encoding="utf-8") as file: proofs = json.load(file)

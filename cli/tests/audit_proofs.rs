@@ -390,4 +390,5 @@ fn a_refusal_is_proven(world: &World) {
     assert!(stdout.contains("\"decision\":\"refused SY0403\""), "{stdout}");
     let python_output = world.verify_with_python("refusal.proof");
     assert_eq!(python_output.status.code(), Some(0), "{}", text(&python_output.stderr));
+    assert!(text(&python_output.stdout).contains("REFUSED"));
 }

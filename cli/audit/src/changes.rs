@@ -125,7 +125,23 @@ pub enum Effect<'a> {
     Other,
 }
 
+/// Returns whether the change of policies with these `details` has added or changed `file`. If they were cut off, it may have.
+#[must_use]
+pub fn may_change_policy_file(details: &str, file: &str) -> bool {
+    let lists = details
+        .split("; ")
+        .filter_map(|part| part.strip_prefix("added ").or(part.strip_prefix("changed ")));
+    lists.flat_map(|list| list.split(", ")).any(|name| name == file) || details.ends_with('…')
+}
+
 impl Change {
+    /// Returns the URL of the issuer that this change has added or changed.
+    #[must_use]
+    pub fn issuer_url(&self) -> Option<&str> {
+        let (url, _) = self.details.split_once("; ")?;
+        (self.action == "setIssuer").then_some(url)
+    }
+
     /// Returns whether both changes have applied the same signed request.
     pub fn is_same_request(&self, other: &Self) -> bool {
         self.request_hash == other.request_hash

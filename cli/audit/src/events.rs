@@ -177,10 +177,11 @@ impl ReportedEvents {
     fn try_count_message(&mut self, kind: Kind, leaf: &AuditLeaf) -> bool {
         if kind == Kind::Approval {
             let decision_indices = self.answered.entry(leaf.resource.clone()).or_default();
-            decision_indices.insert(leaf.state_index);
-            if decision_indices.len() > MESSAGES_PER_HOUR_MAX {
+            // After a restore, the new index may be the lowest.
+            if decision_indices.len() >= MESSAGES_PER_HOUR_MAX {
                 decision_indices.pop_first();
             }
+            decision_indices.insert(leaf.state_index);
             // A principal could withdraw its own approvals as often as it likes, so that counts against the limit. Only
             // a decision by somebody else resets the limit.
             if leaf.resource != leaf.principal_name {

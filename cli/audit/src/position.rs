@@ -324,7 +324,9 @@ impl Reader<'_> {
             return Ok(end.saturating_sub(AUDIT_PAGE_MAX.into()));
         };
         // A restored node may use boot counters again.
-        let gaps = self.recorded_gaps().await?;
+        let unrecorded = self.client.node_status(self.node).await?.unrecorded_gap;
+        let mut gaps = self.recorded_gaps().await?;
+        gaps.extend(unrecorded);
         let new_gaps = gaps.iter().filter(|gap| Some(gap.until_ms) > reported_ms);
         let (mut low, mut high) = (0, new_gaps.map(|gap| gap.surviving_size).fold(end, u64::min));
         while low < high {

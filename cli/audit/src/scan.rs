@@ -65,6 +65,8 @@ pub struct ScanCounts {
     pub gaps: Vec<AuditGap>,
     /// For an exported log, the result of [`unrecorded_gap_of_export`].
     pub unrecorded_gap: Option<String>,
+    /// For an exported log, the time of its last entry in Unix milliseconds.
+    pub last_ms: u64,
 }
 
 /// A file with archived audit entries.
@@ -167,6 +169,16 @@ pub fn replacements(rosters: &Rosters) -> BTreeMap<u16, u64> {
     versions
 }
 
+/// Returns when operators have proposed the roster that removed `node`, in Unix milliseconds, or 0.
+#[must_use]
+pub fn replacement_ms(rosters: &Rosters, node: u16) -> u64 {
+    let version = replacements(rosters).remove(&node);
+    rosters
+        .all()
+        .find(|roster| Some(roster.version) == version)
+        .map_or(0, |roster| roster.created_ms)
+}
+
 /// Passes each entry of a node's audit log within the time range `span` to `on_entry`, oldest first.
 pub async fn scan(
     client: &Client,
@@ -252,6 +264,7 @@ pub fn scan_export(
         }
         counts.entries += 1;
         let leaf = decode(node, index, leaf)?;
+        counts.last_ms = latest_time_ms(&leaf);
         if (span.since_ms..=span.until_ms).contains(&leaf.local_time_ms) {
             on_entry(Entry { node, index, leaf })?;
         }
@@ -261,8 +274,17 @@ pub fn scan_export(
 
 /// The file in which `node replace` notes when it has saved a log, in Unix milliseconds. An idle node's log ends earlier.
 pub const SAVED_AT_FILE: &str = "saved-at";
+/// The file that marks the exported log of a frozen node.
+pub const FROZEN_FILE: &str = "frozen";
 /// The file in an exported log that describes a gap which operators had not recorded.
 pub const UNRECORDED_GAP_FILE: &str = "unrecorded-gap";
+
+/// Returns the time in [`SAVED_AT_FILE`], or 0, so that the log in `directory` counts only up to its last entry.
+#[must_use]
+pub fn saved_at_ms(directory: &Path) -> u64 {
+    let text = std::fs::read_to_string(directory.join(SAVED_AT_FILE)).unwrap_or_default();
+    text.parse().unwrap_or_default()
+}
 
 /// Returns the description of the unrecorded gap of the exported log in `directory`, if it has one. Nobody signs that text.
 pub fn unrecorded_gap_of_export(directory: &Path) -> Result<Option<String>, Error> {

@@ -348,6 +348,7 @@ async fn write_metadata<'a>(
         true => metadata.clone(),
         false => MetadataChange {
             set: metadata.set.clone(),
+            remove: metadata.remove.clone(),
             ..MetadataChange::default()
         },
     };
@@ -359,7 +360,7 @@ async fn write_metadata<'a>(
         return Ok(());
     }
     // The record of origin overwrites nobody's change.
-    if metadata.set.keys().any(|key| key != IMPORTED_FROM_KEY) {
+    if metadata.set.keys().any(|key| key != IMPORTED_FROM_KEY) || !metadata.remove.is_empty() {
         metadata.cas = match checked {
             Some(checked) => {
                 let stored = checked.custom.iter().find(|entry| entry.key == RULE_SET_KEY);

@@ -1,5 +1,7 @@
 //! Names that one command writes into metadata or purposes, and that other commands look for.
 
+use symbolon_client::v1;
+
 /// The metadata key that marks a version of a secret as leaked, meaning that other people could have seen its value.
 pub const LEAKED_KEY: &str = "leaked";
 
@@ -41,4 +43,24 @@ impl ImportedVersion {
             source_created_ms: u64::from_str_radix(time, 16).ok()?,
         })
     }
+}
+
+/// The field of the entry [`IMPORTED_FROM_KEY`] that dates the newest copy, if its original was a copy too.
+pub const FIRST_WRITTEN_FIELD: &str = "first=";
+
+/// Returns when the value of `version` was first written, which may have been several moves ago.
+pub fn first_written_ms(secret: &v1::MetadataReply, version: &v1::VersionInfo) -> u64 {
+    let records = secret.custom.iter().filter(|entry| entry.key == IMPORTED_FROM_KEY);
+    let mut words = records.flat_map(|entry| entry.text.split(' '));
+    let mut copies = words.clone().filter_map(ImportedVersion::parse).enumerate();
+    let Some((position, copy)) =
+        copies.find(|(_, copy)| copy.version == version.version && copy.source_created_ms != 0)
+    else {
+        return version.created_ms;
+    };
+    let first_ms = words.find_map(|word| u64::from_str_radix(word.strip_prefix(FIRST_WRITTEN_FIELD)?, 16).ok());
+    first_ms
+        .filter(|_| position == 0)
+        .unwrap_or(copy.source_created_ms)
+        .min(version.created_ms)
 }

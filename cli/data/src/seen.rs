@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 use clap::Args;
-use symbolon_audit::changes::{Change, Effect};
+use symbolon_audit::changes::{Change, Effect, may_change_policy_file};
+use symbolon_audit::labels::parse_permit;
 use symbolon_audit::requests::dating_rank;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::marks::IMPORTED_FROM_KEY;
@@ -159,15 +160,14 @@ impl PersonHistory {
             }
         };
         let name = |name: &str| name.rsplit('/').next().filter(|_| is_table).unwrap_or(name).to_owned();
-        let applied_by: Vec<String> = self
-            .policy_change_before(access.first)
-            .into_iter()
-            .flat_map(signers)
-            .map(name)
-            .collect();
         let describe = |reason| match reason {
-            Reason::Policy(id) if applied_by.is_empty() => format!("policy {id}"),
-            Reason::Policy(id) => format!("policy {id} (applied by {})", applied_by.join(", ")),
+            Reason::Policy(id) => match granting_change(&self.changes, access.first, id) {
+                Some(change) => format!(
+                    "policy {id} (applied by {})",
+                    signers(change).map(name).collect::<Vec<_>>().join(", ")
+                ),
+                None => format!("policy {id}"),
+            },
             Reason::Approver(approver) => format!("approval by {}", name(approver)),
         };
         let allowed_by: Vec<String> = reasons(access.first).map(describe).collect();
@@ -187,14 +187,6 @@ impl PersonHistory {
                 .with("ended", end.map(|(end_ms, _)| timestamp_json(end_ms)))
                 .with("ended_because", end.map(|(_, cause)| cause)),
         }
-    }
-
-    fn policy_change_before(&self, release: &AuditLeaf) -> Option<&AuditLeaf> {
-        let mut earlier = self
-            .changes
-            .iter()
-            .filter(|change| change.state_index <= release.state_index);
-        earlier.rfind(|change| change.action == "applyPolicies")
     }
 
     /// Returns the first event after the last release that ended the access, as its time and its cause.
@@ -268,6 +260,23 @@ impl PersonHistory {
     }
 }
 
+/// Returns the last of `changes` before `release` that concerns the file of the policy `id`, unless a later one is missing.
+fn granting_change<'a>(changes: &'a [AuditLeaf], release: &AuditLeaf, id: &str) -> Option<&'a AuditLeaf> {
+    let mut permits = release.policies.iter().filter_map(|line| parse_permit(line));
+    let (_, file) = permits.find(|(other, _)| *other == id)?;
+    let is_earlier =
+        |change: &&AuditLeaf| change.action == "applyPolicies" && change.state_index <= release.state_index;
+    let mut newest_first = changes.iter().rev().filter(is_earlier).peekable();
+    let last = newest_first
+        .peek()
+        .filter(|last| last.policy_hash.is_empty() || last.policy_hash == release.policy_hash)?;
+    let last_version: u64 = last.resource.strip_prefix("policies/")?.parse().ok()?;
+    newest_first
+        .zip((1..=last_version).rev())
+        .map_while(|(change, version)| (change.resource == format!("policies/{version}")).then_some(change))
+        .find(|change| may_change_policy_file(&change.purpose, file))
+}
+
 /// What allowed a release.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reason<'a> {
@@ -301,4 +310,28 @@ fn parse_until_ms(description: &str) -> Option<u64> {
     let time = description.rsplit_once("until ")?.1.split([' ', ';', ',']).next()?;
     let since_epoch = humantime::parse_rfc3339(time).ok()?.duration_since(UNIX_EPOCH).ok()?;
     since_epoch.as_millis().try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_permit_is_credited_to_the_change_of_its_own_file_or_to_nobody() {
+        let change = |version: u8| AuditLeaf {
+            action: "applyPolicies".to_owned(),
+            resource: format!("policies/{version}"),
+            purpose: format!("added {version}.cedar"),
+            policy_hash: vec![version].into(),
+            ..AuditLeaf::default()
+        };
+        let release = AuditLeaf {
+            policies: vec![r#"permit "people"  1.cedar:1"#.to_owned()],
+            ..change(3)
+        };
+        for (versions, expected) in [(&[1, 2, 3][..], Some(change(1))), (&[1, 3], None), (&[1, 2], None)] {
+            let changes: Vec<_> = versions.iter().copied().map(change).collect();
+            assert_eq!(granting_change(&changes, &release, "people"), expected.as_ref());
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use symbolon_audit::changes::may_change_policy_file;
 use symbolon_audit::follow::Entry;
 use symbolon_audit::scan::latest_time_ms;
 use symbolon_cli_common::times::format_timestamp;
@@ -48,15 +49,6 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// Returns whether this change has added or changed a policy file. If its list of files was cut off, it may have.
-    fn may_touch(&self, file: &str) -> bool {
-        let lists = self
-            .details
-            .split("; ")
-            .filter_map(|part| part.strip_prefix("added ").or(part.strip_prefix("changed ")));
-        lists.flat_map(|list| list.split(", ")).any(|name| name == file) || self.details.ends_with('…')
-    }
-
     /// Describes who signed this, such as `ada, bob (policies/7 of 2027-03-14)`. Before the period, a later change may be
     /// among the entries that are only hashes.
     fn describe_signers(&self, period: Period) -> String {
@@ -178,7 +170,7 @@ impl PolicyHistory<'_> {
             .iter()
             .take(length)
             .rev()
-            .filter(|(change, _)| change.may_touch(file));
+            .filter(|(change, _)| may_change_policy_file(&change.details, file));
         match changes.next() {
             None => String::new(),
             Some((last, true)) => last.describe_signers(period),
@@ -201,7 +193,7 @@ impl PolicyHistory<'_> {
         let changes = self.0.iter().take(length);
         let first = changes
             .clone()
-            .rfind(|(change, _)| change.may_touch(file))
+            .rfind(|(change, _)| may_change_policy_file(&change.details, file))
             .and_then(version);
         let last = changes.clone().rfind(|(_, is_certain)| *is_certain).and_then(version);
         let known: BTreeSet<u64> = changes.filter_map(version).collect();

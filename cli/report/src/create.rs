@@ -12,12 +12,11 @@ use symbolon_baseline::limits::DAY_MS;
 use symbolon_baseline::{Detector, NetworkNames, Status};
 use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_cli_common::limits::PROOF_TIMEOUT;
-use symbolon_cli_common::output::format_count;
+use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::settings::{Readers, new_file};
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::audit::{self, PROOF_FORMAT, ProofFile, Wanted};
 use symbolon_client::{Client, Code};
-use symbolon_monitor::access::compile_active;
 use symbolon_monitor::unused::UsageReview;
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1;
@@ -49,6 +48,8 @@ pub struct Options<'a> {
 /// What a report says first.
 #[derive(Debug, Default)]
 pub struct Outcome {
+    /// When its period begins, in Unix milliseconds. After a move, that may be later than requested.
+    pub since_ms: u64,
     /// What the report lacks.
     pub gaps: Vec<String>,
     /// What an auditor will ask about.
@@ -57,13 +58,16 @@ pub struct Outcome {
 
 /// Writes a report into the empty directory `report`.
 pub async fn create(client: &Client, report: &Path, options: &Options<'_>) -> Result<Outcome, Error> {
-    let (period, threshold) = (options.period, usize::from(client.roster().threshold));
+    let threshold = usize::from(client.roster().threshold);
     let policies = client.policies().await?;
     let principals = client.principals().await?.principals;
     // This comes first, because its audit entries show that the logs reach the end of the period.
     (options.on_step)("listing the secrets");
     let mut inventory = Inventory::fetch(client).await?;
-    let (nodes, mut gaps) = copy_logs(client, report, options).await?;
+    let period = covered_period(client, options.period, &inventory)?;
+    // The active policies may be from after the period.
+    let mut all_changes = Changes::default();
+    let (nodes, mut gaps) = copy_logs(client, report, (options, period), &mut all_changes).await?;
     let stated_gaps = gaps.iter().map(|gap| gap.description.clone()).collect();
     let now_ms = client.ask_the_time().await;
 
@@ -76,16 +80,11 @@ pub async fn create(client: &Client, report: &Path, options: &Options<'_>) -> Re
             times.add(entry);
         })?);
     }
-    let replaced: Vec<u16> = options.replaced_nodes.iter().map(|(node, _)| *node).collect();
-    gaps.extend(logs::gaps(
-        &extents,
-        (&client.roster().indices(), &replaced),
-        period,
-        threshold,
-    ));
+    gaps.extend(logs::gaps(&extents, &known_rosters(client)?, period));
     // A missing log has been noted with its cause already.
     let mut subjects = std::collections::BTreeSet::new();
     gaps.retain(|gap| subjects.insert(gap.description.split(": ").next().map(str::to_owned)));
+    inventory.may_lack_uses = gaps.iter().any(|gap| !gap.span.is_empty());
     let policy_history = changes.policy_history(threshold);
     let mut review = UsageReview::new(&policies, principals.clone())?;
     review.add_certificates(&symbolon_cert::recorded_certificates(client).await?)?;
@@ -133,6 +132,7 @@ pub async fn create(client: &Client, report: &Path, options: &Options<'_>) -> Re
         0
     };
     let outcome = Outcome {
+        since_ms: period.since_ms,
         gaps: gaps
             .into_iter()
             .map(|gap| gap.description)
@@ -163,8 +163,8 @@ pub async fn create(client: &Client, report: &Path, options: &Options<'_>) -> Re
     write(
         "access.csv",
         &inventory.access_table(
-            (&principals, &compile_active(&policies)?),
-            (&policy_history, period),
+            (&principals, &policies),
+            (&all_changes.policy_history(threshold), period),
             now_ms,
         )?,
     )?;
@@ -180,13 +180,35 @@ pub async fn create(client: &Client, report: &Path, options: &Options<'_>) -> Re
     Ok(outcome)
 }
 
+/// Leaves out the time before a move, which only the logs of the old cluster cover.
+fn covered_period(client: &Client, requested: Period, inventory: &Inventory) -> Result<Period, Error> {
+    let created_ms = known_rosters(client)?.genesis().created_ms;
+    let has_imports = inventory.secrets.values().any(|secret| secret.is_imported);
+    if !has_imports || !requested.contains(created_ms) {
+        return Ok(requested);
+    }
+    say(&format!(
+        "warning: the report begins at {}, when this cluster was created. Earlier use of its imported secrets is only in \
+         the other cluster's logs",
+        format_timestamp(created_ms)
+    ));
+    Ok(Period {
+        since_ms: created_ms,
+        ..requested
+    })
+}
+
 fn to_json(value: &impl serde::Serialize) -> Result<String, Error> {
     Ok(serde_json::to_string_pretty(value).map_err(|error| local(error.to_string()))? + "\n")
 }
 
 /// Copies all logs into the report. Returns the nodes whose logs it has, and the gaps.
-async fn copy_logs(client: &Client, report: &Path, options: &Options<'_>) -> Result<(Vec<u16>, Vec<Gap>), Error> {
-    let period = options.period;
+async fn copy_logs(
+    client: &Client,
+    report: &Path,
+    (options, period): (&Options<'_>, Period),
+    all_changes: &mut Changes,
+) -> Result<(Vec<u16>, Vec<Gap>), Error> {
     let logs_directory = report.join("logs");
     DirBuilder::new()
         .mode(0o700)
@@ -257,7 +279,7 @@ async fn copy_logs(client: &Client, report: &Path, options: &Options<'_>) -> Res
     }
     let mut postdated = Vec::new();
     for node in &nodes {
-        postdated.extend(logs::trim(report, *node, period)?);
+        postdated.extend(logs::trim(report, *node, period, |entry| all_changes.add(entry))?);
     }
     // If fewer than t logs show this, only the clocks of those nodes were slow.
     if let Some(first_ms) = postdated

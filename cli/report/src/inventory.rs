@@ -9,14 +9,14 @@ use symbolon_audit::labels::parse_permit;
 use symbolon_baseline::limits::DAY_MS;
 use symbolon_cert::CaSettings;
 use symbolon_cli_common::failure::Error;
-use symbolon_cli_common::marks::{IMPORTED_FROM_KEY, ImportedVersion};
+use symbolon_cli_common::marks::{IMPORTED_FROM_KEY, first_written_ms};
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Client, Code};
 use symbolon_gateway::rotations::ClusterTimes;
 use symbolon_gateway::summary::{RotationState, StoredSummary, list_summaries};
-use symbolon_monitor::access::{blocking_state, describe_condition, rules_with_actions};
+use symbolon_monitor::access::{blocking_state, compile_active, describe_condition, rules_with_actions};
 use symbolon_monitor::secrets::has_leaked;
-use symbolon_policy::{Action, Effect, PolicySet};
+use symbolon_policy::{Action, Effect};
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1;
 
@@ -36,6 +36,7 @@ pub(crate) struct Secret {
     pub(crate) written_ms: u64,
     /// When its value was first stored, which is earlier if it was imported from another cluster.
     pub(crate) created_ms: u64,
+    pub(crate) is_imported: bool,
     author: String,
     pub(crate) has_leaked: bool,
     /// The state of its rotation, if it is rotated.
@@ -57,6 +58,8 @@ pub(crate) struct Inventory {
     pub(crate) secrets: BTreeMap<String, Secret>,
     /// What could not be fetched.
     pub(crate) omissions: Vec<String>,
+    /// Whether a log has a gap in the period.
+    pub(crate) may_lack_uses: bool,
     reader_numbers: HashMap<String, u32>,
     /// The last use, by the principal's id and then the permit's. A name can be reused.
     last_uses: HashMap<Vec<u8>, HashMap<String, u64>>,
@@ -111,13 +114,9 @@ impl Inventory {
             .last()
             .filter(|latest| !latest.deleted && !latest.destroyed)
         {
-            let records = metadata.custom.iter().filter(|entry| entry.key == IMPORTED_FROM_KEY);
-            let mut copies = records
-                .flat_map(|entry| entry.text.split(' '))
-                .filter_map(ImportedVersion::parse);
-            let copy = copies.find(|copy| copy.version == latest.version && copy.source_created_ms != 0);
             let secret = Secret {
-                created_ms: copy.map_or(latest.created_ms, |copy| copy.source_created_ms.min(latest.created_ms)),
+                created_ms: first_written_ms(metadata, latest),
+                is_imported: metadata.custom.iter().any(|entry| entry.key == IMPORTED_FROM_KEY),
                 version: latest.version,
                 written_ms: latest.created_ms,
                 author: latest.author_name.clone(),
@@ -176,7 +175,7 @@ impl Inventory {
                 secret.author.clone(),
                 secret.rotation.unwrap_or("by hand").to_owned(),
                 if secret.has_leaked { "yes" } else { "no" }.to_owned(),
-                last_day(secret.last_read_ms),
+                last_day(secret.last_read_ms, self.may_lack_uses),
                 format!(
                     "{}{}",
                     secret.readers.len(),
@@ -194,7 +193,7 @@ impl Inventory {
     /// Returns the table with a row for each principal and each permit that applies to it.
     pub(crate) fn access_table(
         &self,
-        (principals, policies): (&[v1::Principal], &PolicySet),
+        (principals, active): (&[v1::Principal], &v1::PoliciesReply),
         (history, period): (&PolicyHistory<'_>, Period),
         now_ms: u64,
     ) -> Result<String, Error> {
@@ -213,6 +212,8 @@ impl Inventory {
             "last use in the period",
             "policy signed by",
         ]);
+        let policies = &compile_active(active)?;
+        let lacks_last_change = history.lacks_change_to(&active.hash, history.length_at(u64::MAX));
         let mut signers_by_file = HashMap::new();
         for principal in principals {
             let identity = [
@@ -239,7 +240,7 @@ impl Inventory {
                     .and_then(|uses| uses.get(&*rule.policy.id));
                 let file = &rule.policy.file;
                 let signers = signers_by_file.entry(file.clone()).or_insert_with(|| {
-                    match history.lacks_version_of(file, usize::MAX) {
+                    match lacks_last_change || history.lacks_version_of(file, usize::MAX) {
                         true => UNKNOWN_SIGNERS.to_owned(),
                         false => history.describe_signers(file, usize::MAX, period),
                     }
@@ -250,7 +251,7 @@ impl Inventory {
                     describe_condition(&rule, policies, now_ms),
                     rule.policy.id.to_string(),
                     format!("{}:{}", rule.policy.file, rule.policy.line),
-                    describe_last_use(last_ms.copied(), &actions),
+                    describe_last_use(last_ms.copied(), &actions, self.may_lack_uses),
                     signers.clone(),
                 ];
                 table += &csv::row(&[&identity[..], &permission].concat());
@@ -261,18 +262,19 @@ impl Inventory {
 }
 
 /// Describes when a permit for these `actions` was last used. The entries of approvals and suspensions name no permit.
-fn describe_last_use(time_ms: Option<u64>, actions: &[&str]) -> String {
+fn describe_last_use(time_ms: Option<u64>, actions: &[&str], may_lack_uses: bool) -> String {
     let is_unattributed = [Action::Approve, Action::Suspend]
         .iter()
         .any(|action| actions.contains(&action.name()));
     match time_ms {
         None if is_unattributed => "unknown; see changes.csv".to_owned(),
-        time_ms => last_day(time_ms.unwrap_or(0)),
+        time_ms => last_day(time_ms.unwrap_or(0), may_lack_uses),
     }
 }
 
-fn last_day(time_ms: u64) -> String {
+fn last_day(time_ms: u64, may_lack_uses: bool) -> String {
     match time_ms {
+        0 if may_lack_uses => "not in the remaining logs".to_owned(),
         0 => "not in the period".to_owned(),
         time_ms => format_day(time_ms),
     }

@@ -7,11 +7,12 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use symbolon_audit::follow::{Entry, decode};
-use symbolon_audit::scan::{CLOCK_SKEW_MAX_MS, latest_time_ms};
+use symbolon_audit::scan::{CLOCK_SKEW_MAX_MS, latest_time_ms, replacement_ms, replacements};
 use symbolon_cli_common::failure::{Error, file};
 use symbolon_cli_common::output::format_count;
 use symbolon_wire::audit::LEAF_BYTES_MAX;
 use symbolon_wire::framed::{read_framed, write_framed};
+use symbolon_wire::rosters::Rosters;
 use symbolon_wire::v1::AuditLeaf;
 
 use crate::changes::is_signed_change;
@@ -71,7 +72,7 @@ fn is_before(leaf: &AuditLeaf, period: Period) -> bool {
 
 /// Returns whether an entry with this log time, and so each one after it, is later than the period. A node's own clock
 /// cannot show that, because it may be set back again.
-fn is_after(log_time_ms: u64, period: Period) -> bool {
+pub(crate) fn is_after(log_time_ms: u64, period: Period) -> bool {
     log_time_ms > period.until_ms.saturating_add(CLOCK_SKEW_MAX_MS)
 }
 
@@ -85,19 +86,19 @@ pub(crate) struct Extent {
     gap: Option<Gap>,
 }
 
-/// Returns the gaps of the logs that have these `extents`, in a cluster with these current and replaced nodes.
-pub(crate) fn gaps(
-    extents: &[Extent],
-    (current, replaced): (&[u16], &[u16]),
-    period: Period,
-    threshold: usize,
-) -> Vec<Gap> {
+/// Returns the gaps of the logs that have these `extents`, in a cluster with these `rosters`.
+pub(crate) fn gaps(extents: &[Extent], rosters: &Rosters, period: Period) -> Vec<Gap> {
+    let (current, threshold) = (rosters.newest().indices(), usize::from(rosters.newest().threshold));
     let extent_of = |node: &u16| extents.iter().find(|extent| extent.node == *node);
-    // If all current nodes served before the period, the replaced ones had left by then.
-    let were_replaced_earlier = current
+    let mut replaced = replacements(rosters);
+    if current
         .iter()
-        .all(|node| extent_of(node).is_some_and(|extent| extent.begins_before_period));
-    let needed = current.iter().chain(replaced.iter().filter(|_| !were_replaced_earlier));
+        .all(|node| extent_of(node).is_some_and(|extent| extent.begins_before_period))
+    {
+        // A new node may have replayed older changes, so its log alone does not show that its predecessor had left.
+        replaced.retain(|node, _| replacement_ms(rosters, *node) >= period.since_ms);
+    }
+    let needed = current.iter().chain(replaced.keys());
     let missing = |node| Gap {
         description: format!("the log of node {node} is missing"),
         span: 0..u64::MAX,
@@ -164,13 +165,19 @@ pub(crate) fn scan(report: &Path, node: u16, period: Period, mut visit: impl FnM
 /// Removes the entries outside the period from a log. It keeps the nearest one on each side, which shows that nothing
 /// between is missing, and the earlier signed changes, which show who granted the permissions that were used.
 ///
-/// Returns the node's clock at the first entry that only its log time puts after the period.
-pub(crate) fn trim(report: &Path, node: u16, period: Period) -> Result<Option<u64>, Error> {
+/// Passes all entries to `visit`. Returns the node's clock at the first entry that only its log time puts after the period.
+pub(crate) fn trim(
+    report: &Path,
+    node: u16,
+    period: Period,
+    mut visit: impl FnMut(&Entry),
+) -> Result<Option<u64>, Error> {
     let mut reader = LogReader::open(report, node)?;
     let (mut first_kept, mut last_kept) = (0, u64::MAX);
     let mut postdated_ms = None;
     let (mut changes, mut has_reached_period) = (Vec::new(), false);
     while let Some(entry) = reader.next()? {
+        visit(&entry);
         if is_after(entry.leaf.log_time_ms, period) {
             last_kept = last_kept.min(entry.index);
             let clock_ms =
@@ -229,7 +236,7 @@ mod tests {
                 since_ms: 0,
                 until_ms: 3_000,
             };
-            assert_eq!(trim(report.path(), 1, period).unwrap(), expected);
+            assert_eq!(trim(report.path(), 1, period, |_| {}).unwrap(), expected);
         }
     }
 }

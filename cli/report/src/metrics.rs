@@ -22,7 +22,7 @@ pub(crate) struct Metrics {
 pub(crate) struct Sprawl {
     pub(crate) secrets: usize,
     pub(crate) keys_outside_the_cluster: Option<usize>,
-    /// The secrets that are older than the period, and were not read in it.
+    /// The secrets that are older than the period, and of which its logs have no read.
     pub(crate) unread_secrets: usize,
     pub(crate) secrets_with_over_five_readers: usize,
 }
@@ -33,7 +33,7 @@ pub(crate) struct Rotation {
     pub(crate) highest_age_days: Option<u64>,
     pub(crate) share_rotated_automatically: Option<f64>,
     pub(crate) overdue: usize,
-    /// The rotations that may be overdue too, such as imported ones that have not run since.
+    /// The rotations that may be overdue too, because their records have no current summary.
     pub(crate) unknown: usize,
     pub(crate) leaked_and_not_replaced: usize,
 }

@@ -38,7 +38,7 @@ pub(crate) struct Page<'a> {
 impl Page<'_> {
     pub(crate) fn render(&self) -> String {
         let list = |items: &[String]| html! { ul { @for item in items { li { (printable(item)) } } } };
-        let Outcome { gaps, findings } = self.outcome;
+        let Outcome { gaps, findings, .. } = self.outcome;
         let page = html! {
             (DOCTYPE)
             html lang="en" {

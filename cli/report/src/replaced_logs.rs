@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use symbolon_audit::scan::{CLOCK_SKEW_MAX_MS, SAVED_AT_FILE, latest_time_ms, unrecorded_gap_of_export};
+use symbolon_audit::scan::{CLOCK_SKEW_MAX_MS, FROZEN_FILE, latest_time_ms, saved_at_ms, unrecorded_gap_of_export};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::printable;
 use symbolon_cli_common::times::format_timestamp;
@@ -55,11 +55,7 @@ pub(crate) fn gaps(
         let Some(version) = replacements.get(&node) else {
             continue;
         };
-        // Without this file, the log counts only up to its last entry.
-        let saved_ms = std::fs::read_to_string(directory.join(SAVED_AT_FILE))
-            .ok()
-            .and_then(|text| text.parse().ok());
-        let end_ms = extent.last_ms.max(saved_ms.unwrap_or_default());
+        let end_ms = extent.last_ms.max(saved_at_ms(&directory));
         let proposal = proposals
             .get(&format!("rosters/{version}"))
             .copied()
@@ -68,6 +64,12 @@ pub(crate) fn gaps(
         if left_ms < period.since_ms {
             continue;
         }
+        // A frozen node's log time stands still soon after the histories have parted.
+        let froze_in_period = directory.join(FROZEN_FILE).exists() && !logs::is_after(extent.last_ms, period);
+        gaps.extend(froze_in_period.then(|| Gap {
+            description: format!("node {node} was frozen, so the cluster may lack the changes that only its log has"),
+            span: 0..0,
+        }));
         gaps.extend(unrecorded_gap_of_export(&directory)?.map(|text| Gap {
             description: printable(&text),
             span: 0..left_ms,
@@ -105,6 +107,23 @@ mod tests {
         write_framed(&mut bytes, &leaf.encode_to_vec()).unwrap();
         std::fs::create_dir_all(&directory).unwrap();
         std::fs::write(directory.join("leaves"), bytes.repeat(2)).unwrap();
+    }
+
+    #[test]
+    fn the_saved_log_of_a_frozen_node_is_named() {
+        let report = tempfile::tempdir().unwrap();
+        write_log(report.path(), 3, "destroy", 1_000);
+        std::fs::write(log_directory(report.path(), 3).join(FROZEN_FILE), "").unwrap();
+        let found = gaps(
+            report.path(),
+            &[3],
+            &[(3, 2)].into(),
+            Period {
+                since_ms: 0,
+                until_ms: 2_000,
+            },
+        );
+        assert!(found.unwrap().pop().unwrap().description.contains("was frozen"));
     }
 
     #[test]

@@ -276,7 +276,7 @@ mod tests {
             since_ms: 10 * DAY_MS,
             until_ms: 20 * DAY_MS,
         };
-        logs::trim(report, 1, period).unwrap();
+        logs::trim(report, 1, period, |_| {}).unwrap();
         let changes = Changes::default();
         let table = UseTable {
             report,

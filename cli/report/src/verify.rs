@@ -73,7 +73,7 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
             continue;
         }
         on_step(&format!("verifying the log of node {node}"));
-        let audited = audit::verify_dir(&directory, genesis)
+        let audited = symbolon_audit::exported_gaps::verify_with_gaps(&directory, genesis)
             .map_err(|error| error.because(format!("in {}", directory.display())))?;
         if audited.node != node {
             return Err(broken(format!(
@@ -107,10 +107,7 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
     verification
         .gaps
         .extend(unrecorded.filter(|gap| !stated_gaps.contains(gap)));
-    let (current, replaced): (Vec<u16>, Vec<u16>) = all_nodes
-        .iter()
-        .partition(|node| rosters.newest().node(**node).is_some());
-    let gaps = logs::gaps(&extents, (&current, &replaced), period, threshold)
+    let gaps = logs::gaps(&extents, &rosters, period)
         .into_iter()
         .map(|gap| gap.description);
     let stated_gaps = stated_gaps

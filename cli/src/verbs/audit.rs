@@ -255,6 +255,9 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
         Err(error) if error.code == Code::AuditBroken && audit_saved_logs::is_frozen(&client, node).await => {
             return export_frozen_log(&client, (node, to), error, settings).await;
         }
+        Ok(log) if log.anchored.is_none() && audit_saved_logs::is_frozen(&client, node).await => {
+            return export_frozen_log(&client, (node, to), unconfirmed_error(node), settings).await;
+        }
         // The entries of a log that does not verify are evidence.
         Err(error)
             if error.code == Code::AuditBroken && to.join("leaves").metadata().is_ok_and(|file| file.len() > 0) =>
@@ -275,6 +278,13 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
     audit_saved_logs::mark_if_frozen(&client, node, to).await?;
     print_hint();
     print_verification(&result, &incomplete, settings)
+}
+
+fn unconfirmed_error(node: u16) -> Error {
+    Error::new(
+        Code::AuditBroken,
+        format!("too few nodes confirm the audit log of node {node}"),
+    )
 }
 
 /// Exports the log of a frozen node, after its export has failed with `error`. Such a node cannot record a gap, and the
@@ -412,6 +422,10 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
     for (node, result) in results.iter_mut().filter(|(_, result)| result.is_ok()) {
         if let Err(error) = audit_gap::require_no_unrecorded_gap(&client, *node).await {
             *result = Err(error);
+        } else if result.as_ref().is_ok_and(|log| log.anchored.is_none())
+            && audit_saved_logs::is_frozen(&client, *node).await
+        {
+            *result = Err(unconfirmed_error(*node).next("follow docs/operations/frozen-node.md"));
         }
     }
     print_verifications(results.into_iter().map(|(_, result)| result), &[], settings)
@@ -483,15 +497,7 @@ pub(super) async fn current_and_replaced_nodes(
     match node {
         Some(node) if replaced.contains(&node) => Ok((Vec::new(), vec![node])),
         Some(_) => Ok((selected_nodes(client, node).await?, Vec::new())),
-        None => {
-            let nodes = selected_nodes(client, None).await?;
-            for lost_node in client.roster().indices().iter().filter(|node| !nodes.contains(node)) {
-                say(&format!(
-                    "warning: the log of node {lost_node} is missing, because operators declared that node lost"
-                ));
-            }
-            Ok((nodes, replaced))
-        }
+        None => Ok((selected_nodes(client, None).await?, replaced)),
     }
 }
 
@@ -508,10 +514,20 @@ pub(super) async fn selected_nodes(client: &Client, node: Option<u16>) -> Result
                 say(&format!("warning: {warning}"));
             }
             let lost_nodes = lost_nodes(&answers);
-            nodes.retain(|node| !lost_nodes.contains(node));
+            for node in nodes.extract_if(.., |node| lost_nodes.contains(node)) {
+                say(&format!(
+                    "warning: the log of node {node} is missing, because operators declared that node lost"
+                ));
+            }
             Ok(nodes)
         }
-        Some(node) if nodes.contains(&node) => Ok(vec![node]),
+        Some(node) if nodes.contains(&node) => {
+            let answer = (node, while_waiting("querying the node", client.node_status(node)).await);
+            if let Some(warning) = symbolon_monitor::nodes::contradicted_log_warning(&answer) {
+                say(&format!("warning: {warning}"));
+            }
+            Ok(vec![node])
+        }
         Some(node) => Err(usage(format!("the roster has no node {node}")).next(format!("one of {nodes:?}"))),
     }
 }

@@ -2,9 +2,11 @@
 
 use symbolon_audit::follow::Entry;
 use symbolon_audit::gap::describe_loss;
-use symbolon_audit::scan::{Archives, ScanRange, first_index_since, replaced_nodes, scan};
+use symbolon_audit::scan::{
+    Archives, ScanRange, first_index_since, known_rosters, replaced_nodes, replacement_ms, scan,
+};
 use symbolon_cli_common::failure::Error;
-use symbolon_cli_common::output::with_thousands_separators;
+use symbolon_cli_common::output::{printable, with_thousands_separators};
 use symbolon_cli_common::progress::StepProgress;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::format_timestamp;
@@ -28,7 +30,9 @@ pub(super) async fn scan_all(
     let (mut gaps, mut nodes_with_gaps) = (Vec::new(), Vec::new());
     let mut replaced = replaced_nodes(client)?;
     if !replaced.is_empty() && all_served_before(client, span.since_ms).await {
-        replaced.clear();
+        // A new node may have replayed older changes.
+        let rosters = known_rosters(client)?;
+        replaced.retain(|node| replacement_ms(&rosters, *node) >= span.since_ms);
     }
     for node in client.roster().indices().into_iter().chain(replaced.iter().copied()) {
         let count_and_visit = |entry: Entry| {
@@ -50,6 +54,7 @@ pub(super) async fn scan_all(
         }
         if let Ok(Some(counts)) = &result {
             gaps.extend(counts.gaps.iter().map(describe_loss));
+            gaps.extend(counts.unrecorded_gap.as_deref().map(printable));
             nodes_with_gaps.extend((!counts.gaps.is_empty()).then_some(node));
         }
         match result {
@@ -65,12 +70,15 @@ pub(super) async fn scan_all(
             Ok(Some(_)) => {}
         }
     }
-    // Earlier builds report only the time of their last restore.
     for (node, status) in client.status().await {
-        if let Ok(status) = status
-            && !nodes_with_gaps.contains(&node)
-            && status.restored_ms > span.since_ms
+        let Ok(status) = status else { continue };
+        if let Some(gap) = status
+            .unrecorded_gap
+            .filter(|gap| gap.overlaps(span.since_ms, span.until_ms))
         {
+            gaps.push(describe_loss(&gap));
+        } else if !nodes_with_gaps.contains(&node) && status.restored_ms > span.since_ms {
+            // Earlier builds report only the time of their last restore.
             let time = format_timestamp(status.restored_ms);
             gaps.push(format!(
                 "node {node} was restored from a backup at {time}, and has lost the entries after that backup"
@@ -81,7 +89,7 @@ pub(super) async fn scan_all(
     Ok(gaps)
 }
 
-/// Returns whether the logs of all current nodes begin before `time_ms`. Any replaced node had then left by that time.
+/// Returns whether the logs of all current nodes begin before `time_ms`.
 async fn all_served_before(client: &Client, time_ms: u64) -> bool {
     for node in client.roster().indices() {
         if first_index_since(client, node, 1, time_ms, &Archives::default())

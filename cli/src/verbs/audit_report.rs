@@ -96,7 +96,7 @@ async fn create(args: &ReportArgs, directory: &Path, settings: &Settings) -> Res
     let is_complete = outcome.gaps.is_empty();
     let mut record = Record::new()
         .with("report", directory.join("index.html").display().to_string())
-        .with("since", timestamp_json(period.since_ms))
+        .with("since", timestamp_json(outcome.since_ms))
         .with("until", timestamp_json(period.until_ms))
         .with("complete", is_complete);
     if !settings.output.is_human_readable() {

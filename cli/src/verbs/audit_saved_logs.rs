@@ -6,16 +6,17 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use symbolon_audit::follow::Entry;
-use symbolon_audit::scan::{SAVED_AT_FILE, ScanCounts, ScanRange, scan_export};
+use symbolon_audit::scan::{
+    CLOCK_SKEW_MAX_MS, FROZEN_FILE, SAVED_AT_FILE, ScanCounts, ScanRange, known_rosters, replacement_ms, saved_at_ms,
+    scan_export,
+};
 use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Client, audit};
 use symbolon_wire::Code;
-
-/// The file that marks the exported log of a frozen node.
-const FROZEN_FILE: &str = "frozen";
 
 /// Returns whether other nodes contradict the history of `node`.
 pub(super) async fn is_frozen(client: &Client, node: u16) -> bool {
@@ -55,7 +56,15 @@ pub(super) async fn save(client: &Client, node: u16, settings: &Settings) -> Res
             mark_if_frozen(client, node, &partial_directory).await?;
             let time_file = partial_directory.join(SAVED_AT_FILE);
             std::fs::write(&time_file, saved_ms.to_string()).map_err(|error| file(&time_file, &error))?;
-            remove_directory(&target)?;
+            // The node may have been restored since, so that only the earlier copy has its lost entries.
+            if target.exists() {
+                let earlier = target.with_extension(format!("before-{saved_ms}"));
+                std::fs::rename(&target, &earlier).map_err(|error| file(&target, &error))?;
+                say(&format!(
+                    "note: moved an earlier copy of that log to {}",
+                    earlier.display()
+                ));
+            }
             std::fs::rename(&partial_directory, &target).map_err(|error| file(&target, &error))?;
             say(&format!(
                 "saved the audit log of node {node} in {}; give your auditors a copy",
@@ -112,7 +121,7 @@ pub(super) fn scan(
             directory.display()
         ));
     }
-    let (found, scanned) = scan_export(&directory, client.endpoint().genesis(), span, |entry| {
+    let (found, mut scanned) = scan_export(&directory, client.endpoint().genesis(), span, |entry| {
         match entry.node == node {
             true => visit(entry),
             false => Ok(()),
@@ -120,6 +129,16 @@ pub(super) fn scan(
     })?;
     if found != node {
         return Err(local(format!("{} holds the log of node {found}", directory.display())));
+    }
+    let left_ms = replacement_ms(&known_rosters(client)?, node);
+    let end_ms = scanned.last_ms.max(saved_at_ms(&directory));
+    let ends_early = end_ms.saturating_add(CLOCK_SKEW_MAX_MS) < left_ms.min(span.until_ms);
+    if ends_early && span.since_ms < left_ms {
+        let (end, left) = (format_timestamp(end_ms), format_timestamp(left_ms));
+        let earlier = scanned.unrecorded_gap.map_or_else(String::new, |text| text + "; ");
+        scanned.unrecorded_gap = Some(format!(
+            "{earlier}the saved log of node {node} ends at {end}, but that node was replaced at {left}"
+        ));
     }
     Ok(Some(scanned))
 }

@@ -71,7 +71,7 @@ pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Erro
     // One bad log must not hide what the others prove.
     let mut worst_error: Option<Error> = None;
     for request in &requests {
-        let proving = audit::prove(&client, request, PROOF_TIMEOUT);
+        let proving = prove_beside_gaps(&client, request);
         match while_waiting("waiting until it is cosigned and anchored", proving).await {
             Ok((proof, proven)) => {
                 if let Wanted::Entry { node, entry } = request {
@@ -107,6 +107,35 @@ pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Erro
             }
             Ok(DONE)
         }
+    }
+}
+
+/// Proves one entry, and names any unrecorded gap of its log. A lost entry must not pass for one that the node has dropped,
+/// but only the node vouches for that gap, so the evidence against it stays.
+async fn prove_beside_gaps(client: &Client, request: &Wanted) -> Result<(Proof, audit::Proven), Error> {
+    let node = match request {
+        Wanted::Entry { node, .. } => *node,
+        Wanted::Receipt(receipt) => receipt.node,
+    };
+    let result = audit::prove(client, request, PROOF_TIMEOUT).await;
+    if result.as_ref().is_err_and(|error| error.code != Code::AuditBroken) {
+        return result;
+    }
+    match (result, super::audit_gap::require_no_unrecorded_gap(client, node).await) {
+        (Err(error), Err(gap)) if gap.code == Code::AuditBroken => Err(error
+            .because(format!(
+                "unless a restore explains it, as the node states: {}",
+                gap.message
+            ))
+            .next(gap.next.clone().unwrap_or_default())),
+        (Ok(proven), Err(gap)) if gap.code == Code::AuditBroken => {
+            say(&format!(
+                "note: {}. Before that, this number may have been another entry's",
+                gap.message
+            ));
+            Ok(proven)
+        }
+        (result, _) => result,
     }
 }
 
@@ -246,6 +275,12 @@ fn read_receipts(path: &Path, settings: &Settings) -> Result<Vec<Wanted>, Error>
 /// Returns the fields to print for an audit entry whose proof was verified.
 fn record(proven: &Proven) -> Record {
     let leaf = &proven.leaf;
+    if symbolon_audit::requests::is_lookup(leaf) {
+        say(&format!(
+            "note: {}:{} is only the lookup that precedes a change",
+            proven.node, proven.entry
+        ));
+    }
     let nodes = |nodes: &[u16]| nodes.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
     Record::new()
         .with("entry", format!("{}:{}", proven.node, proven.entry))

@@ -408,6 +408,8 @@ async fn fetch_and_verify(
         return Err(to_error(Defect::Anchor { size: *size }));
     }
     audited.anchored = reports.anchored_size;
-    audited.gaps = reports.gaps.unwrap_or(audited.gaps);
+    // If no node serves, only the log itself names its gaps.
+    let is_answered = |gaps: &Vec<SignedGap>| !gaps.is_empty() || reports.anchored_size.is_some();
+    audited.gaps = reports.gaps.filter(is_answered).unwrap_or(audited.gaps);
     Ok(VerifiedLog { audited, first_page })
 }
