@@ -1,10 +1,12 @@
 //! Creates a cluster as an operator does: with HSM tokens, configurations, node keys, operators, and a genesis roster
 //! that all nodes and operators sign.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
@@ -316,9 +318,24 @@ const PORT_RANGE: std::ops::Range<u16> = 10_240..32_768;
 /// The number of random ports to try before giving up. Most ports are free.
 const PORT_ATTEMPTS: usize = 100;
 
+/// Returns a random port that this process has not chosen lately. A port looks free while its node is stopped or starting.
+fn unused_port() -> u16 {
+    static CHOSEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    let mut chosen = CHOSEN.lock().unwrap_or_else(PoisonError::into_inner);
+    if chosen.len() > PORT_RANGE.len() / 2 {
+        chosen.clear();
+    }
+    loop {
+        let port = rand::random_range(PORT_RANGE);
+        if chosen.insert(port) {
+            return port;
+        }
+    }
+}
+
 /// Binds a random free port.
 pub(crate) fn bind_free_port<S>(bind: impl Fn((&'static str, u16)) -> io::Result<S>) -> io::Result<S> {
-    let attempts = (0..PORT_ATTEMPTS).map(|_| bind(("127.0.0.1", rand::random_range(PORT_RANGE))));
+    let attempts = (0..PORT_ATTEMPTS).map(|_| bind(("127.0.0.1", unused_port())));
     let mut last_error = io::Error::from(io::ErrorKind::AddrInUse);
     for attempt in attempts {
         match attempt {
