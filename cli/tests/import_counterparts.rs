@@ -396,3 +396,42 @@ async fn a_repeated_import_finishes_an_erasure() {
     );
     new.expect_output(0, IMPORT, "nothing to write");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_copy_under_another_path_hides_neither_a_destruction_nor_an_erasure() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"value");
+    old.put("legacy/key", b"leaked");
+    old.add_patient();
+    let import = "symbolon import --from old --yes";
+    new.expect_exit(
+        0,
+        &format!("{import} prod --access; {import} legacy --to prod/legacy; {import} data/clinic --to data/renamed"),
+    );
+    old.ok(&["destroy", "legacy/key", "--all", "--yes"]);
+    new.expect_output(
+        8,
+        &format!("{import} prod --access"),
+        "prod/legacy/key has a value that",
+    );
+
+    new.ok(&["data", "erase", "renamed", "1002", "--yes"]);
+    new.expect_output(8, IMPORT, "erased in its copy data/renamed");
+    new.expect_exit(7, "symbolon get data/clinic/keys --reveal");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_namesake_s_lost_group_is_a_conflict_but_the_suspension_of_a_replaced_agent_is_not() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["replaced"]);
+    new.expect_exit(0, &format!("{IMPORT}; symbolon agent remove replaced"));
+    new.add_bots(&["replaced", "both"]);
+    old.add_bots(&["both"]);
+    old.ok(&["agent", "suspend", "replaced"]);
+    new.expect_exit(0, IMPORT);
+    old.ok(&["agent", "change", "both", "--leave", "bots"]);
+    new.expect_output(8, IMPORT, "taken a group from it");
+    new.expect_exit(0, &format!("{IMPORT} --accept both; {IMPORT}"));
+}

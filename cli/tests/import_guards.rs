@@ -136,7 +136,7 @@ async fn what_a_restored_cluster_has_forgotten_is_a_conflict() {
     new.expect_exit(0, "symbolon agent remove forgotten");
     let check = "symbolon metadata set prod/stored-again import-keep=1";
     new.expect_output(8, IMPORT, check);
-    new.expect_exit(0, &format!("{check} --remove imported-from"));
+    new.expect_exit(0, &format!("{check} import-differs=1 --remove imported-from"));
     new.expect_exit(0, IMPORT);
     new.expect_exit(7, "symbolon get prod/rolled-back --reveal");
     assert_eq!(new.ok(&["get", "prod/stored-again"]), "replacement");
@@ -280,8 +280,12 @@ async fn a_change_in_this_cluster_hides_no_restriction_in_the_other() {
     }
     old.ok(&["delete", "prod/api", "--versions", "2"]);
     new.ok(&["metadata", "set", "prod/api", "--remove", "data"]);
-    new.expect_output(8, IMPORT, "symbolon metadata set prod/api data=clinic");
-    new.ok(&["metadata", "set", "prod/api", "data=clinic", "import-checked=2"]);
+    let output = new.expect_exit(8, IMPORT);
+    assert!(
+        output.contains("symbolon metadata set prod/api data=clinic"),
+        "{output}"
+    );
+    new.expect_exit(0, &format!("{} data=clinic", suggested_check(&output, "prod/api")));
 
     old.put("prod/shared", b"first");
     old.ok(&["metadata", "set", "prod/shared", "approved=yes"]);
@@ -672,4 +676,12 @@ async fn ordinary_secrets_in_the_folder_data_arrive_with_their_latest_values() {
     );
     new.expect_exit(0, IMPORT);
     assert_eq!(paths.map(|path| new.ok(&["get", path])), ["latest"; 3]);
+}
+
+/// Returns the command with which the `output` of an import lets the operator confirm a check of `path`.
+pub(crate) fn suggested_check<'a>(output: &'a str, path: &str) -> &'a str {
+    let start = output
+        .rfind(&format!("symbolon metadata set {path} import-checked"))
+        .expect(output);
+    output[start..].lines().next().unwrap()
 }

@@ -298,11 +298,16 @@ async fn a_denied_erasure_holds_back_only_its_own_rule_set() {
     old.add_patient();
     new.expect_exit(0, IMPORT);
     old.expect_exit(0, "symbolon data erase clinic 1002 --yes; symbolon data add shop patients.csv --rule id=person --rule name=name --yes");
+    old.expect_exit(
+        0,
+        "symbolon data rekey clinic; symbolon destroy data/clinic/keys --versions 1 --yes",
+    );
     apply(
         &old,
         "people",
         r#"forbid(principal, action == Action::"destroy", resource in Folder::"data/clinic/people");"#,
     );
-    new.expect_output(0, &format!("! {IMPORT}"), "nothing in the folder data/clinic/");
+    new.expect_output(0, &format!("! {IMPORT}"), "nothing new in the folder data/clinic/");
+    new.ok(&["get", "data/clinic/keys"]);
     new.ok(&["get", "data/shop/rules"]);
 }

@@ -2,7 +2,7 @@
 
 use symbolon_devcluster::limits::READY_TIMEOUT;
 
-use crate::import_guards::{IMPORT, old_and_new};
+use crate::import_guards::{IMPORT, old_and_new, suggested_check};
 use crate::import_order::{add_issuer, apply};
 use crate::live::eventually;
 
@@ -119,7 +119,7 @@ async fn a_secret_that_has_lost_its_origin_keeps_this_cluster_s_changes() {
         0,
         "symbolon metadata set prod/hosts hosts=a.example --remove imported-from; \
          symbolon metadata set prod/value --remove imported-from; symbolon destroy prod/value --versions 1 --yes; \
-         symbolon metadata set prod/value import-checked=1",
+         symbolon metadata set prod/value import-differs=1",
     );
     eventually("the value expires", async || {
         old.run(&["get", "prod/expired"]).status.code() == Some(7)
@@ -139,10 +139,8 @@ async fn a_secret_that_has_lost_its_origin_keeps_this_cluster_s_changes() {
     assert_eq!(new.ok(&["get", "prod/value"]), "ours");
     old.put("prod/value", b"ours");
     old.ok(&["metadata", "set", "prod/hosts", "hosts=a.example"]);
-    new.expect_exit(
-        0,
-        &format!("symbolon metadata set prod/expired import-checked=2; {IMPORT}"),
-    );
+    let output = new.expect_exit(8, IMPORT);
+    new.expect_exit(0, &format!("{}; {IMPORT}", suggested_check(&output, "prod/expired")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -262,4 +260,72 @@ async fn what_this_cluster_has_revoked_stays_so_and_still_gets_restrictions() {
     new.expect_exit(7, "symbolon get leases/main/orders");
     new.expect_exit(7, "symbolon get prod/rolled-back");
     assert!(!new.ok(&["metadata", "get", "prod/empty"]).contains("b.example"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_report_begins_at_the_move_and_shows_the_state_of_imported_rotations() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/door", b"first");
+    old.expect_exit(
+        0,
+        r"printf '#!/bin/sh\ncat >/dev/null\n' >program; install -D program .config/symbolon/rotation/door
+          symbolon rotation add prod/door --program door --every 30d",
+    );
+    for (command, state) in [("run", "scheduled"), ("pause", "paused")] {
+        old.ok(&["rotation", command, "prod/door"]);
+        new.expect_exit(0, IMPORT);
+        new.expect_output(
+            0,
+            &format!("symbolon audit report --to {state}"),
+            "when this cluster was created",
+        );
+        new.expect_exit(
+            0,
+            &format!("grep {state} {state}/secrets.csv; symbolon audit report --dir {state}"),
+        );
+    }
+    new.expect_output(0, IMPORT, "already up to date");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn neither_an_import_s_own_revocation_nor_a_check_hides_another_one() {
+    let (old, new) = old_and_new().await;
+    for path in ["prod/undeleted", "prod/checked", "prod/reverted"] {
+        old.put(path, b"leaked");
+    }
+    old.put("prod/reverted", b"second");
+    for value in ["leaked", "second", "third"] {
+        old.put("prod/spared", value.as_bytes());
+        new.expect_exit(0, IMPORT);
+    }
+    old.expect_exit(
+        0,
+        "symbolon destroy prod/spared --versions 2 --yes; symbolon delete prod/undeleted --all",
+    );
+    new.expect_exit(0, IMPORT);
+    for world in [&old, &new] {
+        world.ok(&["undelete", "prod/undeleted", "--all"]);
+    }
+    new.expect_exit(0, IMPORT);
+
+    old.put("prod/undeleted", b"leaked");
+    old.put("prod/spared", b"leaked");
+    new.put("prod/reverted", b"leaked");
+    old.ok(&["destroy", "prod/reverted", "--versions", "1", "--yes"]);
+    for world in [&old, &new] {
+        world.put("prod/checked", b"leaked too");
+        world.ok(&["destroy", "prod/spared", "--versions", "1", "--yes"]);
+    }
+    new.expect_exit(
+        0,
+        "symbolon delete prod/undeleted --all; symbolon metadata set prod/checked import-checked=2; \
+         symbolon destroy prod/checked --versions 2 --yes",
+    );
+    new.expect_output(8, IMPORT, "symbolon destroy prod/reverted");
+    assert_eq!(new.ok(&["get", "prod/spared"]), "third");
+    for path in ["prod/undeleted", "prod/checked"] {
+        new.expect_exit(7, &format!("symbolon get {path} --reveal"));
+    }
 }

@@ -348,8 +348,14 @@ async fn an_import_reports_a_conflict_instead_of_destroying_a_value_or_keeping_a
         "symbolon metadata set prod/both import-replace=2; symbolon import --from old --yes",
     );
     assert_eq!(new.ok(&["get", "prod/both"]), "second");
-    let checked = "symbolon metadata set prod/leaked import-checked=1; symbolon import --from old --yes";
+    let checked = &format!(
+        "{}; symbolon import --from old --yes",
+        crate::import_guards::suggested_check(&output, "prod/leaked")
+    );
     assert!(!new.expect_exit(8, checked).contains("unknown origin"));
+    old.put("prod/leaked", b"later");
+    old.ok(&["destroy", "prod/leaked", "--all", "--yes"]);
+    new.expect_output(8, checked, "unknown origin");
 }
 
 #[tokio::test(flavor = "multi_thread")]

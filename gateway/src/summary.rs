@@ -98,14 +98,24 @@ impl RotationSummary {
 
     /// Stores this as the summary of `version` of the record at `record_path`.
     pub(crate) async fn store(&self, client: &Client, record_path: &str, version: u64) -> Result<(), Error> {
+        client
+            .set_metadata(record_path, &self.to_change(version)?)
+            .await
+            .map(drop)
+    }
+
+    /// Returns the change of metadata that makes this the summary of `version` of a record.
+    ///
+    /// # Errors
+    /// Fails if the method cannot be encoded.
+    pub fn to_change(&self, version: u64) -> Result<MetadataChange, Error> {
         let set = self.to_entries(version)?;
         let unused_keys = REASON_KEYS.into_iter().filter(|key| !set.contains_key(*key));
-        let change = MetadataChange {
+        Ok(MetadataChange {
             remove: unused_keys.map(str::to_owned).collect(),
             set,
             ..MetadataChange::default()
-        };
-        client.set_metadata(record_path, &change).await.map(drop)
+        })
     }
 
     fn to_entries(&self, version: u64) -> Result<BTreeMap<String, String>, Error> {
@@ -132,7 +142,9 @@ impl RotationSummary {
         Ok(entries.into_iter().map(|(key, text)| (key.to_owned(), text)).collect())
     }
 
-    fn from_metadata(metadata: &MetadataReply) -> Option<Self> {
+    /// Returns the summary in the metadata of a record, if it describes the latest version.
+    #[must_use]
+    pub fn from_metadata(metadata: &MetadataReply) -> Option<Self> {
         let text = |key: &str| {
             let entry = metadata.custom.iter().find(|entry| entry.key == key)?;
             Some(entry.text.as_str())

@@ -166,8 +166,11 @@ impl AccessImport {
     }
 
     /// Adds the new issuers and agents, and records the import.
-    pub(super) async fn finish(self, client: &Client) -> Result<(), Error> {
+    pub(super) async fn finish(mut self, client: &Client) -> Result<(), Error> {
         write_issuers(client, &self.issuers).await?;
+        for issuer in &self.issuers {
+            self.last_import.missing_issuers().remove(&issuer.name);
+        }
         register(client, self.agents).await?;
         self.last_import.finish();
         Ok(())

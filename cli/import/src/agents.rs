@@ -78,7 +78,13 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
         shared,
     };
     let mut taken_names = BTreeSet::new();
-    let by_name: BTreeMap<_, _> = originals.values().map(|agent| (&agent.name, agent)).collect();
+    // An agent that has replaced an imported one is not its counterpart.
+    let is_replaced = |agent: &v1::Principal| comparison.revoked_here.contains(&agent.id);
+    let by_name: BTreeMap<_, _> = originals
+        .values()
+        .filter(|agent| !is_replaced(agent))
+        .map(|agent| (&agent.name, agent))
+        .collect();
     for agent in agents.values() {
         let stays = match originals.get(&agent.id) {
             Some(original) => {
@@ -189,7 +195,8 @@ pub(super) fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<Strin
             suspensions.join(", ")
         ))
     } else if agent.invited_until_ms != 0 {
-        Some("was invited and has not joined; invite it again".to_owned())
+        Some("was invited and has not joined; let it join there, and import again. If you invite it again, it gets another id, \
+             so before it joins, repeat each symbolon allow for it, above all those that require an approval".to_owned())
     } else {
         None
     }
@@ -222,7 +229,7 @@ impl AgentComparison<'_, '_> {
                      there, and resume it here; otherwise remove it permanently: symbolon agent remove {name}"
                 ));
             }
-            Some(false) if self.shared.may_have_lost_removal(name, &Part::Keys.subject(agent)) => self.shared.differences.conflict(format!(
+            Some(false) if self.shared.may_have_lost_removal(name, &Part::Keys.subject(agent)) => self.shared.differences.permission_conflict(format!(
                 "{name} exists only in this cluster, and the other one may have lost its removal in a restore; remove the \
                  agent, or add --accept {name}"
             )),
@@ -230,9 +237,10 @@ impl AgentComparison<'_, '_> {
                 self.shared.differences.note(format!("{name} exists only in this cluster"));
                 namesakes::compare(agent, namesake, self.shared);
             }
-            None => self.shared.differences.conflict(format!(
+            None if self.shared.is_accepted(name) => {}
+            None => self.shared.differences.permission_conflict(format!(
                 "{name} exists only in this cluster, and the other one's build cannot tell whether it was removed there; \
-                 upgrade its nodes, or remove the agent if it was imported"
+                 upgrade its nodes, remove the agent if it was imported, or add --accept {name}"
             )),
         }
         false

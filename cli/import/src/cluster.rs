@@ -52,6 +52,7 @@ pub(super) async fn compare(
         restored_ms,
         is_held_back,
         ordinary_keys: ordinary_keys(&targets),
+        skipped_rule_sets: differences.skipped_rule_sets.iter().cloned().collect(),
         ..Selection::default()
     };
     selection
@@ -323,6 +324,14 @@ fn record_origin((item, change): (&mut ImportItem, &mut Change), candidate: Cand
     let Some(metadata) = &mut item.metadata else { return };
     let is_recorded = origin.source_versions.insert(version, source_version) == Some(source_version);
     renumber_leak_marks(metadata, &origin, &stored);
+    match candidate.rotation_summary.map(|summary| summary.to_change(version)) {
+        Some(Ok(summary)) => {
+            metadata.set.extend(summary.set);
+            metadata.remove = summary.remove;
+        }
+        Some(Err(error)) => differences.note(format!("{} gets no summary: {}", item.path, error.message)),
+        None => {}
+    }
     if *change == Change::Metadata && metadata::is_applied(metadata, &stored) {
         *change = Change::None;
     }

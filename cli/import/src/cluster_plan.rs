@@ -18,6 +18,7 @@ use crate::comparison::Comparison;
 use crate::differences::Differences;
 use crate::last_import::LastImport;
 use crate::origin::{KnownCopy, Origin};
+use crate::permissions::with_signature_advice;
 use crate::plan::{Plan, first_error};
 use crate::record_file::RecordFile;
 use crate::restrictions::{defines_rule_set, is_personal, lacks_rule_set, rule_set_of_new_key};
@@ -94,7 +95,23 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
     planner
         .add_secrets(&mut plan, &mut position, (folder, to), is_first)
         .await?;
+    if plan.access.as_ref().is_some_and(AccessImport::has_additions)
+        && client.operators().await?.identity_signatures > 1
+    {
+        let error = Error::new(
+            Code::TooFewSignatures,
+            "the new agents and issuers need more signatures than an import has",
+        );
+        plan.denial.get_or_insert(with_signature_advice(error));
+    }
     position.advance(&old).await;
+    let [.., revocation_count] = plan.counts();
+    if position.has_lost_changes() && !is_first && revocation_count > 0 {
+        plan.access_differences.note(
+            "the other cluster was restored, so a suspension, expiry or deletion above may be one that had been lifted; \
+             if so, lift it there again before you confirm",
+        );
+    }
     plan.source_position = Some(position);
     plan.source = Some(old);
     Ok(plan)
@@ -241,7 +258,7 @@ impl Planner<'_> {
                 .then(|| tokenized.map(|secret| secret.target.to_string()).collect());
             let readable_client = (!is_first).then_some(client);
             if let Some(client) = readable_client {
-                missing_originals::report(client, folder, &source, differences).await?;
+                missing_originals::report((old, client), folder, &source, differences).await?;
             }
             let is_held_back = read_error.is_some() || plan.access_differences.has_outdated_permissions;
             let mut writes = cluster::compare((old, readable_client), source, is_held_back, differences).await?;

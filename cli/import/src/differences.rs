@@ -36,6 +36,8 @@ pub(super) struct Differences {
     pub(super) changed_rules: BTreeSet<String>,
     /// The secrets that may keep a revoked value or lack a restriction, because of a conflict.
     pub(super) unprotected_paths: BTreeSet<String>,
+    /// The folders of the rule sets that must not be imported a second time.
+    pub(super) skipped_rule_sets: BTreeSet<String>,
     /// Whether the metadata of all secrets was compared.
     pub(super) is_complete: bool,
     /// The differences that are left alone, because they were made in this cluster.

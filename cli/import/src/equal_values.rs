@@ -8,6 +8,7 @@ use symbolon_recovery::revocation::describe_versions;
 
 use crate::differences::Differences;
 use crate::origin::{self, CHECKED_KEY, KEEP_KEY, Origin};
+use crate::possible_copies::note_revocations;
 use crate::restrictions::is_personal;
 use crate::source_cluster::SourceSecret;
 use crate::versions::{exceeds_limit, is_abandoned, is_displaced, is_revoked_only_here};
@@ -47,18 +48,30 @@ pub(super) async fn add_to_origin(
         copies = revoked_copies(&secret.metadata, stored, origin);
     }
     let handled = copies.iter().filter(|copy| !copy.is_deleted).map(|copy| copy.version);
-    if let Some(last) = handled.max() {
+    let handled: Vec<u64> = handled.collect();
+    if let Some(&last) = handled.last() {
         origin.last_revoked = origin.last_revoked.max(Some(last));
         origin.last_compared = Some(stored.latest);
     }
     let is_abandoned = is_abandoned(secret, stored, origin);
     origin.last_revoked = origin.last_revoked.max(is_abandoned.then_some(stored.latest));
+    for copy in stored.versions.iter().filter(|copy| !copy.deleted) {
+        if origin.source_versions.contains_key(&copy.version) && origin.spared_bit(copy.version).is_some() {
+            origin.spared.insert(copy.version);
+        }
+    }
+    origin
+        .spared
+        .retain(|version| !(handled.contains(version) || is_abandoned && *version == stored.latest));
     let is_withdrawn = |copy: &&v1::VersionInfo| {
         let is_passed = Some(copy.version) < origin.last_revoked && origin.source_versions.contains_key(&copy.version);
         copy.deleted && is_passed && is_revoked_only_here(copy, stored, &before)
     };
     let withdrawn = stored.versions.iter().rfind(is_withdrawn).map(|copy| copy.version);
     origin.last_withdrawn = origin.last_withdrawn.max(withdrawn);
+    if !origin.source_versions.is_empty() {
+        note_revocations(&secret.metadata, Some(stored), origin);
+    }
     if *origin != before && (!is_personal(path) || is_abandoned || !own.is_empty()) {
         // This write must not count as an operator's.
         stored.metadata_version += 1;
@@ -106,10 +119,11 @@ fn revoked_copies(source: &v1::MetadataReply, stored: &v1::MetadataReply, origin
     let to_copy = |(&version, &original): (&u64, &u64)| {
         let (is_original_deleted, is_original_destroyed) = state(source, original);
         let (is_deleted, is_destroyed) = state(stored, version);
-        let is_deleted = is_deleted && !(exceeds_limit(version, stored) && Some(version) > origin.last_revoked);
+        let is_deleted = is_deleted && (!exceeds_limit(version, stored) || origin.has_handled(version));
         let is_pending = is_original_deleted && !is_deleted || is_original_destroyed && !is_destroyed;
         // Somebody may have stored the value again, and then tidied up.
-        let is_unchecked = Some(version) > origin.last_revoked && version > origin::checked_version(stored);
+        let is_checked = version <= origin::checked_version(stored) && Some(version) <= origin.last_uncompared;
+        let is_unchecked = !origin.has_handled(version) && !is_checked;
         (is_pending || is_original_deleted && is_unchecked).then_some(RevokedCopy {
             version,
             original,
@@ -162,9 +176,7 @@ async fn compare(
             // The import that has deleted a copy has compared it.
             let is_compared = |copy: &RevokedCopy| {
                 copy.value.is_some()
-                    || copy.is_deleted
-                        && Some(copy.version) <= origin.last_revoked
-                        && Some(number) <= origin.last_compared
+                    || copy.is_deleted && origin.has_handled(copy.version) && Some(number) <= origin.last_compared
             };
             !is_equal(&secret.latest) && !copies.iter().all(is_compared)
         }

@@ -26,6 +26,7 @@ pub(super) async fn execute(mut plan: Plan, client: &Client) -> Result<(), Error
     let [write_count, access_count, revocation_count] = plan.counts();
     let mut access = plan.access.take();
     if write_count + access_count + revocation_count == 0 {
+        record_origins(client, &plan.secret_differences.origins).await;
         if let Some(access) = access {
             access.finish(client).await?;
         }
@@ -180,10 +181,14 @@ async fn erase_people(client: &Client, erasures: Vec<Revocation>, plan: &mut Pla
     for (name, erasures) in by_rule_set {
         if let Err(error) = revocation::apply_all(client, &erasures).await {
             let folder = format!("data/{name}/");
+            // Replacing revoked keys shows nobody who is hidden now, and the rule set stops working without any.
+            let replaced_keys = protection::replaced_paths(plan).take(&format!("{folder}keys"));
             drop_writes(plan, |item, change| {
-                item.path.as_str().starts_with(&folder) || rule_set_of_new_key(item, change) == Some(&name)
+                let path = item.path.as_str();
+                path.starts_with(&folder) && replaced_keys.as_deref() != Some(path)
+                    || rule_set_of_new_key(item, change) == Some(&name)
             });
-            let cause = format!("nothing in the folder {folder} was imported, and no new key with that rule set");
+            let cause = format!("nothing new in the folder {folder} was imported, and no new key with that rule set");
             result = first_error(result, Err(error.because(cause)));
         }
     }

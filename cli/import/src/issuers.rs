@@ -46,6 +46,14 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
     let removed_here = revoked(comparison.new, ids(&originals)).await?.unwrap_or_default();
     let may_change = comparison.new.operators().await?.identity_signatures <= 1;
     let names = originals.iter().chain(&issuers).map(|(issuer, _)| issuer.name.clone());
+    let is_settled = |name: &str| {
+        issuers.iter().any(|(issuer, _)| issuer.name == name)
+            || comparison.accepted.contains(&format!("issuers/{name}"))
+    };
+    comparison
+        .last_import
+        .missing_issuers()
+        .retain(|name| !is_settled(name));
     report_unbound_names(&names.collect(), comparison).await?;
     issuers.retain(|(issuer, _)| {
         let is_removed = removed_there.as_ref().map(|ids| ids.contains(&issuer.id));
@@ -65,6 +73,12 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
         let name = format!("issuers/{}", original.name);
         if issuers.iter().all(|(issuer, _)| issuer.id != original.id) {
             comparison.last_import.note_missing(&subject(&original));
+            let is_name_free =
+                !removed_here.contains(&original.id) && issuers.iter().all(|(issuer, _)| issuer.name != original.name);
+            comparison
+                .last_import
+                .missing_issuers()
+                .extend(is_name_free.then(|| original.name.clone()));
         }
         let previous = match issuers.iter().find(|(issuer, _)| issuer.name == original.name) {
             None if removed_here.contains(&original.id) => {
@@ -77,6 +91,12 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
                 comparison.differences.conflict(format!(
                     "{name} is skipped, because this cluster may have removed an issuer of that name; if it is \
                      wanted, add --accept {name}"
+                ));
+                None
+            }
+            None if comparison.may_add && issuers.iter().any(|(issuer, _)| issuer.url == original.url) => {
+                comparison.differences.conflict(format!(
+                    "{name} is skipped, because this cluster has its URL under another name; remove one of the two issuers"
                 ));
                 None
             }
@@ -126,7 +146,8 @@ async fn report_unbound_names(existing: &BTreeSet<String>, comparison: &mut Comp
     if !comparison.may_add {
         return Ok(());
     }
-    let added = &names_in_permits(comparison.old).await? - &names_in_permits(comparison.new).await?;
+    let settled = &names_in_permits(comparison.new).await? - &*comparison.last_import.missing_issuers();
+    let added = &names_in_permits(comparison.old).await? - &settled;
     for name in added.difference(existing).map(|name| format!("issuers/{name}")) {
         if !comparison.accepted.contains(&name) && comparison.last_import.issuer_removal_count(&name) == 0 {
             comparison.differences.permission_conflict(format!(
@@ -158,7 +179,11 @@ fn compare_counterpart(
     let (name, last_import) = (format!("issuers/{}", issuer.name), &mut comparison.last_import);
     let has_changed = match last_import.source_revision(&subject(original)) {
         Some(recorded) => revision != recorded,
-        None => last_import.exists && revision != 1 || issuer.keys.iter().any(|key| !original.keys.contains(key)),
+        None => {
+            last_import.exists && revision != 1
+                || last_import.has_had_counterpart(&subject(issuer))
+                || issuer.keys.iter().any(|key| !original.keys.contains(key))
+        }
     };
     let is_same = *issuer
         == v1::SetIssuer {
@@ -279,14 +304,15 @@ fn stays(
             "{name} was imported, and the other cluster no longer has it: symbolon issuer remove {}",
             issuer.name
         )),
-        Some(false) if may_be_removed => differences.conflict(format!(
+        Some(false) if may_be_removed => differences.permission_conflict(format!(
             "{name} exists only in this cluster, and the other one may have lost its removal in a restore; remove the \
              issuer, or add --accept {name}"
         )),
         Some(false) => differences.note(format!("{name} was added in this cluster, and not imported")),
-        None => differences.conflict(format!(
+        None if comparison.accepted.contains(&name) => {}
+        None => differences.permission_conflict(format!(
             "{name} exists only in this cluster, and the other one's build cannot tell whether it was removed there; \
-             upgrade its nodes, or remove the issuer if it was imported"
+             upgrade its nodes, remove the issuer if it was imported, or add --accept {name}"
         )),
     }
     is_removed_there != Some(true)

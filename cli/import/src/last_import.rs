@@ -71,6 +71,9 @@ struct Record {
     /// The subjects of the issuers that imports have removed, with their names.
     #[serde(default)]
     removed_issuers: BTreeMap<String, String>,
+    /// The names of the other cluster's issuers that no import has seen here, although their permits may have arrived.
+    #[serde(default)]
+    missing_issuers: BTreeSet<String>,
     /// The subjects of the agents and issuers whose names both clusters have had, with different ids.
     #[serde(default)]
     counterparts: BTreeSet<String>,
@@ -221,6 +224,10 @@ impl LastImport {
 
     pub(super) fn has_had_counterpart(&self, subject: &str) -> bool {
         self.record.counterparts.contains(subject)
+    }
+
+    pub(super) fn missing_issuers(&mut self) -> &mut BTreeSet<String> {
+        &mut self.record.missing_issuers
     }
 
     pub(super) fn note_issuer_removal(&mut self, subject: String, name: &str) {

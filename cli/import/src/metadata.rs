@@ -84,11 +84,24 @@ pub(super) fn merge(
             has_conflict: false,
         };
     };
-    // Each cluster's gateway derives these entries from the value, and notices if they are outdated.
+    let ours = comparable_entries(stored);
+    // The warnings of `status` follow the other cluster until a gateway publishes its own here.
+    if path.as_str() == symbolon_gateway::overdue::PATH && imported_hash == Some(hash(&ours)) {
+        let ended = ours.keys().filter(|key| !theirs.contains_key(*key));
+        let change = MetadataChange {
+            set: change.set,
+            remove: ended.map(|key| (*key).to_owned()).collect(),
+            ..MetadataChange::default()
+        };
+        return Merged {
+            change,
+            has_conflict: false,
+        };
+    }
+    // These entries are derived from the value, so they are copied only with it.
     if is_rotation_record(path.as_str()) {
         return Merged::default();
     }
-    let ours = comparable_entries(stored);
     let is_unchanged_there = imported_hash == origin.entries_hash;
     let imported = imported_hash
         .as_ref()
@@ -137,9 +150,10 @@ pub(super) fn merge(
     let has_changed_twice = |secret: &v1::MetadataReply, recorded: Option<u64>| {
         recorded.is_some_and(|revision| secret.metadata_version >= revision + 2)
     };
-    if is_unchanged_there && has_changed_twice(source, imported_revision) {
-        conflicts.extend(undone_there(source, stored));
-    } else if !is_unchanged_there && has_changed_twice(stored, own_revision) {
+    if has_changed_twice(source, imported_revision) {
+        conflicts.extend(undone_there(source, stored).filter(|(key, _)| !change.set.contains_key(*key)));
+    }
+    if !is_unchanged_there && has_changed_twice(stored, own_revision) {
         conflicts.extend(undone_here(&ours, &theirs));
     }
     conflicts.sort_by_key(|(key, _)| *key);
@@ -403,6 +417,42 @@ mod tests {
             &mut differences,
         );
         assert!(change.set.is_empty() && differences.is_empty());
+    }
+
+    #[test]
+    fn the_warnings_about_rotations_follow_the_other_cluster_until_this_one_has_its_own() {
+        let path = symbolon_cli_common::session::secret_path(symbolon_gateway::overdue::PATH).unwrap();
+        for (ours, expected_count) in [("a=1", 1), ("a=own", 0)] {
+            let (mut origin, mut differences) = (Origin::of(None, &secret("")), Differences::default());
+            merge(&path, (&secret("a=1"), None), (&mut origin, None), &mut differences);
+            let Merged { change, .. } = merge(
+                &path,
+                (&secret("b=1"), Some(&secret(ours))),
+                (&mut origin, None),
+                &mut differences,
+            );
+            assert_eq!([change.set.len(), change.remove.len()], [expected_count; 2]);
+        }
+    }
+
+    #[test]
+    fn another_entry_hides_no_withdrawn_host() {
+        let path = symbolon_cli_common::session::secret_path("prod/key").unwrap();
+        let (mut origin, mut differences) = (Origin::of(None, &secret("")), Differences::default());
+        merge(&path, (&secret(""), None), (&mut origin, None), &mut differences);
+        let source = v1::MetadataReply {
+            metadata_version: 3,
+            ..secret("owner=me")
+        };
+        assert!(
+            merge(
+                &path,
+                (&source, Some(&secret("hosts=b.example"))),
+                (&mut origin, None),
+                &mut differences
+            )
+            .has_conflict
+        );
     }
 
     #[test]

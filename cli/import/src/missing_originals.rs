@@ -14,7 +14,7 @@ use symbolon_wire::path::Path;
 use crate::differences::Differences;
 use crate::equal_values::has_same_value;
 use crate::origin::{self, CHECKED_KEY};
-use crate::outside_copies::{report_moved_copy, report_moved_rule_set};
+use crate::outside_copies::{metadata_by_id, report_moved_copy, report_moved_rule_set};
 use crate::restrictions::is_personal;
 use crate::source_cluster::Source;
 use crate::versions::is_displaced;
@@ -22,7 +22,7 @@ use crate::versions::is_displaced;
 /// Names what this cluster has below `folder`, and `source` lacks. If that was restored, it may have
 /// forgotten a version that was imported and then destroyed.
 pub(super) async fn report(
-    client: &Client,
+    (old, client): (&Client, &Client),
     folder: &str,
     source: &Source,
     differences: &mut Differences,
@@ -38,25 +38,19 @@ pub(super) async fn report(
         }
         result => result?,
     };
-    let originals = source.metadata_by_id();
-    let unmatched: Vec<&str> = listed
-        .iter()
-        .filter(|path| !source.targets.contains(path))
-        .map(Path::as_str)
-        .collect();
-    for (path, stored) in unmatched
-        .iter()
-        .zip(while_waiting("comparing", fetch_metadata(client, &unmatched)).await)
-    {
-        match stored {
-            Ok(stored) => {
-                report_moved_copy((path, &stored), (source, &originals), differences);
-                report_moved_rule_set((path, &stored), source, &listed, differences);
-            }
-            Err(error) if error.code != Code::Denied => return Err(error),
-            Err(_) => {}
-        }
-        differences.note(format!("{path} exists only in this cluster"));
+    let unmatched = fetch_unmatched(client, &listed, source, differences).await?;
+    let mut originals = source.metadata_by_id();
+    // `--to` may have brought copies from other folders here.
+    let has_unknown_original =
+        |copy| origin::imported_from(copy, &source.cluster).is_some_and(|(id, _)| !originals.contains_key(id));
+    let others = match unmatched.values().any(has_unknown_original) {
+        true => metadata_by_id(old).await?,
+        false => BTreeMap::new(),
+    };
+    originals.extend(others.iter().map(|(id, (_, original))| (id.clone(), original)));
+    for (path, stored) in &unmatched {
+        report_moved_copy((path, stored), (source, &originals), differences);
+        report_moved_rule_set((path, stored), source, (&listed, &unmatched), differences);
     }
     // A secret whose metadata cannot be read would seem lost.
     let Some(restored_ms) = source
@@ -122,6 +116,29 @@ pub(super) async fn report(
         ));
     }
     Ok(())
+}
+
+/// Names the `listed` secrets that `source` lacks, and returns the metadata of those that the user may see.
+async fn fetch_unmatched<'a>(
+    client: &Client,
+    listed: &'a [Path],
+    source: &Source,
+    differences: &mut Differences,
+) -> Result<BTreeMap<&'a str, v1::MetadataReply>, Error> {
+    let paths: Vec<&str> = listed
+        .iter()
+        .filter(|path| !source.targets.contains(path))
+        .map(Path::as_str)
+        .collect();
+    let results = while_waiting("comparing", fetch_metadata(client, &paths)).await;
+    let mut unmatched = BTreeMap::new();
+    for (path, result) in paths.into_iter().zip(results) {
+        if !result.as_ref().is_err_and(|error| error.code == Code::Denied) {
+            unmatched.insert(path, result?);
+        }
+        differences.note(format!("{path} exists only in this cluster"));
+    }
+    Ok(unmatched)
 }
 
 /// Returns the readable versions of `stored` that were imported from `cluster` before its restore, and that none of

@@ -32,13 +32,31 @@ pub(super) fn compare(agent: &v1::Principal, namesake: Option<&v1::Principal>, c
                 last_import.note_revision(&key(suspension), other.revision);
             }
             suspensions.retain(|suspension| last_import.source_revision(&key(suspension)) != Some(other.revision));
+            let membership = |group: &String| format!("{other_subject} in {group}");
+            let own_groups = || {
+                agent
+                    .groups
+                    .iter()
+                    .filter(|group| !other.groups.contains(group))
+                    .map(membership)
+            };
+            own_groups()
+                .filter(|_| is_accepted)
+                .for_each(|key| last_import.accept(&key));
+            let has_left_group = own_groups().any(|key| last_import.has_had_counterpart(&key));
+            other
+                .groups
+                .iter()
+                .for_each(|group| last_import.note_counterpart(membership(group)));
             last_import.note_counterpart(subject);
             last_import.note_counterpart(other_subject);
-            (!suspensions.is_empty()).then_some("suspended")
+            (!suspensions.is_empty())
+                .then_some("suspended")
+                .or(has_left_group.then_some("taken a group from"))
         }
         _ => None,
     };
-    if let Some(revocation) = revocation.filter(|_| is_valid(agent)) {
+    if let Some(revocation) = revocation.filter(|_| is_valid(agent) || agent.invited_until_ms > now_ms) {
         comparison.differences.permission_conflict(format!(
             "each cluster has registered its own {name}, and the other one has {revocation} it; do that here too, or add \
              --accept {}",

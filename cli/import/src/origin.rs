@@ -1,10 +1,10 @@
 //! Records in a secret's metadata which of its versions were imported, so that a later import can tell them from those
 //! that were written in this cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use symbolon_cli_common::marks::{IMPORTED_FROM_KEY, ImportedVersion};
+use symbolon_cli_common::marks::{FIRST_WRITTEN_FIELD, IMPORTED_FROM_KEY, ImportedVersion, first_written_ms};
 use symbolon_client::v1;
 use symbolon_wire::limits::METADATA_TEXT_BYTES_MAX;
 
@@ -17,6 +17,14 @@ pub(super) const METADATA_KEY: &str = IMPORTED_FROM_KEY;
 /// versions were imported.
 pub(super) const CHECKED_KEY: &str = "import-checked";
 
+/// The key of the metadata entry that limits [`CHECKED_KEY`] to the revocations of its time. Its text is a hash of the
+/// numbers of the other cluster's revoked versions that had no recorded copy, and of an expired latest one.
+pub(super) const CHECKED_REVOCATIONS_KEY: &str = "import-checked-revocations";
+
+/// The key of the metadata entry with which an operator declares that the other cluster's value differs from this one's
+/// revoked versions, up to the one in its text.
+pub(super) const DIFFERS_KEY: &str = "import-differs";
+
 /// The key of the metadata entry with which an operator keeps the versions up to the one in its text, even if they have a
 /// value that the other cluster has revoked.
 pub(super) const KEEP_KEY: &str = "import-keep";
@@ -25,7 +33,7 @@ pub(super) const KEEP_KEY: &str = "import-keep";
 pub(super) const REPLACE_KEY: &str = "import-replace";
 
 /// The number of versions that always fit into the metadata entry. One with as many may have lost older ones.
-pub(super) const VERSIONS_RECORDED_MIN: usize = 15;
+pub(super) const VERSIONS_RECORDED_MIN: usize = 13;
 
 /// What the importing machine remembers of a copy. Earlier clients remove the metadata entry when they replace all entries,
 /// and the next import must not take itself for the first one then.
@@ -61,7 +69,14 @@ pub(super) struct Origin {
     pub(super) restored_ms: Option<u64>,
     /// The last copy that an import has revoked, as opposed to somebody in this cluster.
     pub(super) last_revoked: Option<u64>,
-    /// The last copy before that one which somebody in this cluster has revoked.
+    /// The copies up to that one which were still readable afterwards, or have been undeleted. The entry has a bit for each,
+    /// counting down from `last_revoked`.
+    pub(super) spared: BTreeSet<u64>,
+    /// How many revoked versions without a copy the other cluster had when this one last had no unchecked version.
+    pub(super) uncopied_count: usize,
+    /// Whether the other cluster's latest version has expired, and is not deleted. It is not part of the entry.
+    pub(super) has_source_expired: bool,
+    /// The last copy before `last_revoked` which somebody in this cluster has revoked.
     pub(super) last_withdrawn: Option<u64>,
     /// The latest version when `last_revoked` was set, up to which the others were compared with it.
     pub(super) last_compared: Option<u64>,
@@ -73,6 +88,8 @@ pub(super) struct Origin {
     pub(super) source_versions: BTreeMap<u64, u64>,
     /// The time at which each version was created in the other cluster, by its number there.
     created_ms: BTreeMap<u64, u64>,
+    /// The earlier times of those that were imported there.
+    first_written_ms: BTreeMap<u64, u64>,
 }
 
 /// Returns the pairs in the metadata entry of `stored`, if it was imported from the secret with the id `secret_id`.
@@ -100,7 +117,15 @@ pub(super) fn has_other_origin(stored: &v1::MetadataReply, source: &v1::Metadata
 
 /// Returns whether a metadata entry is about imports into its own cluster, so that it is never copied.
 pub(super) fn is_local_key(key: &str) -> bool {
-    [METADATA_KEY, CHECKED_KEY, KEEP_KEY, REPLACE_KEY].contains(&key)
+    [
+        METADATA_KEY,
+        CHECKED_KEY,
+        CHECKED_REVOCATIONS_KEY,
+        DIFFERS_KEY,
+        KEEP_KEY,
+        REPLACE_KEY,
+    ]
+    .contains(&key)
 }
 
 /// Returns whether a user has stored something else under a key for which [`is_local_key`] holds.
@@ -155,7 +180,24 @@ impl Origin {
             // No version has the number 0, which marks the copy of a version that a restore has replaced.
             (imported.version, if is_same { imported.source_version } else { 0 })
         };
+        let earlier_time = |version: &v1::VersionInfo| {
+            let time_ms = first_written_ms(source, version);
+            (time_ms < version.created_ms).then_some((version.version, time_ms))
+        };
+        let last_revoked: Option<u64> = field(pairs, "revoked").and_then(|text| text.parse().ok());
+        let spared_bits = field(pairs, "spared")
+            .and_then(|text| u64::from_str_radix(text, 16).ok())
+            .unwrap_or_default();
+        let spared = (0..64)
+            .filter(|bit| spared_bits >> bit & 1 == 1)
+            .filter_map(|bit| last_revoked?.checked_sub(bit));
         Self {
+            spared: spared.collect(),
+            uncopied_count: field(pairs, "uncopied")
+                .and_then(|text| text.parse().ok())
+                .unwrap_or_default(),
+            has_source_expired: false,
+            first_written_ms: source.versions.iter().filter_map(earlier_time).collect(),
             source_versions: pairs
                 .split(' ')
                 .filter_map(ImportedVersion::parse)
@@ -165,7 +207,7 @@ impl Origin {
             revision: field(pairs, "revision").and_then(|text| text.parse().ok()),
             own_revision: field(pairs, "own").and_then(|text| text.parse().ok()),
             restored_ms: restore_time(pairs),
-            last_revoked: field(pairs, "revoked").and_then(|text| text.parse().ok()),
+            last_revoked,
             last_withdrawn: field(pairs, "withdrawn").and_then(|text| text.parse().ok()),
             last_compared: field(pairs, "seen").and_then(|text| text.parse().ok()),
             last_uncompared: field(pairs, "uncompared").and_then(|text| text.parse().ok()),
@@ -205,6 +247,16 @@ impl Origin {
         }
     }
 
+    /// Returns the bit for `version` in [`Self::spared`], if it has one.
+    pub(super) fn spared_bit(&self, version: u64) -> Option<u64> {
+        1_u64.checked_shl(self.last_revoked?.checked_sub(version)?.try_into().ok()?)
+    }
+
+    /// Returns whether an import has dealt with the revocation of `version`.
+    pub(super) fn has_handled(&self, version: u64) -> bool {
+        Some(version) <= self.last_revoked && !self.spared.contains(&version)
+    }
+
     /// Returns whether `version` may have been recorded once. The entry has room only for recent versions.
     pub(super) fn may_have_dropped(&self, version: u64) -> bool {
         self.source_versions.len() >= VERSIONS_RECORDED_MIN && Some(&version) < self.source_versions.keys().next()
@@ -233,9 +285,18 @@ impl Origin {
         text.extend(self.own_revision.map(|revision| format!(" own={revision}")));
         text.extend(self.restored_ms.map(|time_ms| format!(" restored={time_ms:x}")));
         text.extend(self.last_revoked.map(|version| format!(" revoked={version}")));
+        let bits = self.spared.iter().filter_map(|version| self.spared_bit(*version));
+        text.extend(
+            bits.reduce(|all, bit| all | bit)
+                .map(|bits| format!(" spared={bits:x}")),
+        );
+        text.extend((self.uncopied_count > 0).then(|| format!(" uncopied={}", self.uncopied_count)));
         text.extend(self.last_withdrawn.map(|version| format!(" withdrawn={version}")));
         text.extend(self.last_compared.map(|version| format!(" seen={version}")));
         text.extend(self.last_uncompared.map(|version| format!(" uncompared={version}")));
+        let newest_original = self.source_versions.values().next_back();
+        let first_ms = newest_original.and_then(|version| self.first_written_ms.get(version));
+        text.extend(first_ms.map(|time_ms| format!(" {FIRST_WRITTEN_FIELD}{time_ms:x}")));
         for (version, source_version) in self.source_versions.iter().rev() {
             let created_ms = self.created_ms(*source_version);
             let pair = format!(" {source_version}.{created_ms:x}={version}");
@@ -278,6 +339,26 @@ mod tests {
         let stored = secret(9, &origin.to_text());
         let source_version = |created_ms| Origin::of(Some(&stored), &source(created_ms)).source_versions[&1];
         assert_eq!((source_version(1_000), source_version(2_000)), (2, 0));
+    }
+
+    #[test]
+    fn a_value_keeps_its_age_in_any_number_of_moves() {
+        let mut record = String::new();
+        for created_ms in [1_000, 2_000, 3_000, 4_000] {
+            let version = v1::VersionInfo {
+                version: 1,
+                created_ms,
+                ..v1::VersionInfo::default()
+            };
+            let stored = v1::MetadataReply {
+                versions: vec![version.clone()],
+                ..secret(1, &record)
+            };
+            assert_eq!(first_written_ms(&stored, &version), 1_000);
+            let mut origin = Origin::of(None, &stored);
+            origin.source_versions.insert(1, 1);
+            record = origin.to_text();
+        }
     }
 
     #[test]

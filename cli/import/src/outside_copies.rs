@@ -1,6 +1,6 @@
 //! Checks the copies that an import does not update: those outside its folder, and those that `--to` has put elsewhere.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use symbolon_cli_common::bulk_write::fetch_metadata;
 use symbolon_cli_common::failure::Error;
@@ -16,9 +16,10 @@ use crate::equal_values::uncompared_versions;
 use crate::metadata::comparable_entries;
 use crate::missing_originals::lost_versions;
 use crate::origin::{self, Origin};
+use crate::possible_copies::report_possible_copies;
 use crate::restrictions::{defines_rule_set, has_withdrawn_hosts, is_personal, lacks_rule_set};
 use crate::source_cluster::{Source, short_id};
-use crate::versions::{is_displaced, report_possible_copies};
+use crate::versions::is_displaced;
 
 /// Adds a conflict if `copy` is outdated, and its original has another path. `originals` are those of `source`, by id.
 pub(super) fn report_moved_copy(
@@ -32,15 +33,24 @@ pub(super) fn report_moved_copy(
             path,
             format!("{path} {defect}; repeat its import with --to, and give it the original's rule set, if any"),
         );
+    } else if let Some(original) = original
+        && Origin::of(Some(copy), original)
+            .source_versions
+            .get(&copy.latest)
+            .is_some_and(|version| *version < original.latest)
+    {
+        differences.note(format!(
+            "{path} is older than its original; to update it, repeat its import with --to"
+        ));
     }
 }
 
 /// Adds a conflict if `copy` holds the rules or keys of a renamed rule set that lacks a change or an erasure. `listed` are
-/// this cluster's paths. [`report_moved_copy`] checks the people among them.
+/// this cluster's paths, and `unmatched` has the metadata of those that `source` lacks.
 pub(super) fn report_moved_rule_set(
     (path, copy): (&str, &v1::MetadataReply),
     source: &Source,
-    listed: &[Path],
+    (listed, unmatched): (&[Path], &BTreeMap<&str, v1::MetadataReply>),
     differences: &mut Differences,
 ) {
     let Some((id, imported)) = origin::imported_from(copy, &source.cluster).filter(|_| is_rule_set_in_use(path, copy))
@@ -54,16 +64,24 @@ pub(super) fn report_moved_rule_set(
     let Some((original, (folder, _))) = original.zip(path.rsplit_once('/')) else {
         return;
     };
-    let (people, listed): (_, BTreeSet<&str>) = (
-        format!("{}/people", original.path.split().0),
-        listed.iter().map(Path::as_str).collect(),
-    );
-    let lacks_erasure = source.secrets.iter().any(|key| {
-        let (parent, person) = key.path.split();
-        parent == people
-            && (is_erased(&key.metadata) || is_hidden(&key.metadata))
-            && !listed.contains(format!("{folder}/people/{person}").as_str())
-    });
+    let people = format!("{}/people", original.path.split().0);
+    let is_left_out = |key: &v1::MetadataReply| is_erased(key) || is_hidden(key);
+    let (mut lacks_erasure, mut has_own_erasure) = (false, false);
+    for key in source.secrets.iter().filter(|key| key.path.split().0 == people) {
+        let copy = unmatched.get(format!("{folder}/people/{}", key.path.split().1).as_str());
+        lacks_erasure |= is_left_out(&key.metadata) && !copy.is_some_and(is_left_out);
+        has_own_erasure |= !is_left_out(&key.metadata) && copy.is_some_and(is_left_out);
+    }
+    let target = original.target.split().0;
+    if has_own_erasure
+        && !listed.contains(&original.target)
+        && differences.skipped_rule_sets.insert(format!("{target}/"))
+    {
+        differences.conflict(format!(
+            "{target} is skipped, because it would show people who are erased in its copy {folder}; erase them in the other \
+             cluster too"
+        ));
+    }
     if lacks_erasure
         || imported
             .iter()
@@ -181,7 +199,7 @@ pub(super) async fn report_outside(
 }
 
 /// Returns the paths and the metadata of all secrets that the user may see, by their ids.
-async fn metadata_by_id(client: &Client) -> Result<BTreeMap<String, (String, v1::MetadataReply)>, Error> {
+pub(super) async fn metadata_by_id(client: &Client) -> Result<BTreeMap<String, (String, v1::MetadataReply)>, Error> {
     let listed = match while_waiting("listing", client.secrets_below("")).await {
         Err(error) if error.code == Code::Denied => Vec::new(),
         result => result?,
@@ -222,7 +240,8 @@ fn describe_outdated(
             .last()
             .is_some_and(|latest| !latest.deleted && !(1..=now_ms).contains(&latest.expires_ms))
     };
-    let origin = Origin::of(Some(copy), original);
+    let mut origin = Origin::of(Some(copy), original);
+    origin.has_source_expired = !has_value(original) && original.versions.last().is_some_and(|latest| !latest.deleted);
     let source_version = origin.source_versions.get(&copy.latest).copied();
     let is_outdated = source_version.is_some_and(|version| (1..original.latest).contains(&version));
     if is_outdated && has_value(copy) && !has_value(original) || has_revoked_copy((original, copy), &origin) {

@@ -30,7 +30,7 @@ pub(super) fn covers<'a>(scope: &'a SecretScope, differences: &Differences) -> i
 }
 
 /// Returns the paths of the secrets whose latest version the import revokes and replaces.
-fn replaced_paths(plan: &Plan) -> BTreeSet<String> {
+pub(super) fn replaced_paths(plan: &Plan) -> BTreeSet<String> {
     let mut revocations = plan.secret_differences.revocations.clone();
     let replaced = split_off_replaced(&mut revocations, &plan.items, &plan.changes);
     replaced.into_iter().map(|revocation| revocation.subject).collect()

@@ -6,8 +6,9 @@ use symbolon_cli_common::bulk_write::{ImportItem, Precondition};
 use symbolon_cli_common::failure::Error;
 use symbolon_client::{Client, MetadataChange, Opened, v1};
 use symbolon_data::erase::{has_remaining_values, is_erased, is_hidden, keys_of_other_spellings, values_folder_of_key};
+use symbolon_gateway::summary::RotationSummary;
 use symbolon_recovery::revocation::Revocation;
-use symbolon_recovery::secrets::rule_set_of_keys;
+use symbolon_recovery::secrets::{is_rotation_record, rule_set_of_keys};
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
@@ -15,6 +16,7 @@ use crate::differences::Differences;
 use crate::equal_values;
 use crate::metadata;
 use crate::origin::{KEEP_KEY, METADATA_KEY, Origin, has_other_origin, marked_version};
+use crate::possible_copies::note_revocations;
 use crate::restrictions;
 use crate::source_cluster::SourceSecret;
 use crate::versions::{carry_revocations, is_copy_of, is_superseded};
@@ -31,6 +33,8 @@ pub(super) struct Candidate {
     pub(super) stored: Option<v1::MetadataReply>,
     /// Whether this import deletes or destroys the latest version in this cluster.
     pub(super) is_latest_revoked: bool,
+    /// The summary of the version, if it is the record of a rotation.
+    pub(super) rotation_summary: Option<RotationSummary>,
 }
 
 /// The secrets that may have to be written, as far as their metadata shows.
@@ -113,6 +117,10 @@ impl Selection {
         }
         let mut origin = Origin::of(stored.as_ref(), &secret.metadata);
         origin.cluster = Some(self.cluster.clone());
+        let may_have_expired = |latest: &v1::VersionInfo| !latest.deleted && latest.expires_ms != 0;
+        origin.has_source_expired = secret.latest.is_none()
+            && secret.read_error.is_none()
+            && secret.metadata.versions.last().is_some_and(may_have_expired);
         if let Some((client, stored)) = client.zip(stored.as_mut()) {
             if !restrictions::is_personal(path) {
                 origin.compare_with_known((path, stored), &mut differences.known_copies);
@@ -129,6 +137,9 @@ impl Selection {
         let is_latest_revoked = stored
             .as_ref()
             .is_some_and(|stored| carry_revocations(secret, stored, &origin, differences));
+        if origin.source_versions.is_empty() {
+            note_revocations(&secret.metadata, None, &mut origin);
+        }
         // The keys of rule sets and people have their own checks.
         let is_key = rule_set_of_keys(path).is_some() || values_folder_of_key(path).is_some();
         let foreign_copy = stored
@@ -196,6 +207,8 @@ impl Selection {
             source_version: latest.version,
             stored,
             is_latest_revoked,
+            rotation_summary: RotationSummary::from_metadata(&secret.metadata)
+                .filter(|_| is_rotation_record(path) && latest.version == secret.metadata.latest),
         });
     }
 

@@ -6,18 +6,16 @@ use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::marks::ImportedVersion;
 use symbolon_client::{Client, Code, Opened, v1};
 use symbolon_data::erase::values_folder_of_key;
-use symbolon_recovery::revocation::{Revocation, describe_versions};
-use symbolon_recovery::secrets::{holds_rules, rule_set_of_keys};
+use symbolon_recovery::revocation::Revocation;
+use symbolon_recovery::secrets::{holds_rules, is_rotation_record, rule_set_of_keys};
 use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::metadata;
-use crate::origin::{self, CHECKED_KEY, KEEP_KEY, Origin, REPLACE_KEY};
+use crate::origin::{self, CHECKED_KEY, DIFFERS_KEY, Origin, REPLACE_KEY};
+use crate::possible_copies::{report_missing_expiry, report_possible_copies};
 use crate::source_cluster::{READ_PURPOSE, SourceSecret};
-
-/// How far the dates of a copy and its original may be off, because each cluster has its own log time.
-const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
 /// Deletes or destroys the imported versions whose originals were deleted or destroyed. Returns whether the latest
 /// version is among them.
@@ -57,36 +55,8 @@ pub(super) fn carry_revocations(
     differences.revocations.extend(Revocation::destroy(path, to_destroy));
     differences.revocations.extend(Revocation::delete(path, to_delete));
     report_possible_copies(path, (&secret.metadata, stored), origin, differences);
-    let unknown = unknown_versions(stored, origin);
-    if unknown.contains(&stored.latest) {
-        report_missing_expiry(secret, (stored, &unknown), differences);
-    }
+    report_missing_expiry(secret, stored, origin, differences);
     is_latest_revoked
-}
-
-/// Reports that this cluster's own latest version outlasts the other cluster's expired one. They may have the same value.
-fn report_missing_expiry(
-    secret: &SourceSecret,
-    (stored, own): (&v1::MetadataReply, &[u64]),
-    differences: &mut Differences,
-) {
-    let expiry = |secret: &v1::MetadataReply| {
-        let latest = secret.versions.last().filter(|latest| !latest.deleted);
-        latest
-            .map(|latest| latest.expires_ms)
-            .filter(|expires_ms| *expires_ms != 0)
-    };
-    let lasts_longer = expiry(&secret.metadata)
-        .is_some_and(|source_ms| expiry(stored).is_none_or(|own_ms| own_ms > source_ms + CLOCK_TOLERANCE_MS));
-    if secret.latest.is_none() && secret.read_error.is_none() && lasts_longer {
-        let (path, version) = (secret.target.as_str(), stored.latest);
-        let versions = describe_versions(own).unwrap_or_default();
-        let text = format!(
-            "{path} has expired only in the other cluster; check this one's own {versions}, and delete any with a value from \
-             there: symbolon delete {path} --versions N; if there is none: symbolon metadata set {path} {CHECKED_KEY}={version}"
-        );
-        differences.restriction_conflict(path, text);
-    }
 }
 
 /// Returns whether the latest version is a readable copy of a value that the other cluster has replaced, and that cluster
@@ -111,96 +81,6 @@ pub(super) fn is_displaced(version: u64, secret: &v1::MetadataReply) -> bool {
     (1..oldest).contains(&version)
 }
 
-/// Returns the readable versions that `origin` does not name, and that no operator has checked.
-fn unknown_versions(stored: &v1::MetadataReply, origin: &Origin) -> Vec<u64> {
-    let readable = stored.versions.iter().filter(|version| !version.deleted);
-    let is_unknown =
-        |number: &u64| *number > origin::checked_version(stored) && !origin.source_versions.contains_key(number);
-    readable.map(|version| version.version).filter(is_unknown).collect()
-}
-
-/// Reports the versions that may be copies of revoked ones.
-pub(super) fn report_possible_copies(
-    path: &str,
-    (source, stored): (&v1::MetadataReply, &v1::MetadataReply),
-    origin: &Origin,
-    differences: &mut Differences,
-) {
-    let (source_versions, unknown) = (&source.versions, &unknown_versions(stored, origin));
-    // A restore of the other cluster may have replaced an original.
-    let is_untraced =
-        |version: &u64| origin.source_versions.get(version) == Some(&0) || origin.may_have_dropped(*version);
-    let readable = stored.versions.iter().filter(|version| !version.deleted);
-    let mut untraced: Vec<u64> = readable.map(|version| version.version).filter(is_untraced).collect();
-    let (last_kept, stored_again) = (
-        origin::marked_version(stored, KEEP_KEY),
-        differences.restored_originals.get(path),
-    );
-    untraced.retain(|version| *version > last_kept && Some(version) != stored_again);
-    if let Some((versions, last)) = describe_versions(&untraced).zip(untraced.last())
-        && source_versions.iter().any(|source| source.deleted)
-    {
-        differences.restriction_conflict(
-            path,
-            format!(
-                "versions of {path} were deleted or destroyed in the other cluster, and the originals of this one's \
-             {versions} are no longer known: symbolon delete {path} --versions N, or symbolon destroy; \
-             to keep them whatever is revoked there: symbolon metadata set {path} {KEEP_KEY}={last}"
-            ),
-        );
-    }
-
-    let Some(versions) = describe_versions(unknown) else {
-        return;
-    };
-    let is_revoked = source_versions.last().is_some_and(|latest| latest.deleted);
-    let has_revoked_version = source_versions.iter().any(|source| source.deleted);
-    // An import copies only the latest version, so a copy of an earlier one is older than that.
-    let latest_ms = source_versions.last().map_or(0, |latest| latest.created_ms) + CLOCK_TOLERANCE_MS;
-    let is_older = |version: &v1::VersionInfo| unknown.contains(&version.version) && version.created_ms < latest_ms;
-    let may_have_revoked_copy = is_revoked || has_revoked_version && stored.versions.iter().any(is_older);
-    let last_imported = origin.source_versions.values().max().copied().unwrap_or_default();
-    let is_unrecorded = |source: &v1::VersionInfo| source.deleted && source.version > last_imported;
-    let may_be_interrupted = source_versions.iter().any(is_unrecorded);
-    if is_revoked && (is_cumulative(path) || holds_rules(path)) && last_imported > 0 && unknown.contains(&stored.latest)
-    {
-        differences.restriction_conflict(path, format!(
-            "the other cluster has removed {path}, and this one has changed it; remove it here in the same way, or to keep \
-             it: symbolon metadata set {path} {CHECKED_KEY}={}",
-            stored.latest
-        ));
-    } else if may_have_revoked_copy && (origin.source_versions.is_empty() || may_be_interrupted)
-        || unknown
-            .iter()
-            .any(|version| may_be_unrecorded_copy(*version, source_versions, origin))
-    {
-        // An earlier build, or an interrupted import, has not recorded what it imported.
-        differences.restriction_conflict(path, format!(
-            "versions of {path} were deleted or destroyed in the other cluster, but this one has {versions} of unknown \
-             origin; destroy any copy: symbolon destroy {path} --versions N; and then: symbolon metadata set \
-             {path} {}={}",
-            CHECKED_KEY, stored.latest
-        ));
-    } else if has_revoked_version && !origin.source_versions.is_empty() {
-        differences.note(format!(
-            "versions of {path} were deleted or destroyed in the other cluster; this one keeps its own {versions}"
-        ));
-    }
-}
-
-/// Returns whether `version` may be the copy of a revoked one, which was not recorded, although later ones were.
-fn may_be_unrecorded_copy(version: u64, source_versions: &[v1::VersionInfo], origin: &Origin) -> bool {
-    // Imports only move forward, so the recorded copies before and after it limit what it can be a copy of.
-    let recorded = &origin.source_versions;
-    let after = recorded.range(..version).next_back().map_or(0, |(_, source)| *source);
-    let Some((_, before)) = recorded.range(version..).next() else {
-        return false;
-    };
-    source_versions
-        .iter()
-        .any(|source| source.deleted && after < source.version && source.version < *before)
-}
-
 /// Returns whether `version` of `source` was itself imported from `stored`. That is a conflict if it is outdated there.
 pub(super) fn is_copy_of(
     stored: &v1::MetadataReply,
@@ -220,7 +100,7 @@ pub(super) fn is_copy_of(
             "{path} is skipped, because the other cluster only has an outdated copy from this one; check that you have not \
              swapped the two contexts"
         ));
-    } else if !metadata::is_included(source, stored) {
+    } else if !metadata::is_included(source, stored) && !is_rotation_record(path) {
         differences.conflict(format!(
             "{path} was imported from this cluster, and has other metadata there; make it the same: symbolon metadata set"
         ));
@@ -305,7 +185,8 @@ pub(super) async fn describe_revival(
 ) -> Result<Option<String>, Error> {
     let is_deleted_by_import = |copy: &v1::VersionInfo| {
         let is_replaced_rule = holds_rules(item.path.as_str()) && copy.version < stored.latest;
-        !copy.destroyed && (is_replaced_rule || Some(copy.version) == origin.last_revoked)
+        !copy.destroyed
+            && (is_replaced_rule || Some(copy.version) == origin.last_revoked && origin.has_handled(copy.version))
     };
     for copy in stored.versions.iter().rev().filter(|copy| copy.deleted) {
         let Some(&original) = origin
@@ -348,20 +229,20 @@ pub(super) async fn describe_revival(
 
 /// Returns whether each version at `path` contains what the previous one had: the keys of a rule set, or the settings of a
 /// gateway, such as a rotation or a lease's role.
-fn is_cumulative(path: &str) -> bool {
+pub(super) fn is_cumulative(path: &str) -> bool {
     rule_set_of_keys(path).is_some() || matches!(path.split_once('/'), Some(("leases" | "rotation", _)))
 }
 
 /// Returns whether the deleted `copy` was revoked by choice and not by an import, and no operator has checked it.
 pub(super) fn is_revoked_only_here(copy: &v1::VersionInfo, stored: &v1::MetadataReply, origin: &Origin) -> bool {
-    let is_own = Some(copy.version) > origin.last_revoked || Some(copy.version) == origin.last_withdrawn;
-    is_own && copy.version > origin::checked_version(stored) && !exceeds_limit(copy.version, stored)
+    let is_own = !origin.has_handled(copy.version) || Some(copy.version) == origin.last_withdrawn;
+    is_own && copy.version > origin::marked_version(stored, DIFFERS_KEY) && !exceeds_limit(copy.version, stored)
 }
 
 fn describe_possible_revival(path: &Path, version: u64) -> String {
     format!(
         "{path} is skipped, because its version {version} was deleted or destroyed in this cluster, perhaps by an \
-         earlier import, and may have had the same value; if not: symbolon metadata set {path} {CHECKED_KEY}={version}"
+         earlier import, and may have had the same value; if not: symbolon metadata set {path} {DIFFERS_KEY}={version}"
     )
 }
 
@@ -395,7 +276,7 @@ pub(super) fn describe_harm(
             // A value may have been stored in both clusters.
             None => !exceeds_limit(number, stored) && !origin.may_have_dropped(number),
         };
-        version.deleted && may_have_same_value && number > origin::checked_version(stored)
+        version.deleted && may_have_same_value && number > origin::marked_version(stored, DIFFERS_KEY)
     };
     if let Some(revoked) = stored.versions.iter().rfind(may_be_revoked_copy) {
         return Some(describe_possible_revival(path, revoked.version));
