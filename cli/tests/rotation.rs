@@ -244,3 +244,23 @@ async fn a_program_makes_new_api_keys_as_the_page_says() {
     mock.kill().unwrap();
     mock.wait().unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn adding_an_imported_database_again_locks_the_old_cluster_out_only_on_request() {
+    let server = Server::start().await;
+    let (old, new) = crate::import_guards::old_and_new().await;
+    let port = server.address.port;
+    let add = format!("echo admin | symbolon database add main postgres://admin@127.0.0.1:{port}/shop -");
+    old.put(PATH, format!("postgres://shop:s3cret@127.0.0.1:{port}/shop").as_bytes());
+    old.expect_exit(
+        0,
+        &format!("{add}; symbolon rotation add {PATH} --database main --every 30d"),
+    );
+    new.expect_exit(0, crate::import_guards::IMPORT);
+    for (options, still_works) in [("", true), ("--new-password", false)] {
+        new.expect_exit(0, &format!("{add} {options}"));
+        assert_eq!(old.run(&["rotation", "run", PATH]).status.success(), still_works);
+    }
+    assert!(!new.expect_exit(0, &add).contains("keeps its password"));
+}

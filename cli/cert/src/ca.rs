@@ -49,6 +49,9 @@ pub struct Rekey {
     /// Switch to the new key without waiting a day
     #[arg(long)]
     now: bool,
+    /// Destroy the other keys at the switch; every earlier certificate becomes invalid
+    #[arg(long, requires = "now")]
+    drop_old: bool,
     /// Replace all keys at once; every earlier certificate becomes invalid
     #[arg(long, conflicts_with = "now")]
     leaked: bool,
@@ -213,10 +216,32 @@ pub async fn rekey(rekey: &Rekey, client: &Client) -> Result<Change, Error> {
             return Err(Error::new(Code::Conflict, message).next(next));
         }
         command.signing = next_key.id.clone();
+        if rekey.drop_old {
+            if predates_restore(client, next_key, now_ms).await {
+                return Err(Error::new(
+                    Code::Conflict,
+                    "nothing was changed: the new key is from before the cluster's restore",
+                )
+                .next("switch to it with symbolon ca rekey --now, and then add another one with symbolon ca rekey"));
+            }
+            command.published = vec![next_key.id.clone()];
+            if has_chain {
+                say("warning: ask your company's CA to revoke the certificates of the old keys");
+            }
+            let message =
+                format!("the key {key_id} signs now. Verifiers accept the old keys until they have the new ca.crt");
+            return Ok(change(command, message, PUBLISH_STEP));
+        }
         let message = format!("the key {key_id} signs now; certificates of the old key stay valid until they expire");
         return Ok(change(command, message, "symbolon ca keys"));
     }
 
+    if rekey.drop_old {
+        return Err(
+            Error::new(Code::Conflict, "nothing was changed: there is no new key to switch to")
+                .next("symbolon ca rekey"),
+        );
+    }
     if command.published.len() >= PUBLISHED_KEYS_MAX {
         let message = format!("{PUBLISHED_KEYS_MAX} keys are published already, and their certificates may be valid");
         return Err(Error::new(Code::TooLarge, message).next("wait until symbolon ca keys shows one as expired"));
@@ -224,13 +249,35 @@ pub async fn rekey(rekey: &Rekey, client: &Client) -> Result<Change, Error> {
     let key_id = deal_key(client, settings.trust_domain()).await?;
     let message = format!("added the key {}; the old key still signs", format_key_id(&key_id));
     command.published.push(key_id);
+    let is_restored = match settings.authority.signing_key() {
+        Some(key) => predates_restore(client, key, now_ms).await,
+        None => false,
+    };
     let switch = match rekey.now {
+        _ if is_restored => "because the cluster was restored, symbolon ca rekey --now --drop-old",
         true => "once verifiers have the new ca.crt, symbolon ca rekey --now",
         false => "a day later, symbolon ca rekey",
     };
     let steps = [Some(PUBLISH_STEP), has_chain.then_some(CHAIN_STEP), Some(switch)];
     let steps: Vec<&str> = steps.into_iter().flatten().collect();
     Ok(change(command, message, &steps.join("\n  then     ")))
+}
+
+/// Returns whether `key` came with the backups of a restored cluster. It may have signed certificates that nobody can revoke.
+async fn predates_restore(client: &Client, key: &v1::AuthorityKey, now_ms: u64) -> bool {
+    let statuses = while_waiting("querying every node", client.status()).await;
+    let losses = |status: v1::StatusReply| {
+        [
+            status.restore.and_then(v1::RestoreStatus::cluster_loss),
+            status.known_loss,
+        ]
+    };
+    let mut losses = statuses
+        .into_iter()
+        .flat_map(|(_, status)| status)
+        .flat_map(losses)
+        .flatten();
+    losses.any(|loss| (key.published_ms..now_ms).contains(&loss.time_ms))
 }
 
 async fn deal_key(client: &Client, trust_domain: &str) -> Result<Bytes, Error> {

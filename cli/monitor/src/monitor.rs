@@ -372,11 +372,14 @@ impl Monitor {
     async fn follow_history(&self) -> Infallible {
         // The period in which all changes are known.
         let mut known: Option<Range<u64>> = None;
+        let mut restored_ms = 0;
         let is_due = |state: &State| state.is_history_outdated && state.snapshot.activity.error().is_none();
         loop {
             // This cannot fail, because `self` holds the sender.
             drop(self.state.subscribe().wait_for(is_due).await);
             self.state.send_modify(|state| state.is_history_outdated = false);
+            let previous_ms = std::mem::replace(&mut restored_ms, self.state.borrow().restored_ms);
+            known = known.filter(|_| previous_ms == restored_ms);
             let snapshot = self.current();
             let since_ms = snapshot.now_ms.saturating_sub(HISTORY_MS);
             let since_ms = since_ms.max(known.as_ref().map_or(0, |known| known.end));

@@ -5,6 +5,11 @@ use symbolon_wire::v1::{ClusterLoss, StatusReply};
 
 use crate::nodes::{Answer, median};
 
+/// The last step after a restore. A password that is rotated earlier would lock out programs that cannot fetch it yet.
+pub const STEP_AFTER_CONFIRMATION: &str = "let clients, gateways and timers back. Each password is then rotated again \
+    (by hand, and only in the cluster that programs use: symbolon rotation run). As soon as symbolon rotation list shows \
+    none as stale, restart the programs that kept running";
+
 /// The last restore of the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterRestore {

@@ -3,6 +3,7 @@
 //! The nodes log some requests. Those are repeated only when the user opens a page or the logs show a change. A denied
 //! request is not repeated until the permissions may have changed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use symbolon_client::Error;
@@ -12,7 +13,9 @@ use symbolon_wire::signing::TOKENS_FOLDER;
 use tokio::time::Instant;
 
 use crate::activity::WINDOW_MS;
+use crate::changes::Changes;
 use crate::nodes::{self, Answer};
+use crate::restore::ClusterRestore;
 use crate::snapshot::Snapshot;
 
 /// The monitor stops making requests when nobody has asked for a snapshot for this long.
@@ -75,6 +78,8 @@ pub(crate) struct State {
     pub(crate) last_page: Instant,
     /// Whether the logs may have approvals or suspensions that were not read.
     pub(crate) is_history_outdated: bool,
+    /// When the whole cluster was last restored, in Unix milliseconds, or 0.
+    pub(crate) restored_ms: u64,
     /// When the viewer's permissions may last have changed.
     permissions_changed: Option<Instant>,
 }
@@ -90,6 +95,7 @@ impl State {
             active_since: now,
             last_page: now,
             is_history_outdated: false,
+            restored_ms: 0,
             permissions_changed: None,
         }
     }
@@ -209,6 +215,16 @@ impl State {
         if self.snapshot.nodes.value().is_some() && policy_version(&answers) > policy_version(self.snapshot.answers()) {
             self.permissions_changed = Some(Instant::now());
             self.mark_outdated(Topic::Registry);
+        }
+        if let Some(restore) =
+            ClusterRestore::of(&answers).filter(|restore| restore.is_agreed && restore.time_ms > self.restored_ms)
+        {
+            self.restored_ms = restore.time_ms;
+            // Lost approvals and withdrawals would outrank new ones, which have lower log indices.
+            if self.snapshot.nodes.value().is_some() {
+                self.snapshot.changes = Arc::new(Changes::new(self.snapshot.topology.threshold));
+                self.is_history_outdated = true;
+            }
         }
         self.snapshot.nodes.update(Ok(answers));
     }

@@ -95,15 +95,16 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
         .filter(|change| change.effect() == Effect::AgentRemoved && Some(change.log_time_ms) > last_lost_ms)
         .map(|change| change.subject.as_str())
         .collect();
-    for (name, lost) in histories(&changes.lost) {
+    let lost_histories = histories(&changes.lost);
+    for (&name, lost) in &lost_histories {
         let later = later_histories.get(name).unwrap_or(&unchanged);
-        advise_on_registration(name, (&lost, later), plan);
+        advise_on_registration(name, (lost, later), plan);
         match agents.get(name).filter(|_| later.registration.is_none()) {
             // Logs that have skipped the registration of a successor still show the removal before it.
             Some(_) if lost.is_removed && lost.registration.is_none() && removed_since.contains(name) => {
                 plan.advise(name, REUSED_NAME_ADVICE)
             }
-            Some(agent) => plan_agent(agent, &lost, later, context, plan),
+            Some(agent) => plan_agent(agent, lost, later, context, plan),
             None => {}
         }
     }
@@ -128,11 +129,25 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
                 .is_none_or(|registration| changes.lost.iter().any(|lost| lost.is_same_request(registration)))
     };
     for agent in agents.values().filter(is_reopened) {
+        let lost = lost_histories.get(agent.name.as_str()).unwrap_or(&unchanged);
+        if lost.is_removed {
+            continue;
+        }
         let state = match agent.invited_until_ms > context.now_ms {
             true => "its invitation is open, even if it was used since the backup",
             false => "its invitation has expired, so it has no access if it joined after the backup",
         };
-        let advice = format!("{state}; if so, remove the agent, and invite it again");
+        let mut advice = format!(
+            "{state}; if so, remove the agent, and invite it again. It gets another id, so before it joins, repeat each symbolon allow"
+        );
+        let mut restored = active_suspensions(agent);
+        restored.retain(|_| !lost.change.is_resumed);
+        advice.extend(
+            restored
+                .iter()
+                .chain(&lost.suspensions)
+                .map(|suspension| format!(", and {}", describe_suspension(suspension))),
+        );
         plan.advise(&agent.name, advice);
     }
 }
@@ -258,6 +273,16 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
     }
 
     let missing_suspensions: Vec<Revocation> = lost.suspensions.iter().filter_map(suspend).collect();
+    // Operators may have suspended it only to keep it away during the restore.
+    let is_covered = |lost: &&v1::Suspension| {
+        lost.lasts(context.now_ms) && later.suspensions.iter().any(|since| since.includes(lost))
+    };
+    for suspension in lost.suspensions.iter().filter(is_covered) {
+        plan.reminders.push(format!(
+            "{name} was suspended before the loss too; if you resume it, again {}",
+            describe_suspension(suspension)
+        ));
+    }
     if needs_full_suspension {
         plan.revocations.extend(full_suspension);
     } else if !later.change.is_resumed {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_audit::changes::{Change, Effect};
 use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::format_count;
 use symbolon_client::Client;
 use symbolon_wire::certificates::CERTS_FOLDER;
 use symbolon_wire::operators::Operators;
@@ -52,7 +53,13 @@ pub(crate) async fn plan(
             ),
             Effect::OperatorsSet(_) => plan.report(change, "repeat it, even if it only replaced an operator's key"),
             Effect::IssuerRemoved(name) => {
-                let removal = issuer_removal(client, name).await?;
+                let issuers = client.issuers().await?.issuers.into_iter();
+                let issuers: Vec<_> = issuers.filter_map(|issuer| issuer.set).collect();
+                let issuer = issuers.iter().find(|issuer| issuer.name == name);
+                if issuer.is_none() && !sequel.is_superseded && !sequel.is_changed_since {
+                    reserve_issuer_name((change, name), (&lost, &issuers), may_change, plan);
+                }
+                let removal = issuer.map(|issuer| Payload::RemoveIssuer(v1::RemoveIssuer { id: issuer.id.clone() }));
                 add_removal(change, removal, (sequel, may_change), plan);
             }
             Effect::AudienceRemoved(name) => {
@@ -126,14 +133,21 @@ async fn advise_on_unknown_certificates(client: &Client, changes: &LostChanges, 
         Err(error) if error.is_unknown_request() => None,
         result => result?.authority,
     };
-    if authority.is_some_and(|authority| authority.signing_key().is_some()) {
+    if let Some(key) = authority.as_ref().and_then(|authority| authority.signing_key()) {
+        let commands = match key.chain.is_empty() {
+            true => "symbolon ca rekey --leaked",
+            false => "symbolon ca rekey, symbolon ca chain, and then symbolon ca rekey --now --drop-old",
+        };
         let is_rekeyed = changes.later.iter().any(|change| change.action == "dealCaKey");
         let condition = if is_rekeyed {
             ", unless you have done this since"
         } else {
             ""
         };
-        plan.advise(CERTS_FOLDER, format!("certificates from the lost time are unknown, and nothing revokes them{condition}: symbolon ca rekey --leaked"));
+        plan.advise(
+            CERTS_FOLDER,
+            format!("certificates from the lost time are unknown, and nothing revokes them{condition}: {commands}"),
+        );
         advise_on_ended_suspensions(&client.certificates(false).await?, changes, plan);
     }
     Ok(())
@@ -218,7 +232,7 @@ fn advise_on_operators((lost, later): (&[&Change], &[&Change]), operators: &Oper
 }
 
 fn add_removal(change: &Change, removal: Option<Payload>, (sequel, may_change): (Sequel, bool), plan: &mut Plan) {
-    if plan.revocations.iter().any(|planned| planned.subject == change.subject) {
+    if removal.is_some() && plan.revocations.iter().any(|planned| planned.subject == change.subject) {
         return;
     }
     match (removal, sequel.is_changed_since) {
@@ -232,11 +246,6 @@ fn add_removal(change: &Change, removal: Option<Payload>, (sequel, may_change): 
             change,
             "it was changed or added since; unless that was meant to keep it, remove it",
         ),
-        (None, false) if matches!(change.effect(), Effect::IssuerRemoved(_)) => plan.report(
-            change,
-            "it does not exist now, so do not add it again from your own records. Its name is free, so remove the permits \
-             for its jobs from your policy files",
-        ),
         (None, false) => plan.report(
             change,
             "it does not exist now, so do not add it again from your own records",
@@ -245,15 +254,23 @@ fn add_removal(change: &Change, removal: Option<Payload>, (sequel, may_change): 
     }
 }
 
-async fn issuer_removal(client: &Client, name: &str) -> Result<Option<Payload>, Error> {
-    let mut issuers = client
-        .issuers()
-        .await?
-        .issuers
-        .into_iter()
-        .filter_map(|issuer| issuer.set);
-    let issuer = issuers.find(|issuer| issuer.name == name);
-    Ok(issuer.map(|issuer| Payload::RemoveIssuer(v1::RemoveIssuer { id: issuer.id })))
+/// Handles an issuer whose addition and `removal` are both lost. Permits for its jobs outlast it.
+fn reserve_issuer_name(
+    (removal, name): (&Change, &str),
+    (lost, issuers): (&[&Change], &[v1::SetIssuer]),
+    may_change: bool,
+    plan: &mut Plan,
+) {
+    let mut changes = lost.iter().filter(|change| change.subject == removal.subject);
+    match changes.find_map(|change| change.issuer_url()) {
+        Some(url) if may_change && issuers.iter().all(|issuer| issuer.url != url) => {
+            plan.revocations.push(Revocation::reserve_issuer(name, url));
+        }
+        _ => plan.advise(
+            &removal.subject,
+            "another provider could take this name, so remove the permits for its jobs from your policy files",
+        ),
+    }
 }
 
 async fn audience_removal(client: &Client, name: &str) -> Result<Option<Payload>, Error> {
@@ -278,6 +295,7 @@ async fn plan_certificates(
     plan: &mut Plan,
 ) -> Result<(), Error> {
     let certificates = client.certificates(false).await?;
+    let mut unknown_count = 0;
     for (change, serial) in serials {
         match certificates.iter().find(|certificate| certificate.serial == *serial) {
             Some(certificate) if certificate.revoked_ms != 0 => {}
@@ -291,12 +309,18 @@ async fn plan_certificates(
                     .push(Revocation::command(&certificate.holder_name, action, payload));
             }
             Some(_) => plan.report(change, "revoke it again: symbolon cert revoke"),
-            None => plan.report(
-                change,
-                "the cluster no longer knows this certificate, so unless it has expired or you have done this since: \
-                 symbolon ca rekey --leaked",
-            ),
+            None => unknown_count += 1,
         }
+    }
+    // Holders revoke each certificate that they replace, so there may be thousands.
+    if unknown_count > 0 {
+        let certificates = format_count(unknown_count, "revoked certificate", "revoked certificates");
+        plan.advise(
+            CERTS_FOLDER,
+            format!(
+                "the cluster no longer knows {certificates}, so only replacing the CA's key or their expiry ends them"
+            ),
+        );
     }
     Ok(())
 }

@@ -1,9 +1,10 @@
 //! Verifies exported audit logs, and reads the changes in them.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use symbolon_audit::changes::{Change, Tally};
+use symbolon_audit::changes::{Change, Tally, skipped_indices};
 use symbolon_audit::gap::describe_loss;
 use symbolon_audit::scan::{ScanCounts, ScanRange, find_exports, scan_export};
 use symbolon_cli_common::failure::{Error, usage};
@@ -25,6 +26,8 @@ pub(crate) struct Exports {
     pub(crate) changes: Tally,
     /// The same changes, for each exported log.
     pub(crate) changes_by_log: Vec<BTreeSet<Change>>,
+    /// The indices that each log has skipped with snapshots.
+    skipped: Vec<Vec<RangeInclusive<u64>>>,
     /// The recorded gaps of each log, with its directory.
     gaps: Vec<(PathBuf, Vec<AuditGap>)>,
     /// The log time up to which t of the logs reach.
@@ -36,6 +39,22 @@ pub(crate) struct Exports {
 }
 
 impl Exports {
+    /// Warns if no log has some of the changes after `surviving_index`.
+    pub(crate) fn warn_of_skipped_changes(&self, surviving_index: u64) {
+        let is_skipped_by_all = |index: &&u64| {
+            self.skipped
+                .iter()
+                .all(|log| log.iter().any(|indices| indices.contains(*index)))
+        };
+        let ends = self.skipped.iter().flatten().map(RangeInclusive::end);
+        if let Some(index) = ends.filter(is_skipped_by_all).find(|index| **index > surviving_index) {
+            say(&format!(
+                "warning: all of these logs have skipped changes before log entry {index} with snapshots; add an earlier \
+                 export with --from, or repeat those revocations from your own records"
+            ));
+        }
+    }
+
     /// Warns if t logs have gaps at the same time after the last confirmed restore.
     fn warn_of_earlier_restore(&self, confirmed_ms: u64, threshold: usize) {
         let gaps = self
@@ -115,6 +134,7 @@ pub(crate) fn read(
     let (mut ends, mut ends_before_loss) = (Vec::new(), Vec::new());
     let mut first_damage: Option<Error> = None;
     let mut has_secret_change = false;
+    let mut skipped = Vec::new();
     let (mut unseal_generation, mut earliest_end_ms) = (0, u64::MAX);
     for directory in directories {
         let exports = if directory.is_file() {
@@ -129,7 +149,9 @@ pub(crate) fn read(
         }
         for export in exports {
             let (mut end_ms, mut local_end_ms, mut changes) = (0, 0, BTreeSet::new());
+            let mut skipped_here = Vec::new();
             let scanned = scan_export(&export, client.endpoint().genesis(), WHOLE_LOG, |entry| {
+                skipped_here.extend(skipped_indices(&entry.leaf));
                 end_ms = end_ms.max(entry.leaf.log_time_ms);
                 local_end_ms = entry.leaf.local_time_ms;
                 has_secret_change = has_secret_change
@@ -154,6 +176,7 @@ pub(crate) fn read(
             earliest_end_ms = earliest_end_ms.min(local_end_ms);
             gaps.push((export, counts.gaps));
             changes_by_log.push(changes);
+            skipped.push(skipped_here);
         }
     }
 
@@ -184,6 +207,7 @@ pub(crate) fn read(
     Ok(Exports {
         changes: tally,
         changes_by_log,
+        skipped,
         gaps,
         end_ms: *end_ms,
         earliest_end_ms,

@@ -22,7 +22,7 @@ use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{format_timestamp, now_ms, parse_past};
 use symbolon_client::{Client, Code};
-use symbolon_monitor::restore::ClusterRestore;
+use symbolon_monitor::restore::{ClusterRestore, STEP_AFTER_CONFIRMATION};
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{self, command_body::Payload};
 
@@ -123,6 +123,9 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
         }
     }
     print_plan(&plan, settings)?;
+    for reminder in &plan.reminders {
+        say(&printable(&format!("note: {reminder}")));
+    }
     if let Some(first) = changes.lost.first().filter(|_| recover.frozen.is_some()) {
         let time = format_timestamp(first.log_time_ms);
         say(&format!(
@@ -243,5 +246,8 @@ async fn confirm_restore(client: &Client, restore: Option<ClusterRestore>) -> Re
         "the restore of {} is confirmed",
         format_timestamp(restore.time_ms)
     ));
+    if restore.is_agreed && !restore.is_confirmed {
+        say(&format!("  next     {STEP_AFTER_CONFIRMATION}"));
+    }
     Ok(())
 }

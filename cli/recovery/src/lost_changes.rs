@@ -64,7 +64,8 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
     };
     let restored_ms = matches!(loss, Loss::Restore { .. }).then_some(since_ms);
     let mut exports = exports::read(client, directories, restored_ms, is_wanted)?;
-    if let Loss::Restore { .. } = loss {
+    if let Loss::Restore { surviving_index, .. } = loss {
+        exports.warn_of_skipped_changes(surviving_index);
         exports.add_changes_of_other_histories(client).await?;
     }
     let mut exported: Vec<_> = exports.changes.into_changes().collect();
@@ -337,7 +338,8 @@ pub(crate) async fn from_frozen_node(
     }
     for (node, status) in statuses {
         let unrecorded_gap = status.ok().and_then(|status| status.unrecorded_gap);
-        gaps.entry(node).or_default().gaps.extend(unrecorded_gap);
+        // A log that was not read shows nothing about what it lacks.
+        gaps.entry(node).and_modify(|log| log.gaps.extend(unrecorded_gap));
     }
     gaps.remove(&frozen);
     // They may have the same lost history, so they cannot show what the serving nodes have.

@@ -10,6 +10,8 @@ use crate::revocation::Revocation;
 pub(crate) struct Plan {
     pub(crate) revocations: Vec<Revocation>,
     pub(crate) manual_steps: Vec<ManualStep>,
+    /// What is in force now, and must not be lifted by accident.
+    pub(crate) reminders: Vec<String>,
 }
 
 /// A lost change that `recover` cannot repeat, because the logs lack details, because it could grant access, or because

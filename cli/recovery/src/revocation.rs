@@ -6,6 +6,7 @@ use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::times::{format_timestamp, now_ms};
 use symbolon_client::{Client, Code, Level, Options};
+use symbolon_crypto::enc::sha256;
 use symbolon_data::erase::{erase_key, hide_key, keys_of_other_spellings};
 use symbolon_wire::limits::DELETE_VERSIONS_MAX;
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -24,6 +25,8 @@ pub struct Revocation {
 enum Operation {
     /// A command that the caller signs alone.
     Command(Box<Payload>),
+    /// Adds this issuer, and removes it again.
+    ReserveIssuer(Box<v1::SetIssuer>),
     Delete(Vec<u64>),
     Destroy(Vec<u64>),
     Erase,
@@ -40,6 +43,26 @@ impl Revocation {
     pub fn remove(agent: &v1::Principal) -> Self {
         let payload = Payload::Remove(v1::RemovePrincipal { id: agent.id.clone() });
         Self::command(&agent.name, "remove", payload)
+    }
+
+    /// Creates the removal of an issuer that does not exist, so that no other provider can take its name and its permits.
+    /// The issuer exists for a moment, with an empty key that verifies no token.
+    pub(crate) fn reserve_issuer(name: &str, url: &str) -> Self {
+        let hash = sha256(format!("reserved issuer {name} {url}").as_bytes());
+        let issuer = v1::SetIssuer {
+            id: hash.into_iter().take(16).collect(),
+            name: name.to_owned(),
+            url: url.to_owned(),
+            inner: true,
+            keys: vec![v1::IssuerKey::default()],
+            who: vec!["sub".to_owned()],
+            ..v1::SetIssuer::default()
+        };
+        Self::new(
+            &format!("issuers/{name}"),
+            "reserve its name".to_owned(),
+            Operation::ReserveIssuer(Box::new(issuer)),
+        )
     }
 
     /// Creates a suspension of an agent. Returns `None` if it has ended, or if one that is active includes it.
@@ -119,6 +142,19 @@ impl Revocation {
         let path = self.subject.as_str();
         match &self.operation {
             Operation::Command(payload) => submit_or_suspend(client, payload).await?,
+            Operation::ReserveIssuer(issuer)
+                if client
+                    .revoked(std::slice::from_ref(&issuer.id))
+                    .await?
+                    .contains(&issuer.id) => {}
+            Operation::ReserveIssuer(issuer) => {
+                sign_and_submit(client, Payload::SetIssuer(*issuer.clone())).await?;
+                sign_and_submit(
+                    client,
+                    Payload::RemoveIssuer(v1::RemoveIssuer { id: issuer.id.clone() }),
+                )
+                .await?;
+            }
             Operation::Delete(versions) => {
                 for versions in versions.chunks(DELETE_VERSIONS_MAX) {
                     client.delete(path, versions).await?;

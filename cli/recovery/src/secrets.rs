@@ -89,6 +89,11 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 describe_authors(&lost)
             );
             plan.advise(path, advice);
+            if written_versions(&lost).contains(&1) && !later.iter().any(is_write) {
+                let advice = "it was added after the backups. If it has run, the restored password no longer works, and may \
+                              have leaked: have a new one set, store it, add the rotation, and run it with --leaked";
+                plan.advise(path, advice);
+            }
         } else if path.starts_with(ROTATION_RECORDS) && later.iter().any(is_write) {
             plan.advise(
                 path,
@@ -104,8 +109,8 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 new_people += 1;
             } else if rotated_paths.contains(path) && !later.iter().any(is_write) {
                 let advice = format!(
-                    "its newest version is lost, and may have been rotated; if programs get it from this cluster, and an earlier \
-                     value had leaked: symbolon rotation run {path} --leaked. First store the lost value again if the \
+                    "its newest version is lost, and may have been rotated; if programs get it from this cluster, rotate it \
+                     once they can reach it again. If an earlier value had leaked: symbolon rotation run {path} --leaked. First store the lost value again if the \
                      rotation's program needs it, or if {} had edited it",
                     describe_authors(&lost)
                 );
@@ -203,8 +208,9 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
     }
     if new_people > 0 {
         let people = format_count(new_people, "person has lost their key", "people have lost their keys");
-        let advice =
-            format!("{people}, so their names in existing copies cannot be revealed; tokenize that data again");
+        let advice = format!(
+            "{people}, so their names in existing copies cannot be revealed; tokenize that data again after all other steps"
+        );
         plan.advise("data", advice);
     }
     Ok(())
@@ -550,6 +556,13 @@ fn plan_versions(
         let advice = format!(
             "the logs name only the first and the last version of a change, so {versions} may have been \
              readable: symbolon undelete {path} --versions N"
+        );
+        plan.advise(path, advice);
+    }
+    for number in to_check.extract_if(.., |number| written_versions(lost).contains(number)) {
+        let advice = format!(
+            "each history has written a version {number}, and the lost one may have been destroyed. Destroy this one only if \
+             it has that value; otherwise: symbolon undelete {path} --versions {number}"
         );
         plan.advise(path, advice);
     }

@@ -85,15 +85,15 @@ impl Watches {
     }
 
     /// Waits until a watched secret changes, a lease is lost or the certificate is renewed. Returns the path of that
-    /// secret or of the lease's role, or [`CERTIFICATE`].
-    async fn wait_for_change(&mut self) -> String {
+    /// secret or of the lease's role, or [`CERTIFICATE`], and whether the cluster has lost the history of a watch.
+    async fn wait_for_change(&mut self) -> (String, bool) {
         let path_watches = std::mem::take(&mut self.path_watches);
         let wait_for_new_value = |(path, watch)| wait_for_new_value(&self.client, &self.purpose, path, watch);
         let mut path_watches: FuturesUnordered<_> = path_watches.into_iter().map(wait_for_new_value).collect();
         let mut restarts = self.restarts.1.lock().await;
         tokio::select! {
-            Some(path) = path_watches.next() => path,
-            path = restarts.recv() => path.unwrap_or_default(),
+            Some(change) = path_watches.next() => change,
+            path = restarts.recv() => (path.unwrap_or_default(), false),
         }
     }
 }
@@ -159,16 +159,47 @@ async fn repeats_value(client: &Client, change: &Change, purpose: &str) -> bool 
     versions.is_ok_and(|(previous, current)| previous.value.expose() == current.value.expose())
 }
 
-async fn wait_for_new_value(client: &Client, purpose: &str, path: String, mut watch: Watch) -> String {
+/// Waits while a restore has lost a secret at `paths`, without which the command could not start again.
+async fn wait_for_lost_values(client: &Client, paths: &[String], purpose: &str) {
+    for path in paths {
+        // The new start reports any other error.
+        while let Err(error) = try_reading(client, path, purpose).await
+            && (error.are_fragments_lost() || error.code == Code::NotFound || error.is_temporary())
+        {
+            say(&format!(
+                "warning: the command does not restart until {path} can be read again: {}",
+                error.message
+            ));
+            tokio::time::sleep(DENIED_PAUSE).await;
+        }
+    }
+}
+
+/// Reads a watched secret, or those secrets of a watched folder that have a value.
+async fn try_reading(client: &Client, path: &str, purpose: &str) -> Result<(), Error> {
+    if !path.ends_with('/') {
+        return client.get(path, None, purpose).await.map(drop);
+    }
+    for secret in crate::bindings::from_folder(client, path).await?.values() {
+        match client.get(secret.as_str(), None, purpose).await {
+            Err(error) if error.code != Code::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Returns the path that may have a new value, and whether that is only because its history is lost.
+async fn wait_for_new_value(client: &Client, purpose: &str, path: String, mut watch: Watch) -> (String, bool) {
     let mut is_reported = false;
     loop {
         match watch.next().await {
             Ok(change) if change.kind == ChangeKind::Put && !repeats_value(client, &change, purpose).await => {
-                return change.path;
+                return (change.path, false);
             }
             Ok(_) => is_reported = false,
             // The nodes no longer have the history that shows whether it has changed.
-            Err(error) if error.code == Code::TooFarBehind => return path.trim_end_matches('/').to_owned(),
+            Err(error) if error.code == Code::TooFarBehind => return (path.trim_end_matches('/').to_owned(), true),
             Err(error) if error.is_temporary() => tokio::time::sleep(RETRY_PAUSE).await,
             // The watch continues after a suspension, or with a new key.
             Err(error) => {
@@ -201,6 +232,13 @@ pub(super) async fn run_until_change(
     let max_delay = watches.max_delay;
     let purpose = watches.purpose.clone();
     let restarts = Arc::clone(&watches.restarts.1);
+    let paths: Vec<String> = watches.path_watches.iter().map(|(path, _)| path.clone()).collect();
+    let wait_for_values = async |path: &str, has_lost_history| {
+        if has_lost_history {
+            wait_for_lost_values(&client, &paths, &purpose).await;
+        }
+        wait_until_readable(&client, path, &purpose).await;
+    };
     let mut change = pin!(watches.wait_for_change());
 
     let mut changed_path = None;
@@ -211,7 +249,7 @@ pub(super) async fn run_until_change(
     let exit_code = match path {
         Err(code) => code,
         // Programs that share a value restart at different times, and keep running while the new value is unreadable.
-        Ok(path) => tokio::select! {
+        Ok((path, has_lost_history)) => tokio::select! {
             code = &mut command => code?,
             () = async {
                 let is_urgent = path == CERTIFICATE || path.split('/').next() == Some(LEASES) || follows_a_leak(&client, &path).await;
@@ -219,7 +257,7 @@ pub(super) async fn run_until_change(
                     // A new certificate or a lost lease ends the delay.
                     let _ = timeout(max_delay.mul_f64(rand::random()), restarts.lock().await.recv()).await;
                 }
-                wait_until_readable(&client, &path, &purpose).await;
+                wait_for_values(&path, has_lost_history).await;
             } => {
                 say(&format!("{path} has changed: restarting the command"));
                 // The signal is forwarded to the command, as if it came from outside.
@@ -248,7 +286,7 @@ pub(super) async fn run_until_change(
         return Ok(outcome(exit_code, false));
     }
 
-    let path = match changed_path {
+    let (path, has_lost_history) = match changed_path {
         Some(path) => path,
         None => match timeout(NOTIFICATION_TIMEOUT, change).await {
             Ok(path) => path,
@@ -258,7 +296,7 @@ pub(super) async fn run_until_change(
     say(&format!(
         "the command exited with {exit_code}, and {path} has changed: restarting it"
     ));
-    wait_until_readable(&client, &path, &purpose).await;
+    wait_for_values(&path, has_lost_history).await;
     Ok(outcome(exit_code, true))
 }
 

@@ -382,3 +382,65 @@ async fn a_rotation_keeps_the_version_that_it_needs_only_until_it_has_run() {
     );
     world.expect_output(0, recover, "symbolon delete prod/deleted --versions 1");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_cluster_starts_from_a_snapshot_that_only_the_older_nodes_have_signed() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    [2, 3].into_iter().for_each(|node| world.back_up(node));
+    world.cluster.stop(1).await.unwrap();
+    world.write_until_purged(2, &["prod/later"]).await;
+    world.cluster.start(1).unwrap();
+    world.wait_until_serving(&[1]).await;
+    world.wait_until_anchored(1).await;
+    world.back_up(1);
+    restore_all(&mut world).await;
+    assert_eq!(world.ok(&["get", "prod/key"]), "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn the_name_of_a_removed_issuer_never_passes_to_another_provider() {
+    let mut world = World::with_a_bot().await;
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    crate::import_order::add_issuer(&world, "");
+    world.ok(&["issuer", "remove", "vendor"]);
+    world.export_after("removeIssuer", "export").await;
+    restore_all(&mut world).await;
+    let recover = "symbolon recover --from export --yes";
+    world.expect_output(0, recover, "reserve its name");
+    world.wait_until_logged("removeIssuer").await;
+    world.expect_output(0, recover, "no revocation to repeat");
+    assert!(world.records(&["issuer", "list"]).is_empty());
+    let other = "symbolon issuer add oidc --name vendor --url https://localhost:2 --inner --keys keys.json";
+    world.expect_output(8, other, "stands for");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_program_keeps_running_until_its_lost_secret_is_stored_again() {
+    let mut world = World::with_a_bot().await;
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    (0..60).for_each(|_| world.put("prod/lost", b"first"));
+    let line =
+        "exec symbolon run --restart 1s --env KEY=prod/lost -- sh -c 'echo $KEY >>started; exec sleep 200' 2>errors";
+    let mut program = world.line(line).spawn().unwrap();
+    let read = |world: &World, name| std::fs::read_to_string(world.path(name)).unwrap_or_default();
+    eventually("the program runs", async || read(&world, "started") == "first\n").await;
+    restore_all(&mut world).await;
+    eventually("the restart waits", async || {
+        read(&world, "errors").contains("can be read again")
+    })
+    .await;
+    world.put("prod/lost", b"second");
+    eventually("the program restarts", async || {
+        read(&world, "started") == "first\nsecond\n"
+    })
+    .await;
+    world.expect_exit(0, &format!("kill {}", program.id()));
+    program.wait().unwrap();
+}

@@ -132,7 +132,10 @@ async fn a_restore_neither_hides_a_new_revocation_nor_installs_a_destroyed_root(
     world.expect_output(2, verify, "revoked");
     world.expect_output(8, &format!("{renew} rekeyed"), "ca rekey --leaked");
     world.expect_exit(0, "cmp rekeyed/ca.crt roots");
-    world.expect_exit(0, &format!("symbolon ca rekey --leaked; {renew} rekeyed"));
+    let switch = "symbolon ca rekey --now --drop-old";
+    world.expect_output(8, switch, "no new key");
+    world.expect_exit(0, &format!("symbolon ca rekey; {switch}; {renew} rekeyed"));
+    assert_eq!(world.expect_exit(0, "grep -c BEGIN rekeyed/ca.crt").trim(), "1");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -162,6 +165,8 @@ async fn recover_spares_what_was_done_since_the_restore_and_no_receipt_blames_a_
     world.export_after("removeAgent", "before").await;
     NODES.into_iter().for_each(|node| world.restore(node));
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.expect_output(9, "symbolon audit prove receipt", "record the gap");
+    assert_eq!(world.metric(1, "symbolon_audit_contradicted").await, Some(1.0));
     world.expect_exit(
         0,
         "symbolon agent remove reused; rm reused reused.pub; symbolon audit gap record 1 2 3",

@@ -7,7 +7,7 @@ use symbolon_wire::v1::StatusReply;
 use super::{Item, Kind};
 use crate::command::Command;
 use crate::nodes::Answer;
-use crate::restore::{ClusterRestore, backup_age, is_backup_misdated};
+use crate::restore::{ClusterRestore, STEP_AFTER_CONFIRMATION, backup_age, is_backup_misdated};
 
 /// The age from which a backup is overdue, in milliseconds. A node with daily backups has then missed at least one.
 const BACKUP_OVERDUE_MS: u64 = 2 * 24 * 3_600_000;
@@ -49,20 +49,22 @@ pub(super) fn items(answers: &[Answer], statuses: &[(u16, &StatusReply)]) -> Vec
 
 fn remaining_steps(restore: ClusterRestore) -> String {
     // Gateways believe only a restore that t nodes report.
-    let paths = if restore.is_agreed {
-        ""
-    } else {
-        " PATH, for each of them"
+    let last_steps = match restore.is_agreed {
+        true => format!("confirm: symbolon recover --done\n  5. {STEP_AFTER_CONFIRMATION}"),
+        false => "let them back. Rotate each password that programs get from this cluster, on a machine that can \
+                  (symbolon rotation run PATH), and restart the programs that kept running\n  \
+                  5. confirm: symbolon recover --done"
+            .to_owned(),
     };
     format!(
         "the cluster was restored at {}, and has lost the changes that no remaining disk or backup had. \
          Removed agents and operators, and erased people, \
-         may be back. Keep clients, gateways and rotation timers away until these steps are done:\n  \
+         may be back. Keep clients, gateways and rotation timers away at first:\n  \
          1. repeat the lost revocations and erasures: symbolon recover --from LAST-EXPORT-BEFORE-THE-LOSS\n  \
-         2. if it rotates passwords (during a move, only the cluster that programs use does), as an operator: symbolon rotation run{paths}\n  \
-         3. if it issues JWTs or certificates: symbolon token rekey --leaked, and symbolon ca rekey --leaked\n  \
-         4. restart the programs that kept running\n  \
-         5. confirm: symbolon recover --done",
+         2. store again what this lists: symbolon list --lost-fragments\n  \
+         3. if it issues JWTs or certificates: symbolon token rekey --leaked, and symbolon ca rekey --leaked (under a \
+         company's CA: ca rekey, ca chain, and then ca rekey --now --drop-old)\n  \
+         4. {last_steps}",
         format_timestamp(restore.time_ms)
     )
 }

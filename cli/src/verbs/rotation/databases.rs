@@ -9,11 +9,13 @@ use symbolon_accounts::password::Password;
 use symbolon_accounts::records::{self, DATABASES_FOLDER, Database};
 use symbolon_accounts::server::log_in;
 use symbolon_cli_common::failure::{DONE, Error, usage};
+use symbolon_cli_common::marks::IMPORTED_FROM_KEY;
 use symbolon_cli_common::output::{Record, printable, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::values::{self, HiddenPrompt, Source};
+use symbolon_client::MetadataChange;
 use symbolon_gateway::gateway_policy::GatewayPolicy;
 use symbolon_gateway::records::{ClusterRecords, failed, from_account_error};
 use symbolon_leases::roles::{Gateways, database_leases_path};
@@ -49,6 +51,9 @@ privileges that it needs.")]
     },
 }
 
+/// The metadata key for the id of the cluster that has replaced an imported managing password.
+const PASSWORD_OWNER_KEY: &str = "password-owner";
+
 /// The value of `--replica` that clears the list of replicas.
 const NO_REPLICAS: &str = "none";
 
@@ -65,6 +70,9 @@ pub(crate) struct Add {
     /// Read replica whose sessions must be considered too (repeatable); `none` clears the list
     #[arg(long, value_name = "HOST:PORT")]
     replica: Vec<String>,
+    /// Replace the managing account's password even if it was imported, which locks the other cluster out
+    #[arg(long)]
+    new_password: bool,
     /// The admin's password: @file, - for stdin, or nothing for a prompt
     // Our own code parses this: clap would quote it in its error, and it may be the password itself.
     #[arg(num_args = 0.., hide_possible_values = true)]
@@ -153,6 +161,19 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     if !add.replica.is_empty() {
         record.replicas = replicas;
     }
+    if previous_version.is_some()
+        && record.next.is_none()
+        && !add.new_password
+        && may_share_password(&cluster, &path).await?
+    {
+        say(
+            "note: the managing account keeps its password, because it was imported and the other cluster may still use it; \
+             once that one is gone, add --new-password",
+        );
+        record.next = Some(Password::new(record.password.expose()));
+    } else if add.new_password {
+        record.next.take_if(|next| next.expose() == record.password.expose());
+    }
     // Write the record first, so that it has the account's name and password whatever happens next. An earlier call may
     // have created the account with the stored password.
     let new_password = record.next.get_or_insert_with(Password::random);
@@ -193,6 +214,23 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         .map_err(from_account_error)?;
     (record.password, record.next) = (new_password, None);
     write_database_record(&cluster, &path, &record, None).await?;
+    if add.new_password && may_share_password(&cluster, &path).await? {
+        let set = [(
+            PASSWORD_OWNER_KEY.to_owned(),
+            cluster.client.roster().cluster.to_string(),
+        )]
+        .into();
+        cluster
+            .client
+            .set_metadata(
+                path.as_str(),
+                &MetadataChange {
+                    set,
+                    ..MetadataChange::default()
+                },
+            )
+            .await?;
+    }
 
     if accounts.is_empty() {
         say("warning: there is no account that it may change yet; run this again once there is one");
@@ -222,6 +260,19 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     ));
     say_next(&next);
     Ok(DONE)
+}
+
+/// Returns whether the record at `path` is known to come from another cluster, which may still use its password.
+async fn may_share_password(cluster: &ClusterRecords, path: &Path) -> Result<bool, Error> {
+    let entries = match cluster.client.metadata(path.as_str()).await {
+        Err(error) if error.code == Code::Denied => return Ok(false),
+        result => result?.custom,
+    };
+    let own_id = cluster.client.roster().cluster.to_string();
+    let is_replaced = entries
+        .iter()
+        .any(|entry| entry.key == PASSWORD_OWNER_KEY && entry.text == own_id);
+    Ok(!is_replaced && entries.iter().any(|entry| entry.key == IMPORTED_FROM_KEY))
 }
 
 /// Creates or rewrites the list, stored in the cluster, in which the gateways of the database `name` register
