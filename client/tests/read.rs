@@ -298,6 +298,16 @@ async fn a_node_that_lags_is_asked_again_from_the_highest_state_shown() {
 }
 
 #[tokio::test]
+async fn a_node_that_cannot_catch_up_does_not_outweigh_the_refusals_of_current_ones() {
+    let (cluster, client) = cluster_with_secret(3).await;
+    let before = cluster.log.lock().unwrap().index;
+    client.put(PATH, b"second", PutOptions::default()).await.unwrap();
+    cluster.behave(1, |node| node.lag_at = Some(before));
+    let error = client.get("prod/missing", None, "test").await.unwrap_err();
+    assert_eq!(error.code, Code::NotFound, "{error}");
+}
+
+#[tokio::test]
 async fn a_lower_version_is_never_accepted() {
     let (cluster, client) = cluster_with_secret(3).await;
     let before = cluster.log.lock().unwrap().index;

@@ -271,7 +271,15 @@ impl ReadOperation<'_> {
         let if_not_fresh = |(node, failure): &(u16, Failure)| (failure.error().code == Code::NotFresh).then_some(*node);
         let lagging_nodes: Vec<u16> = failures.iter().filter_map(if_not_fresh).collect();
         let culprits = std::mem::take(&mut self.culprits);
-        if requests.min_index > 0 && !lagging_nodes.is_empty() {
+        // A node that is cut off must not outweigh t current ones, any more than one that is down.
+        let rejections = failures.iter().filter_map(|(_, failure)| as_request_rejection(failure));
+        let current_codes = rejections
+            .filter(|(_, state_index)| *state_index >= requests.min_index)
+            .map(|(code, _)| code);
+        let is_decided = current_codes
+            .clone()
+            .any(|code| current_codes.clone().filter(|other| *other == code).count() >= self.client.threshold());
+        if requests.min_index > 0 && !lagging_nodes.is_empty() && !is_decided {
             let message = format!("cannot {}: the cluster is not caught up", self.operation_name);
             let mut error = Error::new(Code::NotFresh, message);
             error.because = lagging_nodes
