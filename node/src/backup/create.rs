@@ -35,26 +35,35 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<String, BackupCommand
     let extension = to.extension().unwrap_or_default().to_ascii_lowercase();
     let destination = match extension.to_str().unwrap_or_default() {
         _ if is_stream(to) => Destination::StandardOutput,
-        "tar" => return write_tar_backup(config, to, &to.with_added_extension(PARTIAL_EXTENSION)),
+        "tar" => {
+            require_new(to)?;
+            let partial = to.with_added_extension(PARTIAL_EXTENSION);
+            return write_tar_backup(config, &partial, |_| to.to_owned()).map(|(_, summary)| summary);
+        }
         extension if COMPRESSED_EXTENSIONS.contains(&extension) => {
             return Err(BackupCommandError::CompressedName { path: to.to_owned() });
         }
         _ => Destination::Directory(to),
     };
-    write_backup(config, &destination, to, || Ok(()))
+    write_backup(config, &destination, |_| Ok(to.to_owned())).map(|(_, summary)| summary)
 }
 
-/// Writes a backup to `partial`, and renames that to `path`, so that a crash leaves no file that passes for a backup.
-pub(super) fn write_tar_backup(config: &Config, path: &Path, partial: &Path) -> Result<String, BackupCommandError> {
-    require_new(path)?;
+/// Writes a backup to `partial`, and renames that to the path for its date, so that a crash leaves no file that passes for
+/// a backup. Returns that path, and a summary for the user.
+pub(super) fn write_tar_backup(
+    config: &Config,
+    partial: &Path,
+    path_at: impl FnOnce(u64) -> PathBuf,
+) -> Result<(PathBuf, String), BackupCommandError> {
     if partial.is_file() && File::open(partial).is_ok_and(|interrupted| interrupted.try_lock().is_ok()) {
         std::fs::remove_file(partial).map_err(file_error(partial))?;
     }
-    write_backup(config, &Destination::TarFile(partial), path, || {
+    write_backup(config, &Destination::TarFile(partial), |taken_ms| {
+        let path = &path_at(taken_ms);
         require_new(path)?;
         std::fs::rename(partial, path).map_err(file_error(path))?;
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        sync(parent.unwrap_or(Path::new(".")))
+        sync(parent.unwrap_or(Path::new("."))).map(|()| path.clone())
     })
 }
 
@@ -65,18 +74,20 @@ fn require_new(path: &Path) -> Result<(), BackupCommandError> {
     }
 }
 
-/// Writes and verifies a backup, runs `publish`, and records the time. `name` is the backup's final name.
+/// Writes and verifies a backup, runs `publish`, and records the time. `publish` gets that time, and returns the
+/// backup's final name.
 fn write_backup(
     config: &Config,
     destination: &Destination<'_>,
-    name: &Path,
-    publish: impl FnOnce() -> Result<(), BackupCommandError>,
-) -> Result<String, BackupCommandError> {
+    publish: impl FnOnce(u64) -> Result<PathBuf, BackupCommandError>,
+) -> Result<(PathBuf, String), BackupCommandError> {
     let room = destination.check(config)?;
     require_usable_keys(config)?;
     if Mark::Frozen.is_set(&config.data) {
         return Err(BackupCommandError::Frozen);
     }
+    // This may wait for another backup, so the date is taken afterwards.
+    let live_copy = live_copy::request_copy(config).map_err(file_error(&config.data))?;
     // Restored data is as old as its backup.
     let restored_backup_ms = Mark::Restored
         .is_set(&config.data)
@@ -84,7 +95,6 @@ fn write_backup(
     let taken_ms = restored_backup_ms
         .filter(|time_ms| *time_ms != 0)
         .unwrap_or_else(clocks::wall_ms);
-    let live_copy = live_copy::request_copy(config).map_err(file_error(&config.data))?;
     // A running node has just repaired them.
     require_usable_rosters(config)?;
     let store = match &live_copy {
@@ -128,7 +138,7 @@ fn write_backup(
         // If the node has started meanwhile, that is the cause.
         _ => contents.require_unchanged().and(Err(error)),
     })?;
-    publish()?;
+    let name = publish(taken_ms)?;
 
     // The running node reads this time when its copy is released.
     let recorded = ownership::act_as_owner(config)
@@ -154,7 +164,7 @@ fn write_backup(
     if room.is_some_and(|room| room.shares_disk_with_node()) {
         summary += "It is on the same disk as the node's data, so copy it elsewhere.\n";
     }
-    Ok(summary)
+    Ok((name, summary))
 }
 
 /// Fails if the key file is damaged. A running node no longer reads it, but no backup would open without it.

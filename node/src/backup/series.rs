@@ -44,25 +44,25 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
         std::fs::remove_file(&interrupted).map_err(file_error(&interrupted))?;
     }
     let partial = path.with_extension(PARTIAL_EXTENSION);
-    let write = || write_tar_backup(config, &path, &partial);
-    let removable = || {
+    let write = || write_tar_backup(config, &partial, path_at);
+    let removable = |newest: &PathBuf| {
         let mut earlier = dated_files(directory, &prefix, "tar")?;
-        earlier.retain(|other| *other < path);
+        earlier.retain(|other| other < newest);
         in_order_of_removal(config, earlier, &last_known)
     };
-    let summary = match write() {
+    let (written, summary) = match write() {
         Err(BackupCommandError::NoRoom {
             free_bytes,
             needed_bytes,
             includes_reserve: true,
             ..
-        }) if make_room(&removable()?, needed_bytes - free_bytes)? => write(),
+        }) if make_room(&removable(&path)?, needed_bytes - free_bytes)? => write(),
         // The operator may have lowered `keep`, because the backups no longer fit.
-        Err(BackupCommandError::NoRoom { .. }) if remove_surplus(&removable()?, keep)? => write(),
+        Err(BackupCommandError::NoRoom { .. }) if remove_surplus(&removable(&path)?, keep)? => write(),
         result => result,
     }?;
-    let pruning =
-        warn_of_later_backups(directory, &prefix, &path).and_then(|()| prune(config, directory, &removable()?, keep));
+    let pruning = warn_of_later_backups(directory, &prefix, &written)
+        .and_then(|()| prune(config, directory, &removable(&written)?, keep));
     Ok(summary + &pruning.map_err(|error| BackupCommandError::Pruning(Box::new(error)))?)
 }
 
