@@ -121,13 +121,14 @@ pub(crate) async fn read_page(
         node,
         page: Page::default(),
     };
+    let is_continued = position.is_some();
     match position {
         Some(position) => reader.page.position = position,
         None => reader.begin(start).await?,
     }
     let position = &mut reader.page.position;
     // Earlier builds did not store which restore they knew of. Only a shorter log shows that it is a new one.
-    let assumed_ms = if status.audit_size < position.next {
+    let assumed_ms = if is_continued && status.audit_size < position.next {
         0
     } else {
         status.restored_ms

@@ -1,9 +1,9 @@
 //! Reads one node's audit log from a given time on. Entries that the node has archived elsewhere are read from their
 //! files; each is compared with its hash in the node's log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
-use std::io::BufReader;
+use std::io::{BufReader, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -121,6 +121,44 @@ impl Archives {
             longest = std::cmp::max_by_key(longest, verified.map(|(leaf, _)| leaf).collect(), Vec::len);
         }
         Ok(longest)
+    }
+
+    /// Returns how many entries from `first` on to skip, up to `limit`. A missing file must not hide the next one.
+    fn count_until_next_file(&self, node: u16, first: u64, limit: u64) -> u64 {
+        let later_files = self
+            .0
+            .iter()
+            .filter(|file| file.node == node && file.indices.start > first);
+        later_files.map(|file| file.indices.start - first).fold(limit, u64::min)
+    }
+
+    /// Returns up to a page of entries from index `first` on that match the verified export in `directory`. They are empty
+    /// if the files have other ones.
+    fn entries_of_export(&self, directory: &Path, node: u16, first: u64) -> Result<Vec<Bytes>, Error> {
+        if !self
+            .0
+            .iter()
+            .any(|file| file.node == node && file.indices.contains(&first))
+        {
+            return Ok(Vec::new());
+        }
+        let (path, hash_bytes, mut bytes) = (directory.join("hashes"), size_of::<Hash>() as u64, Vec::new());
+        let reading = File::open(&path).and_then(|mut hashes| {
+            hashes.seek(SeekFrom::Start(first * hash_bytes))?;
+            hashes
+                .take(u64::from(AUDIT_PAGE_MAX) * hash_bytes)
+                .read_to_end(&mut bytes)
+        });
+        reading.map_err(|error| file(&path, &error))?;
+        let leaves = self.entries(node, first, bytes.as_chunks().0)?;
+        // A file from a lost history must not be read again for each entry.
+        Ok(if leaves.is_empty() {
+            (0..self.count_until_next_file(node, first, AUDIT_PAGE_MAX.into()))
+                .map(|_| Bytes::new())
+                .collect()
+        } else {
+            leaves
+        })
     }
 }
 
@@ -243,6 +281,17 @@ pub fn scan_export(
     directory: &Path,
     genesis: &Hash,
     span: ScanRange,
+    on_entry: impl FnMut(Entry) -> Result<(), Error>,
+) -> Result<(u16, ScanCounts), Error> {
+    scan_export_with_archives(directory, genesis, span, &Archives::default(), on_entry)
+}
+
+/// Like [`scan_export`], but looks in `archives` for the entries of which the export has only hashes.
+pub fn scan_export_with_archives(
+    directory: &Path,
+    genesis: &Hash,
+    span: ScanRange,
+    archives: &Archives,
     mut on_entry: impl FnMut(Entry) -> Result<(), Error>,
 ) -> Result<(u16, ScanCounts), Error> {
     let verified = verify_with_gaps(directory, genesis)?;
@@ -256,8 +305,15 @@ pub fn scan_export(
     let path = directory.join("leaves");
     let read_error = |error| file(&path, &error);
     let mut reader = BufReader::new(File::open(&path).map_err(read_error)?);
-    while let Some(leaf) = read_framed(&mut reader, LEAF_BYTES_MAX).map_err(read_error)? {
-        let index = counts.entries + counts.unavailable;
+    let mut archived = VecDeque::new();
+    for index in 0.. {
+        let Some(leaf) = read_framed(&mut reader, LEAF_BYTES_MAX).map_err(read_error)? else {
+            break;
+        };
+        if leaf.is_empty() && archived.is_empty() {
+            archived = archives.entries_of_export(directory, node, index)?.into();
+        }
+        let leaf = archived.pop_front().filter(|_| leaf.is_empty()).unwrap_or(leaf);
         if leaf.is_empty() {
             counts.unavailable += 1;
             continue;
@@ -265,6 +321,9 @@ pub fn scan_export(
         counts.entries += 1;
         let leaf = decode(node, index, leaf)?;
         counts.last_ms = latest_time_ms(&leaf);
+        if counts.last_ms.saturating_add(CLOCK_SKEW_MAX_MS) < span.since_ms {
+            counts.unavailable = 0;
+        }
         if (span.since_ms..=span.until_ms).contains(&leaf.local_time_ms) {
             on_entry(Entry { node, index, leaf })?;
         }
@@ -328,15 +387,8 @@ async fn read_page(
         return Ok(Ok(page.leaves));
     }
     let leaves = archives.entries(node, from, &page.archived)?;
-    let later_files = archives
-        .0
-        .iter()
-        .filter(|file| file.node == node && file.indices.start > from);
     Ok(match leaves.is_empty() {
-        // A missing file must not hide the next one.
-        true => Err(later_files
-            .map(|file| file.indices.start - from)
-            .fold(page.archived.len() as u64, u64::min)),
+        true => Err(archives.count_until_next_file(node, from, page.archived.len() as u64)),
         false => Ok(leaves),
     })
 }
@@ -430,6 +482,8 @@ mod tests {
         let archives = Archives(files);
         assert_eq!(archives.entries(1, 0, &hashes).unwrap().len(), 4);
         assert_eq!(archives.entries(1, 2, &hashes[2..]).unwrap(), ["c", "d"]);
+        std::fs::write(directory.path().join("hashes"), hashes.concat()).unwrap();
+        assert_eq!(archives.entries_of_export(directory.path(), 1, 2).unwrap(), ["c", "d"]);
         assert_eq!(indices_in_name("entries-0-4.part"), None);
     }
 }

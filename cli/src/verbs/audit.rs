@@ -342,7 +342,9 @@ async fn export_jsonl(export: &Export, settings: &Settings) -> Result<u8, Error>
         };
         let span = export.when.span();
         let scan_result = match replaced.contains(&node) {
-            true => audit_saved_logs::scan(&client, node, span, settings, write).map(Option::unwrap_or_default),
+            true => {
+                audit_saved_logs::scan(&client, node, span, &archives, settings, write).map(Option::unwrap_or_default)
+            }
             false => while_waiting("writing entries", scan(&client, node, span, &archives, write)).await,
         };
         match scan_result {

@@ -46,7 +46,7 @@ pub(super) async fn scan_all(
             visit(entry).inspect_err(|error| visit_error = Some(error.clone()))
         };
         let result = match replaced.contains(&node) {
-            true => audit_saved_logs::scan(client, node, span, settings, count_and_visit),
+            true => audit_saved_logs::scan(client, node, span, archives, settings, count_and_visit),
             false => scan(client, node, span, archives, count_and_visit).await.map(Some),
         };
         if let Some(error) = visit_error.take() {

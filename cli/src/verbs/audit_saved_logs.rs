@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use symbolon_audit::follow::Entry;
 use symbolon_audit::scan::{
-    CLOCK_SKEW_MAX_MS, FROZEN_FILE, SAVED_AT_FILE, ScanCounts, ScanRange, known_rosters, replacement_ms, saved_at_ms,
-    scan_export,
+    Archives, CLOCK_SKEW_MAX_MS, FROZEN_FILE, SAVED_AT_FILE, ScanCounts, ScanRange, known_rosters, replacement_ms,
+    saved_at_ms, scan_export_with_archives,
 };
 use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_cli_common::output::say;
@@ -101,6 +101,7 @@ pub(super) fn scan(
     client: &Client,
     node: u16,
     span: ScanRange,
+    archives: &Archives,
     settings: &Settings,
     mut visit: impl FnMut(Entry) -> Result<(), Error>,
 ) -> Result<Option<ScanCounts>, Error> {
@@ -121,12 +122,16 @@ pub(super) fn scan(
             directory.display()
         ));
     }
-    let (found, mut scanned) = scan_export(&directory, client.endpoint().genesis(), span, |entry| {
-        match entry.node == node {
+    let (found, mut scanned) = scan_export_with_archives(
+        &directory,
+        client.endpoint().genesis(),
+        span,
+        archives,
+        |entry| match entry.node == node {
             true => visit(entry),
             false => Ok(()),
-        }
-    })?;
+        },
+    )?;
     if found != node {
         return Err(local(format!("{} holds the log of node {found}", directory.display())));
     }

@@ -228,7 +228,7 @@ pub(super) async fn scan_all_nodes(
         .map(async |node| (node, scan(client, node, when.span(), &archives, keep).await));
     let mut results = while_waiting("searching the logs", join_all(scans)).await;
     for node in replaced {
-        let saved = audit_saved_logs::scan(client, node, when.span(), settings, keep).transpose();
+        let saved = audit_saved_logs::scan(client, node, when.span(), &archives, settings, keep).transpose();
         results.extend(saved.map(|saved| (node, saved)));
     }
     results.sort_by_key(|(node, _)| *node);
