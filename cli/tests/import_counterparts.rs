@@ -417,7 +417,7 @@ async fn a_copy_under_another_path_hides_neither_a_destruction_nor_an_erasure() 
     );
 
     new.ok(&["data", "erase", "renamed", "1002", "--yes"]);
-    new.expect_output(8, IMPORT, "erased in its copy data/renamed");
+    new.expect_output(8, &format!("{import} data/clinic"), "erased in its copy data/renamed");
     new.expect_exit(7, "symbolon get data/clinic/keys --reveal");
 }
 
@@ -434,4 +434,22 @@ async fn a_namesake_s_lost_group_is_a_conflict_but_the_suspension_of_a_replaced_
     old.ok(&["agent", "change", "both", "--leave", "bots"]);
     new.expect_output(8, IMPORT, "taken a group from it");
     new.expect_exit(0, &format!("{IMPORT} --accept both; {IMPORT}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_destroyed_secret_that_the_listing_lacks_is_a_conflict() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/db", b"leaked");
+    old.put("prod/db/user", b"value");
+    new.expect_exit(0, IMPORT);
+    old.ok(&["destroy", "prod/db", "--all", "--yes"]);
+    new.expect_output(
+        8,
+        "symbolon import --from old prod/db --yes",
+        "import its parent folder",
+    );
+    let forbid = r#"forbid(principal, action == Action::"list", resource == Secret::"prod/db");"#;
+    crate::import_order::apply(&old, "unlisted", forbid);
+    new.expect_output(8, IMPORT, "revoked the original of prod/db");
 }

@@ -237,10 +237,10 @@ impl AgentComparison<'_, '_> {
                 self.shared.differences.note(format!("{name} exists only in this cluster"));
                 namesakes::compare(agent, namesake, self.shared);
             }
-            None if self.shared.is_accepted(name) => {}
+            None if self.shared.is_accepted(name) => self.shared.differences.note(format!("{name} stays, whatever the other cluster has revoked")),
             None => self.shared.differences.permission_conflict(format!(
                 "{name} exists only in this cluster, and the other one's build cannot tell whether it was removed there; \
-                 upgrade its nodes, remove the agent if it was imported, or add --accept {name}"
+                 upgrade its nodes, remove the agent if it was imported, or add --accept {name} each time"
             )),
         }
         false

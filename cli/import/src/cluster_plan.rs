@@ -239,9 +239,15 @@ impl Planner<'_> {
             let mut source = source_cluster::read(old, (folder, to), restored_ms).await?;
             read_error = source.error.take();
             match (source.secrets.is_empty() && read_error.is_none(), import.access) {
-                (true, false) => return Err(usage("there is nothing to import")),
+                (true, false) => {
+                    return Err(usage("there is nothing to import")
+                        .next("name a folder of the other cluster, not a single secret"));
+                }
                 (true, true) if !folder.is_empty() => say("warning: the other cluster has no secret in this folder"),
                 _ => {}
+            }
+            if !folder.is_empty() {
+                outside_copies::report_secret_at_folder((old, client), folder, &mut plan.secret_differences).await?;
             }
             let (folder, differences) = (to.unwrap_or(folder), &mut plan.secret_differences);
             differences.known_copies = position.known_copies().clone();

@@ -312,7 +312,7 @@ fn stays(
         None if comparison.accepted.contains(&name) => {}
         None => differences.permission_conflict(format!(
             "{name} exists only in this cluster, and the other one's build cannot tell whether it was removed there; \
-             upgrade its nodes, remove the issuer if it was imported, or add --accept {name}"
+             upgrade its nodes, remove the issuer if it was imported, or add --accept {name} each time"
         )),
     }
     is_removed_there != Some(true)

@@ -8,15 +8,16 @@ use symbolon_cli_common::marks::ImportedVersion;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, v1};
 use symbolon_recovery::revocation::describe_versions;
+use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::equal_values::has_same_value;
-use crate::origin::{self, CHECKED_KEY};
-use crate::outside_copies::{metadata_by_id, report_moved_copy, report_moved_rule_set};
+use crate::origin::{self, CHECKED_KEY, KEEP_KEY, Origin};
+use crate::outside_copies::{is_left_out, metadata_by_id, report_moved_copy, report_moved_rule_set};
 use crate::restrictions::is_personal;
-use crate::source_cluster::Source;
+use crate::source_cluster::{Source, SourceSecret};
 use crate::versions::is_displaced;
 
 /// Names what this cluster has below `folder`, and `source` lacks. If that was restored, it may have
@@ -38,6 +39,7 @@ pub(super) async fn report(
         }
         result => result?,
     };
+    skip_rule_sets_with_erasures(client, source, &listed, differences).await?;
     let unmatched = fetch_unmatched(client, &listed, source, differences).await?;
     let mut originals = source.metadata_by_id();
     // `--to` may have brought copies from other folders here.
@@ -49,8 +51,13 @@ pub(super) async fn report(
     };
     originals.extend(others.iter().map(|(id, (_, original))| (id.clone(), original)));
     for (path, stored) in &unmatched {
+        if origin::imported_from(stored, &source.cluster).is_some_and(|(id, _)| !originals.contains_key(id))
+            && let Some(text) = describe_hidden_original((path, stored), (&source.cluster, source.restored_ms))
+        {
+            differences.restriction_conflict(path, text);
+        }
         report_moved_copy((path, stored), (source, &originals), differences);
-        report_moved_rule_set((path, stored), source, (&listed, &unmatched), differences);
+        report_moved_rule_set((path, stored), source, &unmatched, differences);
     }
     // A secret whose metadata cannot be read would seem lost.
     let Some(restored_ms) = source
@@ -114,6 +121,89 @@ pub(super) async fn report(
             "this cluster keeps people of {rule_set} whom the other one has lost in a restore; repeat there any erasure \
              that followed its last audit export: symbolon data erase {rule_set} ID"
         ));
+    }
+    Ok(())
+}
+
+/// Describes the conflict about a readable `copy` whose original the user cannot find in `cluster`. One from before a
+/// restore counts as lost instead.
+pub(super) fn describe_hidden_original(
+    (path, copy): (&str, &v1::MetadataReply),
+    (cluster, restored_ms): (&str, Option<u64>),
+) -> Option<String> {
+    let (_, imported) = origin::imported_from(copy, cluster)?;
+    let is_in_doubt = |imported: &ImportedVersion| {
+        let is_readable = copy
+            .versions
+            .iter()
+            .any(|version| version.version == imported.version && !version.deleted);
+        is_readable
+            && imported.version > origin::marked_version(copy, KEEP_KEY)
+            && Some(imported.source_created_ms) >= restored_ms
+    };
+    imported.iter().any(is_in_doubt).then(|| format!(
+        "you cannot see whether the other cluster has revoked the original of {path}; allow yourself list and readMetadata \
+         there, or to keep this copy anyway: symbolon metadata set {path} {KEEP_KEY}={}",
+        copy.latest
+    ))
+}
+
+/// Skips each new rule set of `source` if this cluster has erased a person in another copy of it.
+async fn skip_rule_sets_with_erasures(
+    client: &Client,
+    source: &Source,
+    listed: &[Path],
+    differences: &mut Differences,
+) -> Result<(), Error> {
+    let is_new =
+        |keys: &&SourceSecret| rule_set_of_keys(keys.path.as_str()).is_some() && !listed.contains(&keys.target);
+    let new_keys: Vec<&SourceSecret> = source.secrets.iter().filter(is_new).collect();
+    if new_keys.is_empty() {
+        return Ok(());
+    }
+    let paths = match while_waiting("listing", client.secrets_below("data")).await {
+        Err(error) if error.code == Code::Denied => {
+            differences.note("you may not see whether people are erased in another copy of a rule set");
+            return Ok(());
+        }
+        result => result?,
+    };
+    for path in paths.iter().filter(|path| rule_set_of_keys(path.as_str()).is_some()) {
+        let copy = match client.metadata(path.as_str()).await {
+            Err(error) if error.code == Code::Denied => continue,
+            result => result?,
+        };
+        let Some(keys) = new_keys
+            .iter()
+            .find(|keys| !Origin::of(Some(&copy), &keys.metadata).source_versions.is_empty())
+        else {
+            continue;
+        };
+        let (people, folder, target) = (
+            format!("{}/people", keys.path.split().0),
+            path.split().0,
+            keys.target.split().0,
+        );
+        let shown = source
+            .secrets
+            .iter()
+            .filter(|key| key.path.split().0 == people && !is_left_out(&key.metadata));
+        let copies: Vec<String> = shown
+            .map(|key| format!("{folder}/people/{}", key.path.split().1))
+            .collect();
+        let copies: Vec<&str> = copies.iter().map(String::as_str).collect();
+        let results = while_waiting("comparing", fetch_metadata(client, &copies)).await;
+        if results.iter().any(|result| {
+            result
+                .as_ref()
+                .map_or_else(|error| error.code != Code::NotFound, is_left_out)
+        }) {
+            differences.skipped_rule_sets.insert(format!("{target}/"));
+            differences.conflict(format!(
+                "{target} is skipped, because it may show people who are erased in its copy {folder}; erase them in the other \
+                 cluster too"
+            ));
+        }
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use symbolon_wire::path::Path;
 use crate::differences::Differences;
 use crate::equal_values::uncompared_versions;
 use crate::metadata::comparable_entries;
-use crate::missing_originals::lost_versions;
+use crate::missing_originals::{describe_hidden_original, lost_versions};
 use crate::origin::{self, Origin};
 use crate::possible_copies::report_possible_copies;
 use crate::restrictions::{defines_rule_set, has_withdrawn_hosts, is_personal, lacks_rule_set};
@@ -45,12 +45,12 @@ pub(super) fn report_moved_copy(
     }
 }
 
-/// Adds a conflict if `copy` holds the rules or keys of a renamed rule set that lacks a change or an erasure. `listed` are
-/// this cluster's paths, and `unmatched` has the metadata of those that `source` lacks.
+/// Adds a conflict if `copy` holds the rules or keys of a renamed rule set that lacks a change or an erasure. `unmatched`
+/// has the metadata of this cluster's secrets that `source` lacks.
 pub(super) fn report_moved_rule_set(
     (path, copy): (&str, &v1::MetadataReply),
     source: &Source,
-    (listed, unmatched): (&[Path], &BTreeMap<&str, v1::MetadataReply>),
+    unmatched: &BTreeMap<&str, v1::MetadataReply>,
     differences: &mut Differences,
 ) {
     let Some((id, imported)) = origin::imported_from(copy, &source.cluster).filter(|_| is_rule_set_in_use(path, copy))
@@ -65,23 +65,14 @@ pub(super) fn report_moved_rule_set(
         return;
     };
     let people = format!("{}/people", original.path.split().0);
-    let is_left_out = |key: &v1::MetadataReply| is_erased(key) || is_hidden(key);
-    let (mut lacks_erasure, mut has_own_erasure) = (false, false);
-    for key in source.secrets.iter().filter(|key| key.path.split().0 == people) {
-        let copy = unmatched.get(format!("{folder}/people/{}", key.path.split().1).as_str());
-        lacks_erasure |= is_left_out(&key.metadata) && !copy.is_some_and(is_left_out);
-        has_own_erasure |= !is_left_out(&key.metadata) && copy.is_some_and(is_left_out);
-    }
-    let target = original.target.split().0;
-    if has_own_erasure
-        && !listed.contains(&original.target)
-        && differences.skipped_rule_sets.insert(format!("{target}/"))
-    {
-        differences.conflict(format!(
-            "{target} is skipped, because it would show people who are erased in its copy {folder}; erase them in the other \
-             cluster too"
-        ));
-    }
+    let lacks_erasure = source.secrets.iter().any(|key| {
+        let (parent, person) = key.path.split();
+        parent == people
+            && is_left_out(&key.metadata)
+            && !unmatched
+                .get(format!("{folder}/people/{person}").as_str())
+                .is_some_and(is_left_out)
+    });
     if lacks_erasure
         || imported
             .iter()
@@ -89,6 +80,11 @@ pub(super) fn report_moved_rule_set(
     {
         differences.restriction_conflict(path, describe_moved_rule_set(path));
     }
+}
+
+/// Returns whether the person with this `key` is erased or hidden.
+pub(super) fn is_left_out(key: &v1::MetadataReply) -> bool {
+    is_erased(key) || is_hidden(key)
 }
 
 fn is_rule_set_in_use(path: &str, copy: &v1::MetadataReply) -> bool {
@@ -192,8 +188,33 @@ pub(super) async fn report_outside(
                     differences.permission_conflict(describe_moved_rule_set(path));
                 }
             }
-            None => differences.note(format!("you cannot see the original of {path} in the other cluster")),
+            None => match describe_hidden_original((path, &copy), (&cluster, restored_ms)) {
+                Some(text) => differences.permission_conflict(text),
+                None => differences.note(format!("you cannot see the original of {path} in the other cluster")),
+            },
         }
+    }
+    Ok(())
+}
+
+/// Names the secret of `old` that has the path of the imported `folder`, and so is not in it.
+pub(super) async fn report_secret_at_folder(
+    (old, client): (&Client, &Client),
+    folder: &str,
+    differences: &mut Differences,
+) -> Result<(), Error> {
+    let if_visible = |result: Result<v1::MetadataReply, Error>| match result {
+        Err(error) if matches!(error.code, Code::NotFound | Code::Denied) => Ok(None),
+        result => result.map(Some),
+    };
+    let Some(original) = if_visible(old.metadata(folder).await)? else {
+        return Ok(());
+    };
+    let (copy, now_ms) = (if_visible(client.metadata(folder).await)?, cluster_time_ms(old).await?);
+    let text = format!("the secret {folder} is not in the folder of that name, so import its parent folder");
+    match copy.and_then(|copy| describe_outdated(folder, (&original, &copy), now_ms)) {
+        Some(defect) => differences.restriction_conflict(folder, format!("{text}; it {defect}")),
+        None => differences.note(text),
     }
     Ok(())
 }
@@ -297,7 +318,6 @@ async fn is_rule_set_outdated(
     };
     let people = old.secrets_below(&format!("{folder}people")).await?;
     let people: Vec<&str> = people.iter().map(Path::as_str).collect();
-    let is_left_out = |key: &v1::MetadataReply| is_erased(key) || is_hidden(key);
     for (person, original) in people.iter().zip(fetch_metadata(old, &people).await) {
         if is_left_out(&original?) {
             match client.metadata(&person.replacen(folder, copy_folder, 1)).await {

@@ -19,20 +19,13 @@ const CLOCK_TOLERANCE_MS: u64 = 60_000;
 /// Returns the revoked versions of `source` that have no recorded copy. Those that it no longer lists were destroyed.
 fn uncopied_revocations(source: &v1::MetadataReply, origin: &Origin) -> Vec<u64> {
     let copied = origin.source_versions.values().copied();
-    // Older ones may have had copies, for which the record has no room.
-    let first = copied
-        .clone()
-        .min()
-        .filter(|_| origin.may_have_dropped(0))
-        .unwrap_or_default()
-        .max(1);
     let readable = source
         .versions
         .iter()
         .filter(|version| !version.deleted)
         .map(|version| version.version);
     let others: BTreeSet<u64> = readable.chain(copied).collect();
-    (first..=source.latest)
+    (1..=source.latest)
         .filter(|version| !others.contains(version))
         .collect()
 }

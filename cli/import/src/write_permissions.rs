@@ -2,7 +2,7 @@
 
 use symbolon_cli_common::bulk_write::{Change, ImportItem};
 use symbolon_cli_common::failure::Error;
-use symbolon_cli_common::output::format_count;
+use symbolon_cli_common::output::{format_count, say};
 use symbolon_client::{Client, Code, v1};
 use symbolon_monitor::access::{TENANT, applicable_rules, compile_active};
 use symbolon_policy::{Action, Effect, Resource};
@@ -40,15 +40,33 @@ pub(super) async fn check(
             permits.is_empty() || forbids.iter().any(|forbid| !forbid.conditional)
         })
     };
+    let needs_approval = |path: &str| {
+        let rules = applicable_rules(
+            &policies,
+            importer,
+            Action::Destroy,
+            Some(Resource::Secret { tenant: TENANT, path }),
+        );
+        rules
+            .iter()
+            .flatten()
+            .any(|rule| policies.asking_for_approvals().any(|policy| *policy == rule.policy))
+    };
+    if let Some((item, _)) = writes
+        .iter()
+        .find(|(item, _)| limits_versions(item) && needs_approval(item.path.as_str()))
+    {
+        say(&format!(
+            "warning: limiting the versions of a secret, such as {}, counts as destroy, which may need an approval here. Get \
+             that first (symbolon approve --action destroy), or later set each limit that this import names",
+            item.path
+        ));
+    }
     let mut denied = Vec::new();
     writes.retain(|(item, change)| {
         let path = item.path.as_str();
-        let limits_versions = item
-            .metadata
-            .as_ref()
-            .is_some_and(|metadata| metadata.max_versions > Some(0));
         let lacks_metadata = *change != Change::None
-            && (is_denied(Action::WriteMetadata, path) || limits_versions && is_denied(Action::Destroy, path));
+            && (is_denied(Action::WriteMetadata, path) || limits_versions(item) && is_denied(Action::Destroy, path));
         if lacks_metadata || change.writes_value() && is_denied(Action::Write, path) {
             denied.push(item.path.clone());
         }
@@ -64,4 +82,10 @@ pub(super) async fn check(
         )
         .next("allow yourself write and writeMetadata (and destroy, where versions are limited) until the last import, and import again")
     }))
+}
+
+fn limits_versions(item: &ImportItem) -> bool {
+    item.metadata
+        .as_ref()
+        .is_some_and(|metadata| metadata.max_versions > Some(0))
 }
