@@ -122,7 +122,7 @@ pub(super) async fn report_changes(client: &Client, paths: Vec<String>) -> Infal
 }
 
 /// Waits until the secret at `path`, which has changed, can be read, so that a restarted command would get its new
-/// value. "Not found" counts as success, because the path may be a folder.
+/// value. "Not found" counts as success, because it may have been deleted since.
 async fn wait_until_readable(client: &Client, path: &str, purpose: &str) {
     while path != CERTIFICATE
         && let Err(error) = client.get(path, None, purpose).await
@@ -162,10 +162,7 @@ async fn repeats_value(client: &Client, change: &Change, purpose: &str) -> bool 
 /// Waits while a restore has lost a secret at `paths`, without which the command could not start again.
 async fn wait_for_lost_values(client: &Client, paths: &[String], purpose: &str) {
     for path in paths {
-        // The new start reports any other error.
-        while let Err(error) = try_reading(client, path, purpose).await
-            && (error.are_fragments_lost() || error.code == Code::NotFound || error.is_temporary())
-        {
+        while let Err(error) = try_reading(client, path, purpose).await {
             say(&format!(
                 "warning: the command does not restart until {path} can be read again: {}",
                 error.message
@@ -175,14 +172,15 @@ async fn wait_for_lost_values(client: &Client, paths: &[String], purpose: &str) 
     }
 }
 
-/// Reads a watched secret, or those secrets of a watched folder that have a value.
+/// Reads a watched secret, or those of a watched folder. The command may not need all of these, so they may be denied or
+/// have no value.
 async fn try_reading(client: &Client, path: &str, purpose: &str) -> Result<(), Error> {
     if !path.ends_with('/') {
         return client.get(path, None, purpose).await.map(drop);
     }
     for secret in crate::bindings::from_folder(client, path).await?.values() {
         match client.get(secret.as_str(), None, purpose).await {
-            Err(error) if error.code != Code::NotFound => return Err(error),
+            Err(error) if error.are_fragments_lost() || error.is_temporary() => return Err(error),
             _ => {}
         }
     }
@@ -227,17 +225,15 @@ pub(super) async fn run_until_change(
     let Some(mut watches) = watches else {
         return Ok(outcome(command.await?, false));
     };
-    let signals = signals::watch(&[]).map_err(|error| local(format!("cannot install signal handlers: {error}")))?;
+    let mut signals = signals::watch(&[]).map_err(|error| local(format!("cannot install signal handlers: {error}")))?;
     let client = watches.client.clone();
     let max_delay = watches.max_delay;
     let purpose = watches.purpose.clone();
     let restarts = Arc::clone(&watches.restarts.1);
     let paths: Vec<String> = watches.path_watches.iter().map(|(path, _)| path.clone()).collect();
-    let wait_for_values = async |path: &str, has_lost_history| {
-        if has_lost_history {
-            wait_for_lost_values(&client, &paths, &purpose).await;
-        }
-        wait_until_readable(&client, path, &purpose).await;
+    let wait_for_values = async |path: &str, has_lost_history| match has_lost_history {
+        true => wait_for_lost_values(&client, &paths, &purpose).await,
+        false => wait_until_readable(&client, path, &purpose).await,
     };
     let mut change = pin!(watches.wait_for_change());
 
@@ -296,8 +292,10 @@ pub(super) async fn run_until_change(
     say(&format!(
         "the command exited with {exit_code}, and {path} has changed: restarting it"
     ));
-    wait_for_values(&path, has_lost_history).await;
-    Ok(outcome(exit_code, true))
+    tokio::select! {
+        () = wait_for_values(&path, has_lost_history) => Ok(outcome(exit_code, true)),
+        _ = signals.recv() => Ok(outcome(exit_code, false)),
+    }
 }
 
 /// Replaces this process with a new instance of this program, with the same arguments.

@@ -423,11 +423,14 @@ async fn the_name_of_a_removed_issuer_never_passes_to_another_provider() {
 #[ignore = "long: make test-restores"]
 async fn a_program_keeps_running_until_its_lost_secret_is_stored_again() {
     let mut world = World::with_a_bot().await;
+    world.add_bots(&["app"]);
+    world.put("shop/name", b"value");
+    world.expect_exit(0, "symbolon allow app --read shop/ --expires 1d");
     world.wait_for_replication();
     NODES.into_iter().for_each(|node| world.back_up(node));
-    (0..60).for_each(|_| world.put("prod/lost", b"first"));
-    let line =
-        "exec symbolon run --restart 1s --env KEY=prod/lost -- sh -c 'echo $KEY >>started; exec sleep 200' 2>errors";
+    world.put("prod/lost", b"first");
+    let line = "exec symbolon --identity app run --restart 1s --env-from shop --env KEY=prod/lost \
+         -- sh -c 'echo $KEY >>started; exec sleep 200' 2>errors";
     let mut program = world.line(line).spawn().unwrap();
     let read = |world: &World, name| std::fs::read_to_string(world.path(name)).unwrap_or_default();
     eventually("the program runs", async || read(&world, "started") == "first\n").await;
