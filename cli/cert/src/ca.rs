@@ -254,7 +254,9 @@ pub async fn rekey(rekey: &Rekey, client: &Client) -> Result<Change, Error> {
         None => false,
     };
     let switch = match rekey.now {
-        _ if is_restored => "because the cluster was restored, symbolon ca rekey --now --drop-old",
+        _ if is_restored => {
+            "if you have restored the cluster, symbolon ca rekey --now --drop-old; otherwise a day later, symbolon ca rekey"
+        }
         true => "once verifiers have the new ca.crt, symbolon ca rekey --now",
         false => "a day later, symbolon ca rekey",
     };
@@ -266,18 +268,18 @@ pub async fn rekey(rekey: &Rekey, client: &Client) -> Result<Change, Error> {
 /// Returns whether `key` came with the backups of a restored cluster. It may have signed certificates that nobody can revoke.
 async fn predates_restore(client: &Client, key: &v1::AuthorityKey, now_ms: u64) -> bool {
     let statuses = while_waiting("querying every node", client.status()).await;
-    let losses = |status: v1::StatusReply| {
-        [
+    statuses.into_iter().flat_map(|(_, status)| status).any(|status| {
+        let losses = [
             status.restore.and_then(v1::RestoreStatus::cluster_loss),
             status.known_loss,
-        ]
-    };
-    let mut losses = statuses
-        .into_iter()
-        .flat_map(|(_, status)| status)
-        .flat_map(losses)
-        .flatten();
-    losses.any(|loss| (key.published_ms..now_ms).contains(&loss.time_ms))
+        ];
+        let mut times = losses
+            .into_iter()
+            .flatten()
+            .map(|loss| loss.time_ms)
+            .chain([status.restore_confirmed_ms]);
+        times.any(|time_ms| (key.published_ms..now_ms).contains(&time_ms))
+    })
 }
 
 async fn deal_key(client: &Client, trust_domain: &str) -> Result<Bytes, Error> {

@@ -117,7 +117,7 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
     };
     let still_exists = |change: &&Change| agents.contains_key(change.subject.as_str());
     for change in changes.lost.iter().filter(changes_description).filter(still_exists) {
-        plan.report(change, "policies may depend on it, so repeat it: symbolon agent change");
+        plan.report(change, "policies may depend on its owner and purpose, so repeat only those, unless they were changed since: symbolon agent change");
     }
 
     // Joining is not logged, so the key of an invitation that was used may work again.
@@ -148,7 +148,12 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
                 .chain(&lost.suspensions)
                 .map(|suspension| format!(", and {}", describe_suspension(suspension))),
         );
-        plan.advise(&agent.name, advice);
+        let groups = lost.change.groups.as_ref().unwrap_or(&agent.groups).join(", ");
+        let until = format_timestamp(lost.change.expires_ms.unwrap_or(agent.expires_ms));
+        plan.advise(
+            &agent.name,
+            format!("{advice}. Give it its former --kind, the groups [{groups}], and no time beyond {until}"),
+        );
     }
 }
 
@@ -171,6 +176,12 @@ fn advise_on_registration(name: &str, (lost, later): (&History<'_>, &History<'_>
     } else {
         ""
     };
+    if !is_removed {
+        plan.reminders.push(format!(
+            "give {name} its former --kind. With a new identity or invitation, it has another id. Before it starts, repeat each symbolon allow and \
+             audit baseline --pin for it, or their approvals and limits no longer apply"
+        ));
+    }
     let advice = match later.registration {
         Some(_) if is_removed || changes.is_empty() => return,
         Some(_) => format!("the name was registered again since, so check that against what followed: {changes}"),
@@ -208,6 +219,10 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
         };
         return plan.advise(name, format!("{advice}: symbolon agent remove {name}"));
     }
+
+    // It must have left its groups before it is resumed.
+    let is_changed_since = later.change.groups.is_some() || later.change.has_unknown_groups;
+    advise_on_groups(agent, &lost.change, is_changed_since, plan);
 
     // This comes before any suspension, because it names the agent's current revision.
     let is_earlier = |expires_ms: &u64| *expires_ms < agent.expires_ms / 1000 * 1000;
@@ -311,9 +326,6 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
             format!("a suspension that had been lifted is back; check it, {resumption}"),
         );
     }
-
-    let is_changed_since = later.change.groups.is_some() || later.change.has_unknown_groups;
-    advise_on_groups(agent, &lost.change, is_changed_since, plan);
 }
 
 /// Says how to lift the suspension with which `recover` protects an agent. That lifts all others too.

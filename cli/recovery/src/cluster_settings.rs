@@ -86,7 +86,7 @@ pub(crate) async fn plan(
             _ if change.action == "withdraw" => plan.report(
                 change,
                 "an approval for this agent may be active again; its approver must withdraw it (symbolon approve \
-                 --withdraw), or suspend the agent until it ends",
+                 --withdraw, which also lifts that approver's refusals, so repeat those), or suspend the agent until it ends",
             ),
             _ if BOOKKEEPING_ACTIONS.contains(&change.action.as_str()) => {}
             _ if change.action == "blockIds" => plan.report(
@@ -94,7 +94,8 @@ pub(crate) async fn plan(
                 "what the old cluster had revoked can be registered here, until you repeat the import",
             ),
             _ if change.action == "approve" => {
-                plan.report(change, "if it replaced a longer approval, that one is back (symbolon approve --withdraw); otherwise the agent \
+                plan.report(change, "if it replaced a longer approval, that one is back (symbolon approve --withdraw, \
+                 which also lifts that approver's refusals); otherwise the agent \
                  asks again")
             }
             _ if ["setIssuer", "setAudience"].contains(&change.action.as_str()) => match sequel {
@@ -107,18 +108,27 @@ pub(crate) async fn plan(
                 _ => plan.report(change, "repeat it, because it may have replaced keys or limited access"),
             },
             _ if ["dealSigningKey", "dealCaKey"].contains(&change.action.as_str()) => {
-                let command = if change.action == "dealCaKey" { "ca" } else { "token" };
+                let commands = match change.action == "dealCaKey" {
+                    true => "those for the unknown certificates below, or without an earlier key, symbolon ca setup",
+                    false => "symbolon token rekey --leaked, or without an earlier key, symbolon token setup",
+                };
                 let situation = match later.iter().any(|other| other.action == change.action) {
                     true => "a key was created since; check that one of these commands created it",
                     false => "that key is gone, and any that it replaced is back",
                 };
-                let commands = format!("symbolon {command} rekey --leaked, or without an earlier key, symbolon {command} setup");
                 plan.report(change, &format!("{situation}: {commands}"));
             }
             _ => plan.report(change, "repeat it if it is still needed"),
         }
     }
 
+    for change in last_changes.values().filter(|change| change.issuer_url().is_some()) {
+        plan.reminders.push(format!(
+            "if {} must be added again, its jobs get other ids. First rewrite each forbid that names a job's id, so that it \
+             tests the job's claims",
+            change.subject
+        ));
+    }
     advise_on_operators((&lost, &later), operators, plan);
     advise_on_unknown_certificates(client, changes, plan).await?;
     match serials.is_empty() {
@@ -136,7 +146,9 @@ async fn advise_on_unknown_certificates(client: &Client, changes: &LostChanges, 
     if let Some(key) = authority.as_ref().and_then(|authority| authority.signing_key()) {
         let commands = match key.chain.is_empty() {
             true => "symbolon ca rekey --leaked",
-            false => "symbolon ca rekey, symbolon ca chain, and then symbolon ca rekey --now --drop-old",
+            false => {
+                "switch to any key that is waiting, add one with symbolon ca rekey and symbolon ca chain, and then symbolon ca rekey --now --drop-old"
+            }
         };
         let is_rekeyed = changes.later.iter().any(|change| change.action == "dealCaKey");
         let condition = if is_rekeyed {

@@ -22,6 +22,7 @@ use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{format_timestamp, now_ms, parse_past};
 use symbolon_client::{Client, Code};
+use symbolon_monitor::nodes::{Answer, median};
 use symbolon_monitor::restore::{ClusterRestore, STEP_AFTER_CONFIRMATION};
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -90,7 +91,7 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
     }
     let restore = ClusterRestore::of(&answers);
     if recover.done {
-        return confirm_restore(&client, restore).await.map(|()| DONE);
+        return confirm_restore(&client, restore, &answers).await.map(|()| DONE);
     }
 
     let changes = match &recover.frozen {
@@ -121,6 +122,11 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
             let advice = "its log lacks what followed its backup; repeat those revocations from an earlier export (--from) or your own records";
             plan.advise(&format!("node {node}"), advice);
         }
+    }
+    if (recover.frozen.is_some() || recover.since.is_some()) && !changes.lost.iter().all(secrets::is_about_secret) {
+        let reminder = "saved commands that the lost history has used work again. Delete their files, and once a gap is \
+                        recorded, invalidate them: symbolon recover --done";
+        plan.reminders.push(reminder.to_owned());
     }
     print_plan(&plan, settings)?;
     for reminder in &plan.reminders {
@@ -204,6 +210,9 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
             "but too few of the logs have it, so check it before you repeat it",
         );
     }
+    // A lost grant must not be repeated before the policies that had limited it.
+    plan.manual_steps
+        .sort_by_key(|step| !step.subject.starts_with("policies/"));
     Ok(plan)
 }
 
@@ -228,14 +237,45 @@ fn print_plan(plan: &Plan, settings: &Settings) -> Result<(), Error> {
     Ok(())
 }
 
-async fn confirm_restore(client: &Client, restore: Option<ClusterRestore>) -> Result<(), Error> {
-    let restore = restore.ok_or_else(|| no_restore_error().next("symbolon status"))?;
-    if !restore.is_confirmed {
+/// Returns the end of the last recorded gap of any log, in Unix milliseconds.
+async fn last_gap_ms(client: &Client) -> Result<Option<u64>, Error> {
+    let mut times = Vec::new();
+    for node in client.roster().indices() {
+        let gaps = while_waiting("fetching gaps", symbolon_client::audit::gaps(client, node)).await?;
+        times.extend(
+            gaps.iter()
+                .filter(|signed| signed.is_confirmed)
+                .map(|signed| signed.gap.until_ms),
+        );
+    }
+    Ok(times.into_iter().max())
+}
+
+/// Confirms the restore of the cluster, or else the last one of a node. The nodes cannot know that a frozen node or a disk
+/// snapshot has lost a history, whose saved commands must not work again.
+async fn confirm_restore(client: &Client, restore: Option<ClusterRestore>, answers: &[Answer]) -> Result<(), Error> {
+    let confirmed_ms = median(answers, |status| status.restore_confirmed_ms).unwrap_or_default();
+    let unconfirmed = restore.filter(|restore| !restore.is_confirmed);
+    let awaits_gap = |(_, answer): &&Answer| {
+        answer.as_ref().is_ok_and(|status| {
+            status
+                .unrecorded_gap
+                .as_ref()
+                .is_some_and(|gap| gap.until_ms > confirmed_ms)
+        })
+    };
+    if let Some((node, _)) = answers.iter().find(awaits_gap).filter(|_| unconfirmed.is_none()) {
+        return Err(usage(format!("the gap of node {node} is not recorded yet")).next("symbolon audit gap list"));
+    }
+    let restored_ms = match unconfirmed {
+        Some(restore) => Some(restore.time_ms),
+        None => last_gap_ms(client).await?.max(restore.map(|restore| restore.time_ms)),
+    };
+    let restored_ms = restored_ms.ok_or_else(|| no_restore_error().next("symbolon status"))?;
+    if unconfirmed.is_some() || confirmed_ms < restored_ms {
         // This tells the client when commands expire, because log time lags after an outage.
         revocation::cluster_time_ms(client).await?;
-        let payload = Payload::ConfirmRestore(v1::ConfirmRestore {
-            restored_ms: restore.time_ms,
-        });
+        let payload = Payload::ConfirmRestore(v1::ConfirmRestore { restored_ms });
         let result = while_waiting("submitting", revocation::sign_and_submit(client, payload)).await;
         result.map_err(|error| match error.code {
             Code::Malformed => error.because("while a node is missing, the cluster's time needs a minute to catch up"),
@@ -243,10 +283,10 @@ async fn confirm_restore(client: &Client, restore: Option<ClusterRestore>) -> Re
         })?;
     }
     say(&format!(
-        "the restore of {} is confirmed",
-        format_timestamp(restore.time_ms)
+        "the restore of {} is confirmed; saved commands from before it must be created again",
+        format_timestamp(restored_ms)
     ));
-    if restore.is_agreed && !restore.is_confirmed {
+    if unconfirmed.is_some_and(|restore| restore.is_agreed) {
         say(&format!("  next     {STEP_AFTER_CONFIRMATION}"));
     }
     Ok(())

@@ -10,7 +10,7 @@ use crate::revocation::Revocation;
 pub(crate) struct Plan {
     pub(crate) revocations: Vec<Revocation>,
     pub(crate) manual_steps: Vec<ManualStep>,
-    /// What is in force now, and must not be lifted by accident.
+    /// The restrictions that operators could lift by accident while they do those steps.
     pub(crate) reminders: Vec<String>,
 }
 

@@ -110,7 +110,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             } else if rotated_paths.contains(path) && !later.iter().any(is_write) {
                 let advice = format!(
                     "its newest version is lost, and may have been rotated; if programs get it from this cluster, rotate it \
-                     once they can reach it again. If an earlier value had leaked: symbolon rotation run {path} --leaked. First store the lost value again if the \
+                     after symbolon recover --done, once they can reach it. If an earlier value had leaked: symbolon rotation run {path} --leaked. First store the lost value again if the \
                      rotation's program needs it, or if {} had edited it",
                     describe_authors(&lost)
                 );

@@ -307,6 +307,11 @@ pub(crate) async fn submit_or_save(
     saving: &SaveOptions,
     settings: &Settings,
 ) -> Result<u8, Error> {
+    while_waiting(
+        "checking the policies",
+        super::outdated_forbids::warn(client, &change.payload),
+    )
+    .await?;
     let submission = match deliver(client, change.payload, change.signatures_needed, saving).await? {
         Delivery::Submitted(submission) => submission,
         Delivery::Saved(encoded) => {

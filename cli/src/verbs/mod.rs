@@ -48,6 +48,7 @@ mod notify_anomalies;
 mod notify_files;
 mod notify_responder;
 pub(crate) mod operators;
+mod outdated_forbids;
 pub(crate) mod policy;
 mod policy_files;
 mod policy_try;

@@ -48,7 +48,10 @@ async fn recover_from_a_false_leader(is_node_2_leader: bool) {
         })
         .await;
     }
-    world.ok(&["agent", "suspend", "thief"]);
+    world.expect_exit(
+        0,
+        "symbolon agent change thief --expires 2d --save renewal; symbolon agent suspend thief",
+    );
     eventually("node 1 has logged the revocation", async || {
         let entries = world.run(&["audit", "tail", "--node", "1", "-o", "jsonl"]);
         text(&entries.stdout).contains("suspendAgent")
@@ -88,7 +91,23 @@ async fn recover_from_a_false_leader(is_node_2_leader: bool) {
     world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "repeated 1 revocation");
     assert!(!world.can_read(&thief, "prod/key"));
     world.wait_for_warning("symbolon audit gap record 1").await;
-    world.expect_exit(0, "symbolon audit gap record 1");
+    let watcher = world.cluster.operator().await.unwrap();
+    let mut watch = watcher.watch("prod/key", None).await.unwrap();
+    world.expect_exit(0, "symbolon audit gap record 1; symbolon recover --done");
+    world.wait_for_replication();
+    world.put("prod/key", b"new");
+    let ending = async {
+        loop {
+            if let Err(error) = watch.next().await {
+                break error.code;
+            }
+        }
+    };
+    assert_eq!(
+        tokio::time::timeout(4 * READY_TIMEOUT, ending).await,
+        Ok(symbolon_client::Code::TooFarBehind)
+    );
+    world.expect_output(0, "! symbolon command submit renewal", "may have been used already");
     world.cluster.stop(3).await.unwrap();
     eventually("the honest nodes serve alone", async || {
         world.run(&["get", "prod/other", "--reveal"]).status.success()

@@ -211,3 +211,28 @@ async fn a_permit_that_has_expired_during_an_outage_allows_no_write() {
     .await;
     assert!(!run_later(write).status.success());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_node_that_was_not_restored_rejects_saved_commands_too() {
+    let mut world = World::with_a_bot().await;
+    world.add_bots(&["thief"]);
+    world.back_up(3);
+    world.expect_exit(0, "symbolon agent change thief --expires 2d --save renewal");
+    world.cluster.kill(1).unwrap();
+    world.restore(3);
+    world.continue_without(1, &[3]).await;
+    world.expect_exit(0, "symbolon audit gap record 3");
+    let operator = world.cluster.operator().await.unwrap();
+    eventually("node 2 knows of the loss", async || {
+        operator
+            .node_status(2)
+            .await
+            .is_ok_and(|status| status.known_loss.is_some())
+    })
+    .await;
+    // The client chooses the node that it asks.
+    for _ in 0..6 {
+        world.expect_output(0, "! symbolon command submit renewal", "may have been used already");
+    }
+}

@@ -1,14 +1,18 @@
 //! Tells all nodes that a restore has lost changes, so that operators are reminded even if the restored node is stopped
-//! or restored again. One node's word is enough, because no node acts on it.
+//! or restored again. One node's word is enough, because no node acts on it before operators have signed a gap.
 
 use crate::gossip::broadcast;
 use crate::machine::ViewAdapter;
-use crate::member::Member;
+use crate::member::{Member, error};
+use crate::release::unreadable_state_error;
 use prost::Message;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_state::restores;
 use symbolon_store::{LocalOp, Store};
+use symbolon_wire::Code;
+use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::v1::{self, ClusterLoss};
 
 /// The key of the local record with the last loss that this node knows of.
@@ -20,6 +24,50 @@ pub(crate) fn load(store: &Store) -> Result<Option<ClusterLoss>, StoreFault> {
     loss.transpose().map_err(|_| StoreFault::Corrupt {
         what: "record of a loss",
         kind: 0x0f,
+    })
+}
+
+/// Returns the last loss that this node has seen itself, and the last one that it knows of. A missing one is all zeros.
+fn own_and_known(member: &Member) -> Result<(ClusterLoss, ClusterLoss), v1::Error> {
+    let known = load(&member.store).map_err(|fault| error(Code::Internal, fault.to_string(), "see the node's log"))?;
+    Ok((
+        member.restore.cluster_losses().next().unwrap_or_default(),
+        known.unwrap_or_default(),
+    ))
+}
+
+/// Returns whether this node knows of any loss, without reading its store.
+pub(crate) fn is_any_known(member: &Member) -> bool {
+    member.restore.has_heard_of_loss.load(Ordering::Relaxed) || member.restore.cluster_losses().next().is_some()
+}
+
+/// Rejects a command that was saved before a loss, of which the replicated state knows only once operators have confirmed
+/// it. Another node's report counts only up to the last recorded gap.
+pub(crate) fn check_saved_command(member: &Member, command: &ParsedCommand) -> Result<(), v1::Error> {
+    if command.rejection_after_restore(u64::MAX).is_none() {
+        return Ok(());
+    }
+    let (own, known) = own_and_known(member)?;
+    let gap_ms = restores::last_gap_ms(&ViewAdapter::new(&member.store.reader())).map_err(unreadable_state_error)?;
+    let loss_ms = own.time_ms.max(known.time_ms.min(gap_ms.unwrap_or_default()));
+    command.rejection_after_restore(loss_ms).map_or(Ok(()), Err)
+}
+
+/// Returns when the positions of watches last became invalid, or 0. Unless this node was restored with its cluster, only an
+/// operator's confirmation shows that a history was lost.
+pub(crate) fn lost_history_ms(member: &Member) -> Result<u64, v1::Error> {
+    let confirmed_ms =
+        restores::confirmed_ms(&ViewAdapter::new(&member.store.reader())).map_err(unreadable_state_error)?;
+    if member.restore.cluster_losses().next().is_none() {
+        return Ok(confirmed_ms);
+    }
+    let (own, known) = own_and_known(member)?;
+    let is_another_loss =
+        confirmed_ms > known.time_ms || confirmed_ms == known.time_ms && known.surviving_index > own.surviving_index;
+    Ok(if is_another_loss {
+        confirmed_ms.max(own.time_ms)
+    } else {
+        own.time_ms
     })
 }
 
@@ -58,7 +106,12 @@ pub(crate) async fn exchange(member: &Arc<Member>) {
         tracing::warn!(node, time_ms = loss.time_ms, "a node reports a restore of the cluster");
     }
     let now_ms = member.published.load().clocks_ms;
-    match add(&member.store, losses, now_ms).await {
+    let result = add(&member.store, losses, now_ms).await;
+    member
+        .restore
+        .has_heard_of_loss
+        .fetch_or(matches!(result, Ok(Some(_))), Ordering::Relaxed);
+    match result {
         Ok(None) => {}
         Ok(loss) => broadcast(
             member,

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_custody::gate::describe_clock_skew;
 use symbolon_store::{LocalOp, LocalRecords, Store};
@@ -116,6 +117,8 @@ pub(crate) struct RestoreState {
     rejoining_peers: tokio::sync::Mutex<BTreeSet<u16>>,
     /// What each other node has reported since [`crate::known_loss::exchange`] last ran.
     pub(crate) reported_losses: Mutex<BTreeMap<u16, v1::ClusterLoss>>,
+    /// Whether that function has found an unconfirmed loss.
+    pub(crate) has_heard_of_loss: AtomicBool,
     pub(crate) comparisons: Comparisons,
 }
 
@@ -143,6 +146,7 @@ impl RestoreState {
             replayed_dealings: Arc::new(ReplayedDealings::new(local.clone())),
             rejoining_peers: tokio::sync::Mutex::default(),
             reported_losses: Mutex::default(),
+            has_heard_of_loss: AtomicBool::new(false),
             comparisons: Comparisons::default(),
         })
     }

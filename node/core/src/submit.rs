@@ -1,6 +1,7 @@
 //! Proposals of log entries, both this node's own and clients' commands. A follower forwards them to the leader.
 
 use crate::answers::RequestContext;
+use crate::known_loss;
 use crate::machine::ViewAdapter;
 use crate::member::{Member, count, error};
 use crate::outcomes;
@@ -166,7 +167,11 @@ pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) 
         {
             return Ok(answer);
         }
-        check_saved_command(member, &bytes)?;
+        if known_loss::is_any_known(member)
+            && let Ok(command) = ParsedCommand::parse(bytes.clone())
+        {
+            known_loss::check_saved_command(member, &command)?;
+        }
     }
     match member.consensus.propose(consensus::Payload { kind, bytes }).await {
         Ok(proposed) => {
@@ -189,17 +194,6 @@ pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) 
         )),
         Err(ProposeError::Unknown | ProposeError::Fatal { .. }) => Err(outcome_unknown_error()),
     }
-}
-
-/// Rejects a command that was saved before this node was restored with its cluster. The replicated state knows of that
-/// restore only once operators have confirmed it.
-fn check_saved_command(member: &Member, encoded: &Bytes) -> Result<(), v1::Error> {
-    let rejection = member.restore.cluster_losses().next().and_then(|loss| {
-        ParsedCommand::parse(encoded.clone())
-            .ok()?
-            .rejection_after_restore(loss.time_ms)
-    });
-    rejection.map_or(Ok(()), Err)
 }
 
 /// Builds the response to a client's command. A command that was sent again is reported at the log index where it was
@@ -249,7 +243,7 @@ pub(crate) async fn submit(context: &RequestContext<'_>, submit: v1::Submit) -> 
         return Err(error(Code::WrongCluster, message, "check the context: symbolon doctor"));
     }
     check_ttl_clock(member, &parsed.payload)?;
-    check_saved_command(member, &encoded)?;
+    known_loss::check_saved_command(member, &parsed)?;
     if let Payload::LoseNode(lose) = &parsed.payload {
         // Whether a node can be declared lost depends on the other nodes' builds. A leader that runs an earlier build
         // cannot report this, so check it here.

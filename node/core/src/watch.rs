@@ -242,12 +242,7 @@ impl RequestContext<'_> {
             }
             if self.member.published.load().decision_revision == evaluation.sensitive {
                 return Ok(response::Result::Watch(v1::WatchReply {
-                    restored_ms: self
-                        .member
-                        .restore
-                        .cluster_losses()
-                        .next()
-                        .map_or(0, |loss| loss.time_ms),
+                    restored_ms: crate::known_loss::lost_history_ms(self.member)?,
                     ..evaluation.watch_result?
                 }));
             }

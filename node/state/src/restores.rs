@@ -24,15 +24,19 @@ fn scan_gaps(view: &(impl View + ?Sized), prefix: &[u8]) -> Result<Vec<v1::Recor
     view.scan(prefix, None, usize::MAX)?.into_iter().map(decode).collect()
 }
 
+/// Returns the end of the last recorded gap of any log, in Unix milliseconds.
+pub fn last_gap_ms(view: &(impl View + ?Sized)) -> Result<Option<u64>, Fault> {
+    let gaps = scan_gaps(view, &[keys::AUDIT_GAP])?.into_iter();
+    Ok(gaps.filter_map(|recorded| Some(recorded.gap?.until_ms)).max())
+}
+
 /// Fails if `command` was saved before the last confirmed restore. A confirmation needs only one signature, so it counts
 /// only up to the last recorded gap. One operator could otherwise invalidate whatever the others are signing.
 pub(crate) fn check_saved_command(view: &(impl View + ?Sized), command: &ParsedCommand) -> Result<(), ApplyError> {
     if command.rejection_after_restore(confirmed_ms(view)?).is_none() {
         return Ok(());
     }
-    let gaps = scan_gaps(view, &[keys::AUDIT_GAP])?.into_iter();
-    let last_gap_ms = gaps.filter_map(|recorded| Some(recorded.gap?.until_ms)).max();
-    match last_gap_ms.and_then(|time_ms| command.rejection_after_restore(time_ms)) {
+    match last_gap_ms(view)?.and_then(|time_ms| command.rejection_after_restore(time_ms)) {
         Some(rejection) => Err(Refusal::new(Code::Expired, rejection.message)
             .next(rejection.next)
             .into()),

@@ -123,6 +123,9 @@ fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
                  one of them must follow docs/operations/frozen-node.md"
             ),
             (Code::Sealed, _) => format!("node {node} is sealed and waits for operators: symbolon ceremony unseal"),
+            (Code::UnknownKey, _) if [" was removed", " is suspended"].iter().any(|end| error.message.ends_with(end)) => {
+                format!("node {node} says that {}; a restored node may be out of date about that", error.message)
+            }
             (Code::UnknownKey, _) => {
                 format!(
                     "node {node} does not know this identity yet: it is catching up, or a restore has lost it; if this \

@@ -314,9 +314,11 @@ async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Er
     let cluster = ClusterRecords::with_policy_checks(connect_without_deadline(settings).await?).await?;
     // This rotation runs in any case, so the word of one node is enough to distrust what a backup had.
     let answers = cluster.client.status().await;
+    let confirmed_ms = symbolon_monitor::nodes::median(&answers, |status| status.restore_confirmed_ms);
     let reported_ms = ClusterRestore::of(&answers)
-        .filter(|restore| !restore.is_confirmed)
-        .map_or(0, |restore| restore.time_ms);
+        .map(|restore| restore.time_ms)
+        .max(confirmed_ms)
+        .unwrap_or_default();
     let times = ClusterTimes::with_restore(
         &cluster.client,
         symbolon_gateway::overdue::restored_ms(&answers).max(reported_ms),

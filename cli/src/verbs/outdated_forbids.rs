@@ -1,0 +1,101 @@
+//! Warns of forbids that name a former id or kind, so that they no longer restrict whoever has that name. A principal that is
+//! invited again, as after a restore or a move, gets another id, but its groups give it the same permits.
+
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{printable, say};
+use symbolon_client::{Client, Code};
+use symbolon_wire::v1::{self, command_body::Payload};
+
+use super::allow::principal_scope;
+
+/// Prints a warning for each such forbid that `payload` would leave behind.
+pub(super) async fn warn(client: &Client, payload: &Payload) -> Result<(), Error> {
+    match find(client, payload).await {
+        // The nodes will reject the command itself.
+        Err(error) if error.code == Code::Denied => {}
+        warnings => warnings?
+            .iter()
+            .for_each(|text| say(&printable(&format!("warning: {text}")))),
+    }
+    Ok(())
+}
+
+async fn find(client: &Client, payload: &Payload) -> Result<Vec<String>, Error> {
+    match payload {
+        Payload::Register(new)
+        | Payload::Invite(v1::InvitePrincipal {
+            register: Some(new), ..
+        }) => {
+            let principal = v1::Principal {
+                id: new.id.clone(),
+                name: new.name.clone(),
+                kind: new.kind,
+                ..v1::Principal::default()
+            };
+            describe(&client.policies().await?.sources, &[principal])
+        }
+        Payload::Policies(policies) if forbids_with_id(&policies.sources).next().is_some() => {
+            describe(&policies.sources, &client.principals().await?.principals)
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
+/// Returns the file's name, the principal's name and the text of each forbid that tests a name and an id, as generated ones do.
+fn forbids_with_id(files: &[v1::PolicySource]) -> impl Iterator<Item = (&str, &str, &str)> {
+    files.iter().flat_map(|file| {
+        file.text.split("forbid(").skip(1).filter_map(|rest| {
+            let (text, _) = rest.split_once(';')?;
+            let name = text.split_once("principal == ")?.1.split('"').nth(1)?;
+            text.contains("principal.id == ")
+                .then_some((file.name.as_str(), name, text))
+        })
+    })
+}
+
+fn describe(files: &[v1::PolicySource], principals: &[v1::Principal]) -> Result<Vec<String>, Error> {
+    let mut warnings = Vec::new();
+    for (file, name, text) in forbids_with_id(files) {
+        let Some(principal) = principals.iter().find(|principal| principal.name == name) else {
+            continue;
+        };
+        let (scope, id_condition) = principal_scope(principal)?;
+        if !text.contains(&scope) || !text.contains(&id_condition) {
+            warnings.push(format!(
+                "{file} restricts only an earlier {name}, which had another id or kind; repeat the command that wrote that \
+                 file, such as symbolon allow, and delete the old one"
+            ));
+        }
+    }
+    warnings.dedup();
+    Ok(warnings)
+}
+
+#[cfg(test)]
+mod tests {
+    use symbolon_wire::ids::PrincipalKind::{Agent, Workload};
+
+    use super::*;
+
+    #[test]
+    fn only_a_forbid_for_the_same_name_and_another_id_or_kind_is_named() {
+        let files = [v1::PolicySource {
+            name: "web.cedar".to_owned(),
+            text: r#"forbid(principal == Agent::"web", action, resource) when { principal.id == "01" };"#.to_owned(),
+        }];
+        for (name, id, kind, expected_count) in [
+            ("web", 1, Agent, 0),
+            ("web", 2, Agent, 1),
+            ("web", 1, Workload, 1),
+            ("db", 2, Agent, 0),
+        ] {
+            let principal = v1::Principal {
+                id: vec![id].into(),
+                name: name.to_owned(),
+                kind: kind as u32,
+                ..v1::Principal::default()
+            };
+            assert_eq!(describe(&files, &[principal]).unwrap().len(), expected_count);
+        }
+    }
+}
