@@ -425,7 +425,7 @@ async fn a_program_keeps_running_until_its_lost_secret_is_stored_again() {
     let mut world = World::with_a_bot().await;
     world.add_bots(&["app"]);
     world.put("shop/name", b"value");
-    world.expect_exit(0, "symbolon allow app --read shop/ --expires 1d");
+    world.expect_exit(0, "symbolon allow app --read shop/ --read prod/ --expires 1d");
     world.wait_for_replication();
     NODES.into_iter().for_each(|node| world.back_up(node));
     world.put("prod/lost", b"first");

@@ -1,5 +1,6 @@
 //! Lets a restored node continue while another node is unreachable, and brings back nodes with other histories.
 
+use symbolon_client::{Code, Level, Options, v1};
 use symbolon_devcluster::limits::READY_TIMEOUT;
 
 use super::NODES;
@@ -181,18 +182,16 @@ async fn a_frozen_node_shows_another_that_it_has_lost_anchored_entries() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: make test-restores"]
-async fn a_permit_that_has_expired_during_an_outage_allows_no_write() {
+async fn a_permission_that_has_expired_during_an_outage_allows_no_change() {
     let mut world = World::with_a_bot().await;
-    world.add_bots(&["writer"]);
-    let write = "printf value | symbolon --identity writer put other/key -";
+    world.put("prod/key", b"value");
     let until_ms = symbolon_cli_common::times::now_ms().unwrap() + 3_600_000;
-    let permit = r#"permit(principal in Group::"bots", action == Action::"write", resource)"#;
+    let forbid = r#"forbid(principal, action == Action::"delete", resource)"#;
     crate::import_order::apply(
         &world,
-        "writer",
-        &format!("{permit} when {{ context.logTime < {until_ms} }};"),
+        "expiry",
+        &format!("{forbid} unless {{ context.logTime < {until_ms} }};"),
     );
-    world.expect_exit(0, write);
     world.wait_for_replication();
     world.cluster.stop_all().await.unwrap();
     let clock = symbolon_fault_injection::ClockShim::new(&world.path("clock"));
@@ -209,7 +208,24 @@ async fn a_permit_that_has_expired_during_an_outage_allows_no_write() {
             .success()
     })
     .await;
-    assert!(!run_later(write).status.success());
+
+    // The command line would stop at its lookup of the path.
+    let operator = world.cluster.operator().await.unwrap();
+    let deletion = v1::command_body::Payload::Delete(v1::SecretVersions {
+        tenant: operator.roster().first_tenant.bytes().to_vec().into(),
+        path: "prod/key".to_owned(),
+        secret: operator.metadata("prod/key").await.unwrap().secret,
+        versions: vec![1],
+        latest: 1,
+    });
+    let mut command = operator.build_command(deletion, Options::default().command_life);
+    operator.sign_command(&mut command).unwrap();
+    let error = operator.submit_signed(command, Level::Committed).await.unwrap_err();
+    // Log time catches up after a minute.
+    assert!(
+        error.code == Code::Denied || error.to_string().contains("has expired by the nodes"),
+        "{error}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
