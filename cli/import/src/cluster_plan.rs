@@ -109,7 +109,7 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
     if position.has_lost_changes() && !is_first && revocation_count > 0 {
         plan.access_differences.note(
             "the other cluster was restored, so a suspension, expiry or deletion above may be one that had been lifted; \
-             if so, lift it there again before you confirm",
+             if so, do not confirm, lift it there, and import again",
         );
     }
     plan.source_position = Some(position);
