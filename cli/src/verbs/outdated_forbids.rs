@@ -1,4 +1,4 @@
-//! Warns of forbids that name a former id or kind, so that they no longer restrict whoever has that name. A principal that is
+//! Warns of `forbid` policies that no longer apply, because their principal has a new id or kind. A principal that is
 //! invited again, as after a restore or a move, gets another id, but its groups give it the same permits.
 
 use symbolon_cli_common::failure::Error;

@@ -110,8 +110,8 @@ pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Erro
     }
 }
 
-/// Proves one entry, and names any unrecorded gap of its log. A lost entry must not pass for one that the node has dropped,
-/// but only the node vouches for that gap, so the evidence against it stays.
+/// Proves one entry, and names any unrecorded gap of its log. A restore may explain a failed proof, but only the node
+/// itself reports that gap, so the error keeps its evidence against the node.
 async fn prove_beside_gaps(client: &Client, request: &Wanted) -> Result<(Proof, audit::Proven), Error> {
     let node = match request {
         Wanted::Entry { node, .. } => *node,
