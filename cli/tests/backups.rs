@@ -487,11 +487,24 @@ async fn the_backup_of_a_node_that_has_not_caught_up_has_the_date_of_its_data() 
         text(&world.run(&["status"]).stderr).contains("node 1 is booting")
     })
     .await;
-    world.back_up(1);
+    world.expect_exit(0, &world.node_line(1, "backup --to booting.tar"));
     world.cluster.kill(1).unwrap();
-    let summary = world.expect_exit(0, &world.node_line(1, "restore --from backups/node-1-*.tar --replace"));
-    let date = summary
-        .split([' ', ','])
-        .find_map(|word| humantime::parse_rfc3339(word).ok());
-    assert!(date.is_some_and(|date| date <= stopped), "{summary}");
+    world.expect_exit(0, &world.node_line(1, "backup --to stopped.tar"));
+    for backup in ["booting.tar", "stopped.tar"] {
+        let summary = world.expect_exit(0, &world.node_line(1, &format!("restore --from {backup} --replace")));
+        let date = summary
+            .split([' ', ','])
+            .find_map(|word| humantime::parse_rfc3339(word).ok());
+        assert!(date.is_some_and(|date| date <= stopped), "{summary}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_messages_nor_a_second_backup_damage_a_backup() {
+    let world = World::with(Spec::default()).await;
+    world.expect_exit(1, &world.node_line(1, "backup --to - >mixed.tar 2>&1"));
+    let backup = world.node_line(1, "backup --to shared");
+    let output = world.expect_exit(0, &format!("{backup} & {backup} & wait"));
+    assert_eq!(output.matches("copied node 1").count(), 1, "{output}");
+    world.expect_exit(0, &world.node_line(1, "drill --from shared"));
 }

@@ -88,9 +88,12 @@ impl Client {
     /// As [`Client::operators`].
     pub async fn draft_successor(&self, nodes: Vec<v1::RosterNode>) -> Result<v1::RosterStep, Error> {
         let (changes, operators) = self.changes_of_operators().await?;
+        // Log time lags after an outage, and nodes reject a roster from before their restore. Clocks that disagree must
+        // not prevent a replacement, though.
+        let now_ms = self.agreed_node_clock_ms().await.unwrap_or_default().max(self.now_ms());
         let inner = self.inner();
         let rosters = &inner.net.rosters;
-        let body = rosters.next_body(nodes, &operators, self.now_ms());
+        let body = rosters.next_body(nodes, &operators, now_ms);
         Ok(v1::RosterStep {
             changes: rosters.later_changes(&changes),
             roster: Some(v1::Roster {

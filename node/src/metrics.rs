@@ -25,7 +25,7 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
         "serving",
         "gauge",
         "1 while requests are answered",
-        u64::from(member.serving_state() == ServingState::Serving && !member.is_removed()),
+        u64::from(status.state == ServingState::Serving.as_str()),
     );
     line("applied_index", "gauge", "Last log index applied", status.applied);
     line("accepted_index", "gauge", "Last log index accepted", status.accepted);
@@ -47,7 +47,12 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
         "clock_apart_ms",
         "gauge",
         "How far this node's clock is from the time that most nodes' clocks show, ms",
-        status.clock_ms.abs_diff(status.clocks_ms),
+        // Without a quorum, the logged clocks stand still.
+        if member.is_log_advancing() {
+            status.clock_ms.abs_diff(status.clocks_ms)
+        } else {
+            0
+        },
     );
     line("connections", "gauge", "Open connections", load(&counters.connections));
     line(

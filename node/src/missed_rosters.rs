@@ -23,7 +23,9 @@ pub(crate) async fn watch(member: Arc<Member>, peers: Arc<Peers>, genesis: Hash)
             continue;
         }
         let others = member.roster.nodes.iter().filter(|node| node.index != member.node);
-        let hosts = others.map(|node| node.address.clone());
+        let hosts = others
+            .map(|node| node.address.clone())
+            .chain(peers.fallback_hosts.iter().cloned());
         let hosts = hosts.chain(unknown_peers.iter().map(ToString::to_string)).collect();
         // An error is the usual case: the others are down, or know no later roster.
         let Ok(rosters) = later_rosters(&Endpoint::new(hosts, genesis), Some(version), &options).await else {

@@ -75,7 +75,7 @@ pub(crate) struct Peers {
     /// at its address in the roster.
     moved_addresses: parking_lot::Mutex<BTreeMap<u16, SocketAddr>>,
     /// Additional hosts to try for nodes that may have moved.
-    fallback_hosts: Vec<String>,
+    pub(crate) fallback_hosts: Vec<String>,
     /// The source addresses of connections that claimed to be from a node that the roster does not name.
     unknown_peers: parking_lot::Mutex<BTreeSet<SocketAddr>>,
     /// The nodes at whose addresses a fenced boot has answered.

@@ -521,8 +521,10 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
         ..store_options(state_key)?
     };
     let is_just_restored = backup::times::claim_unopened(&config.data)?;
-    let store = Arc::new(Store::open(&config.data.join(backup::STORE_DIR), options)?);
-    backup::marks::note_start(&config.data);
+    let store_directory = config.data.join(backup::STORE_DIR);
+    let modified = symbolon_store::backup::last_modified(&store_directory).ok();
+    let store = Arc::new(Store::open(&store_directory, options)?);
+    backup::marks::note_start(&config.data, modified);
     if is_just_restored {
         record_restore(
             &store,
@@ -731,7 +733,7 @@ impl NodeResources {
             result = member.participate(refusals) => match result {
                 Err(StartError::RosterChanged) => {
                     tracing::warn!("the cluster's nodes have changed: this node continues with the new roster");
-                    let (rosters, boot, handover) = member.hand_over(&self.genesis_chain).await?;
+                    let (rosters, boot, handover) = member.hand_over().await?;
                     server.inbound.close_all();
                     let handover = Some(handover);
                     let setup = MemberSetup { rosters, boot, handover, skipped_nodes: BTreeSet::new() };
@@ -739,7 +741,7 @@ impl NodeResources {
                 }
                 Err(StartError::Superseded { counter }) if member.may_have_forgotten_boots() => {
                     tracing::warn!(counter, "this restored node had a later boot; it continues from there");
-                    let (rosters, ..) = member.hand_over(&self.genesis_chain).await?;
+                    let (rosters, ..) = member.hand_over().await?;
                     server.inbound.close_all();
                     let rosters = Box::new(rosters);
                     return Ok(MemberExit::BootOutdated { counter, rosters, skipped_nodes: member.skipped_nodes() });

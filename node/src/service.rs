@@ -176,6 +176,9 @@ fn spawn_error(reason: std::io::Error) -> ServiceError {
 }
 
 fn check_exit_status(status: ExitStatus) -> Result<(), ServiceError> {
+    if status.code().is_none() {
+        eprintln!("error: the command was ended before it could finish ({status})");
+    }
     match status.code() {
         Some(0) => Ok(()),
         code => Err(ServiceError::Failed(

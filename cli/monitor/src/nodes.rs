@@ -99,6 +99,12 @@ pub fn contradicted_log_warning((node, answer): &Answer) -> Option<String> {
         .then(|| format!("other nodes contradict node {node}, so the cluster may lack a change that only its log has"))
 }
 
+/// Returns whether a node has failed because it has another roster than this client, so that it is running.
+pub fn has_other_roster(error: &Error) -> bool {
+    let causes = ["it presented roster", "other roster after genesis"];
+    error.code == Code::NotTheNode && causes.iter().any(|cause| error.to_string().contains(cause))
+}
+
 /// Returns the nodes that operators declared lost. At least t nodes must report this, because a single node may lie.
 pub fn lost_nodes(answers: &[Answer]) -> BTreeSet<u16> {
     let threshold = answers.len() / 2 + 1;

@@ -6,7 +6,8 @@ use symbolon_wire::v1::{ClusterLoss, StatusReply};
 use crate::nodes::{Answer, median};
 
 /// The last step after a restore. A password that is rotated earlier would lock out programs that cannot fetch it yet.
-pub const STEP_AFTER_CONFIRMATION: &str = "let clients, gateways and timers back. Each password is then rotated again \
+pub const STEP_AFTER_CONFIRMATION: &str = "let clients and timers back, and restart gateways, symbolon cert and notify. \
+    Each password is then rotated again \
     (by hand, and only in the cluster that programs use: symbolon rotation run). As soon as symbolon rotation list shows \
     none as stale, restart the programs that kept running";
 
@@ -55,6 +56,25 @@ impl ClusterRestore {
             is_confirmed: is_confirmed(&loss),
         })
     }
+}
+
+/// Returns when the cluster last lost changes, in Unix milliseconds. Of a frozen node's lost history, the nodes know only
+/// through an operator's confirmation.
+pub fn last_loss_ms(answers: &[Answer]) -> Option<u64> {
+    let reported_ms = ClusterRestore::of(answers).map(|restore| restore.time_ms);
+    reported_ms.max(confirmed_ms(answers))
+}
+
+/// Returns the time of the last loss that operators have confirmed, according to most of the nodes that answer.
+pub(crate) fn confirmed_ms(answers: &[Answer]) -> Option<u64> {
+    let mut times: Vec<u64> = statuses(answers)
+        .map(|(_, status)| status.restore_confirmed_ms)
+        .collect();
+    times.sort_unstable();
+    times
+        .get(times.len().checked_sub(1)? / 2)
+        .copied()
+        .filter(|time_ms| *time_ms != 0)
 }
 
 fn statuses(answers: &[Answer]) -> impl Iterator<Item = (u16, &StatusReply)> {
@@ -124,6 +144,19 @@ mod tests {
                 (restore.surviving_index, restore.is_confirmed),
                 (expected, confirmed_ms == 201)
             );
+        }
+    }
+
+    #[test]
+    fn a_confirmation_shows_a_loss_unless_only_one_node_claims_it() {
+        for (times, expected) in [([0, 7, 7], Some(7)), ([0, 0, u64::MAX], None)] {
+            let statuses = times.map(|restore_confirmed_ms| {
+                Ok(StatusReply {
+                    restore_confirmed_ms,
+                    ..StatusReply::default()
+                })
+            });
+            assert_eq!(last_loss_ms(&(1..).zip(statuses).collect::<Vec<_>>()), expected);
         }
     }
 

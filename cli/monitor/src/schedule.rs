@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::activity::WINDOW_MS;
 use crate::changes::Changes;
 use crate::nodes::{self, Answer};
-use crate::restore::ClusterRestore;
+use crate::restore::{ClusterRestore, confirmed_ms};
 use crate::snapshot::Snapshot;
 
 /// The monitor stops making requests when nobody has asked for a snapshot for this long.
@@ -216,10 +216,13 @@ impl State {
             self.permissions_changed = Some(Instant::now());
             self.mark_outdated(Topic::Registry);
         }
-        if let Some(restore) =
-            ClusterRestore::of(&answers).filter(|restore| restore.is_agreed && restore.time_ms > self.restored_ms)
-        {
-            self.restored_ms = restore.time_ms;
+        let agreed = ClusterRestore::of(&answers).filter(|restore| restore.is_agreed);
+        let restored_ms = agreed
+            .map(|restore| restore.time_ms)
+            .max(confirmed_ms(&answers))
+            .unwrap_or_default();
+        if restored_ms > self.restored_ms {
+            self.restored_ms = restored_ms;
             // Lost approvals and withdrawals would outrank new ones, which have lower log indices.
             if self.snapshot.nodes.value().is_some() {
                 self.snapshot.changes = Arc::new(Changes::new(self.snapshot.topology.threshold));

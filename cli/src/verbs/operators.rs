@@ -220,6 +220,12 @@ pub(super) fn check_unreachable(nodes: &[u16], answers: &[Answer]) -> Result<(),
             Err(error) if error.code == Code::Frozen => {
                 return Err(usage(format!("node {node} is frozen, not lost")).next("symbolon status"));
             }
+            // Each roster would then have a cluster of its own.
+            Err(error) if symbolon_monitor::nodes::has_other_roster(error) => {
+                return Err(
+                    usage(format!("node {node} runs with another roster, so it is not lost")).next("symbolon status"),
+                );
+            }
             Err(_) => {}
         }
     }

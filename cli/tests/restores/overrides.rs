@@ -252,3 +252,57 @@ async fn a_node_that_was_not_restored_rejects_saved_commands_too() {
         world.expect_output(0, "! symbolon command submit renewal", "may have been used already");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_restored_replacement_gets_a_snapshot_although_it_has_signed_the_last_one() {
+    let mut world = World::with_frequent_snapshots().await;
+    world.cluster.kill(3).unwrap();
+    let entry = crate::replaced_node::create_node(&mut world, 4, "elsewhere").await;
+    world.ok(&["node", "replace", "3", &entry, "--yes"]);
+    world.back_up(4);
+    world.cluster.stop(1).await.unwrap();
+    world.write_until_purged(2, &["prod/key"]).await;
+    world.cluster.start(1).unwrap();
+    world.wait_until_serving(&[1]).await;
+    world.restore(4);
+    world.cluster.start(4).unwrap();
+    world.wait_until_serving(&[4]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_disk_with_a_lost_change_of_nodes_does_not_stop_the_restored_ones() {
+    let mut world = World::with_a_bot().await;
+    world.wait_for_replication();
+    super::NODES.into_iter().for_each(|node| world.back_up(node));
+    world.cluster.kill(3).unwrap();
+    let entry = crate::replaced_node::create_node(&mut world, 4, "elsewhere").await;
+    world.ok(&["node", "replace", "3", &entry, "--yes"]);
+    world.cluster.stop_all().await.unwrap();
+    for node in [1, 3] {
+        world.restore(node);
+        world.cluster.start(node).unwrap();
+    }
+    eventually("the restored nodes continue", async || {
+        let steps = "symbolon node accept-roster --yes; symbolon operator override 2";
+        world.line(steps).output().unwrap().status.success()
+    })
+    .await;
+    world.wait_until_serving(&[1, 3]).await;
+    world.cluster.start(2).unwrap();
+    eventually("node 1 has seen the lost roster", async || {
+        std::fs::read_to_string(world.cluster.paths().log(1))
+            .unwrap()
+            .contains("that the restore has lost")
+    })
+    .await;
+    eventually("the command line has seen both rosters", async || {
+        world.status().contains("runs with another roster")
+    })
+    .await;
+    world.expect_exit(2, "symbolon operator override 1");
+    world.cluster.kill(2).unwrap();
+    world.run(&["node", "accept-roster", "--yes"]);
+    world.put("prod/key", b"value");
+}

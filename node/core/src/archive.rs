@@ -179,10 +179,13 @@ impl Archive {
     /// or at the first entry that does not match its hash in `hashes`.
     pub(crate) fn entries(&self, first: u64, hashes: &[Hash]) -> Vec<Bytes> {
         let read = |(path, range): (PathBuf, Range<u64>)| {
-            let leaves = read_archive_file(&path)
-                .inspect_err(|reason| tracing::debug!(%reason, first, "cannot read an archived entry"));
+            let mut leaves = Vec::new();
+            // The entries before any damage are still good.
+            if let Err(reason) = read_into(&path, &mut leaves) {
+                tracing::debug!(%reason, first, "cannot read an archived entry");
+            }
             let offset = usize::try_from(first - range.start).unwrap_or(usize::MAX);
-            let candidates = leaves.unwrap_or_default().into_iter().skip(offset).zip(hashes);
+            let candidates = leaves.into_iter().skip(offset).zip(hashes);
             let matching = candidates.take_while(|(leaf, hash)| leaf_hash(leaf) == **hash);
             matching.map(|(leaf, _)| leaf).collect::<Vec<_>>()
         };
@@ -219,15 +222,19 @@ impl Archive {
 }
 
 fn read_archive_file(path: &Path) -> io::Result<Vec<Bytes>> {
-    let mut file = BufReader::new(File::open(path)?);
     let mut leaves = Vec::new();
+    read_into(path, &mut leaves).map(|()| leaves)
+}
+
+fn read_into(path: &Path, leaves: &mut Vec<Bytes>) -> io::Result<()> {
+    let mut file = BufReader::new(File::open(path)?);
     while let Some(leaf) = read_framed(&mut file, LEAF_BYTES_MAX)? {
         if leaves.len() as u64 >= FILE_ENTRIES {
             return Err(io::ErrorKind::InvalidData.into());
         }
         leaves.push(leaf);
     }
-    Ok(leaves)
+    Ok(())
 }
 
 /// Moves audit entries from the database to the archive as they become old, for as long as the node runs.

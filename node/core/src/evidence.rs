@@ -1,6 +1,7 @@
 //! Signed evidence from the nodes: the boot statements seen so far, and the signatures of t other nodes, without which
 //! no snapshot is accepted. The simulation uses the same code.
 
+use crate::peers::raft_id;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
@@ -13,6 +14,7 @@ use symbolon_crypto::sign::{Ed25519VerifyingKey, VerifyingKey};
 use symbolon_custody::divergence::{HeadAnnouncement, Heads};
 use symbolon_custody::snapshots::{self, Claim, SnapshotSignatures};
 use symbolon_state::{BootView, check_boot};
+use symbolon_wire::epochs::Epochs;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 
@@ -171,6 +173,8 @@ pub fn claim(meta: &SnapshotMeta) -> Claim {
 pub struct Guard {
     /// The current roster.
     pub roster: Arc<Roster>,
+    /// The epochs, which assign the seats by which Raft names nodes.
+    pub epochs: Arc<Epochs>,
     /// This node's index.
     pub node: u16,
     /// The cryptographic provider that verifies signatures.
@@ -218,7 +222,7 @@ impl SnapshotGuard for Guard {
         let other_signatures = evidence
             .signatures
             .iter()
-            .filter(|signature| u64::from(signature.node) != to);
+            .filter(|signature| u16::try_from(signature.node).is_ok_and(|node| raft_id(&self.epochs, node) != to));
         if other_signatures.count() < usize::from(self.roster.threshold) {
             self.request_snapshot();
         }

@@ -127,7 +127,10 @@ impl FragmentInventory {
             if query::version(&view, id, version)?.is_some_and(|(_, state)| !state.destroyed) {
                 // A version without a secret is the carrier of a signing key.
                 let secret = query::secret(&view, member.roster.first_tenant, id)?;
-                let path = secret.map_or_else(|| "(a key for tokens)".to_owned(), |secret| secret.path);
+                let path = secret.map_or_else(
+                    || format!("(a key for tokens or certificates, {:.8})", hex::encode(id.bytes())),
+                    |secret| secret.path,
+                );
                 versions.push(v1::LostFragment { path, version });
             }
         }

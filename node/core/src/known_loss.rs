@@ -42,14 +42,22 @@ pub(crate) fn is_any_known(member: &Member) -> bool {
 }
 
 /// Rejects a command that was saved before a loss, of which the replicated state knows only once operators have confirmed
-/// it. Another node's report counts only up to the last recorded gap.
+/// it. Another node's report counts only up to the last recorded gap. A frozen node that was replaced leaves no gap, so
+/// here a confirmation also counts up to the last change of nodes.
 pub(crate) fn check_saved_command(member: &Member, command: &ParsedCommand) -> Result<(), v1::Error> {
     if command.rejection_after_restore(u64::MAX).is_none() {
         return Ok(());
     }
     let (own, known) = own_and_known(member)?;
-    let gap_ms = restores::last_gap_ms(&ViewAdapter::new(&member.store.reader())).map_err(unreadable_state_error)?;
-    let loss_ms = own.time_ms.max(known.time_ms.min(gap_ms.unwrap_or_default()));
+    let reader = member.store.reader();
+    let view = ViewAdapter::new(&reader);
+    let gap_ms = restores::last_gap_ms(&view).map_err(unreadable_state_error)?;
+    let confirmed_ms = restores::confirmed_ms(&view).map_err(unreadable_state_error)?;
+    let reported_ms = known.time_ms.min(gap_ms.unwrap_or_default());
+    let loss_ms = own
+        .time_ms
+        .max(reported_ms)
+        .max(confirmed_ms.min(member.roster.created_ms));
     command.rejection_after_restore(loss_ms).map_or(Ok(()), Err)
 }
 
@@ -107,10 +115,11 @@ pub(crate) async fn exchange(member: &Arc<Member>) {
     }
     let now_ms = member.published.load().clocks_ms;
     let result = add(&member.store, losses, now_ms).await;
+    let may_be_confirmed = !matches!(restores::confirmed_ms(&ViewAdapter::new(&member.store.reader())), Ok(0));
     member
         .restore
         .has_heard_of_loss
-        .fetch_or(matches!(result, Ok(Some(_))), Ordering::Relaxed);
+        .fetch_or(may_be_confirmed || matches!(result, Ok(Some(_))), Ordering::Relaxed);
     match result {
         Ok(None) => {}
         Ok(loss) => broadcast(

@@ -292,6 +292,7 @@ impl Member {
         let is_without_a_node = Arc::new(AtomicBool::new(false));
         let is_rejoining_with_cluster = Arc::new(AtomicBool::new(false));
         let guard = Guard {
+            epochs: Arc::clone(&epochs),
             roster: Arc::clone(&roster),
             node,
             provider: dyn_provider,

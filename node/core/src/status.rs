@@ -95,6 +95,9 @@ pub fn status(member: &Member) -> v1::StatusReply {
         known_loss: crate::known_loss::load(&member.store).ok().flatten(),
         disputed: matches!(node_state, ServingState::Disputed(_)),
         unrecorded_gap,
+        frozen_with_gap: node_state.is_contradicted()
+            && member.restore.time_ms() != 0
+            && member.is_restore_unrecorded(),
         audit_gaps: audit_gap::recorded(member).map_or(0, |gaps| gaps.len() as u64),
         address: member.address.clone(),
         copies: member

@@ -113,6 +113,14 @@ pub(crate) async fn propose(
 
     let next = member.rosters.successor(&step, member.provider.as_ref());
     let next = next.map_err(|invalid| error(Code::Conflict, invalid.to_string(), "symbolon status"))?;
+    if member
+        .restore
+        .cluster_losses()
+        .any(|loss| next.created_ms < loss.time_ms)
+    {
+        let message = "this change of nodes is from before the cluster was restored";
+        return Err(error(Code::Conflict, message, "create it again"));
+    }
     let pending = member.published.load().successor.clone();
     if pending.is_some_and(|pending| next.created_ms <= pending.roster.created_ms) {
         let message = "a later roster waits for its nodes already";
@@ -263,12 +271,30 @@ fn is_same_except_address(current: &Node, next: &Node) -> bool {
     (&current.identity, &current.sealing_key, &current.region) == (&next.identity, &next.sealing_key, &next.region)
 }
 
+/// Returns whether `steps` continue with a roster from before a loss that this node has served after. Its log would have that
+/// roster if it had survived, and no command would apply under a roster that the log lacks.
+fn is_from_lost_history(member: &Member, steps: &[v1::RosterStep]) -> bool {
+    // The task that maintains this record logs a fault.
+    let known = crate::known_loss::load(&member.store).ok().flatten();
+    let loss_ms = member
+        .restore
+        .cluster_losses()
+        .chain(known)
+        .map(|loss| loss.time_ms)
+        .max();
+    let is_lost = |step: &v1::RosterStep| {
+        let next = member.rosters.successor(step, member.provider.as_ref());
+        next.is_ok_and(|next| Some(next.created_ms) < loss_ms) && !is_logged(member, step)
+    };
+    !member.is_rejoining() && steps.iter().any(is_lost)
+}
+
 /// Watches for proposed rosters, and signs each on behalf of this node. Once a newer roster takes effect, returns
 /// [`StartError::RosterChanged`], so that the node restarts under it.
 pub(crate) async fn watch(member: &Arc<Member>) -> StartError {
     let mut interval = tokio::time::interval(POLL_INTERVAL);
     let own_version = member.roster.version;
-    let mut last_result = Ok(());
+    let (mut last_result, mut has_warned) = (Ok(()), false);
     loop {
         interval.tick().await;
         let published = member.published.load_full();
@@ -287,6 +313,14 @@ pub(crate) async fn watch(member: &Arc<Member>) -> StartError {
         if steps.is_empty() {
             continue;
         }
+        if is_from_lost_history(member, &steps) {
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(
+                    "a node has a change of nodes that the restore has lost; restore it from an older backup"
+                );
+            }
+            continue;
+        }
         match store_learned_rosters(&member.store, &member.rosters, &steps).await {
             Ok(true) => return StartError::RosterChanged,
             Ok(false) => {}
@@ -297,13 +331,13 @@ pub(crate) async fn watch(member: &Arc<Member>) -> StartError {
 
 impl Member {
     /// Stops this `Member`, and returns what is needed to start a new one under the newest roster, within the same
-    /// process. `initial` are the rosters that the cluster started with.
+    /// process.
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn hand_over(&self, initial: &Rosters) -> Result<(Rosters, Boot, Handover), StartError> {
+    pub async fn hand_over(&self) -> Result<(Rosters, Boot, Handover), StartError> {
         self.stop().await;
-        let rosters = known_rosters(&self.store, initial)?;
+        let rosters = known_rosters(&self.store, &self.rosters)?;
         if rosters.newest().node(self.node).is_none() {
             return Err(StartError::Replaced);
         }

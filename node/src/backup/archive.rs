@@ -278,7 +278,7 @@ pub(super) fn unpack(input: impl Read, to: &Path, room: &Room) -> Result<(), Bac
         // This also spares the writer of a pipe an error about unread bytes.
         Ok(()) => match input.bytes().find(|byte| !matches!(byte, Ok(0))) {
             None => Ok(()),
-            Some(Err(error)) => Err(file_error(to)(error)),
+            Some(Err(error)) => Err(read_error(error)),
             Some(Ok(_)) => Err(BackupCommandError::NotABackup {
                 reason: "more data follows its end; if backups were appended to one file, split it".to_owned(),
             }),
@@ -292,6 +292,11 @@ pub(super) fn unpack(input: impl Read, to: &Path, room: &Room) -> Result<(), Bac
     }
 }
 
+fn read_error(error: io::Error) -> BackupCommandError {
+    let reason = io::Error::new(error.kind(), format!("{error}; try another copy of it"));
+    file_error(Path::new("the backup"))(reason)
+}
+
 fn unpack_entries(archive: &mut tar::Archive<impl Read>, to: &Path, room: &Room) -> Result<(), BackupCommandError> {
     let not_a_backup = |reason: &str| BackupCommandError::NotABackup {
         reason: reason.to_owned(),
@@ -300,7 +305,7 @@ fn unpack_entries(archive: &mut tar::Archive<impl Read>, to: &Path, room: &Room)
     for (position, entry) in archive.entries().map_err(file_error(to))?.enumerate() {
         let mut entry = match entry {
             Err(_) if position == 0 => return Err(not_a_backup("it does not begin like a tar archive")),
-            entry => entry.map_err(file_error(to))?,
+            entry => entry.map_err(read_error)?,
         };
         match entry.header().entry_type() {
             EntryType::Regular | EntryType::Link | EntryType::GNUSparse => {}

@@ -11,7 +11,7 @@ use crate::temporary::{self, RemovedOnSignal};
 use crate::{clocks, live_copy, ownership, token};
 use std::fs::File;
 use std::io::{self, IsTerminal};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -60,10 +60,17 @@ pub(super) fn write_tar_backup(
     }
     write_backup(config, &Destination::TarFile(partial), |taken_ms| {
         let path = &path_at(taken_ms);
-        require_new(path)?;
+        require_new(path).inspect_err(|_| drop(std::fs::remove_file(partial)))?;
         std::fs::rename(partial, path).map_err(file_error(path))?;
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        sync(parent.unwrap_or(Path::new("."))).map(|()| path.clone())
+        match sync(parent.unwrap_or(Path::new("."))) {
+            // The user may write to this directory, but not open it.
+            Err(BackupCommandError::File { reason, .. }) if reason.kind() == io::ErrorKind::PermissionDenied => {
+                nix::unistd::sync()
+            }
+            result => result?,
+        }
+        Ok(path.clone())
     })
 }
 
@@ -246,6 +253,12 @@ impl Destination<'_> {
                 if target.as_deref() == Some(Path::new("/dev/null")) {
                     return Err(BackupCommandError::BadDestination { place: "/dev/null" });
                 }
+                let inode = |path: &str| Path::new(path).metadata().ok().map(|file| (file.dev(), file.ino()));
+                if inode("/dev/stdout").is_some_and(|output| Some(output) == inode("/dev/stderr")) {
+                    return Err(BackupCommandError::BadDestination {
+                        place: "the same place as its messages, as with 2>&1 or nohup",
+                    });
+                }
                 let file = target.filter(|path| path.is_file());
                 file.iter().try_for_each(|file| require_outside_data(config, file))?;
                 return file.map(|file| Room::at(&file, config)).transpose();
@@ -277,6 +290,13 @@ impl Destination<'_> {
             }
             Self::Directory(path) => {
                 token::create_data_directory(path).map_err(file_error(path))?;
+                // Another backup may have been written here since the check, and a failure must not remove that one.
+                let store = path.join(STORE_DIR);
+                require_new(&store)?;
+                std::fs::DirBuilder::new()
+                    .mode(0o700)
+                    .create(&store)
+                    .map_err(file_error(&store))?;
                 let removals = top_level_paths(path).map(|written| RemovedOnSignal::new(&written));
                 let _removals = removals
                     .into_iter()

@@ -54,10 +54,16 @@ impl Mark {
     }
 }
 
-/// Notes the first start since the node last served. Even a start that fails changes the store's files.
-pub(crate) fn note_start(data: &Path) {
+/// Notes the first start since the node last served. Even a start that fails changes the store's files, so the mark gets
+/// the date that they had before, `modified`. A new node has none.
+pub(crate) fn note_start(data: &Path, modified: Option<std::time::SystemTime>) {
+    let path = Mark::Started.path(data);
+    let backdate = |()| {
+        let result = modified.map_or(Ok(()), |time| std::fs::File::open(&path)?.set_modified(time));
+        result.map_err(file_error(&path))
+    };
     if !Mark::Started.is_set(data)
-        && let Err(reason) = Mark::Started.set(data)
+        && let Err(reason) = Mark::Started.set(data).and_then(backdate)
     {
         tracing::warn!(%reason, "failed to record for backups that this node starts");
     }

@@ -260,21 +260,17 @@ fn verify(config: &Config, backup: &Path) -> Result<Option<u64>, BackupCommandEr
 }
 
 fn require_own_keys(config: &Config, backup: &Path) -> Result<(), BackupCommandError> {
-    let token = match Token::open(config) {
-        Ok(token) => token,
-        Err(error) if error.is_about_pin() => return Err(BackupCommandError::Pin(error)),
-        Err(error) => {
-            eprintln!("warning: the backup's keys were not checked, and the node needs its token to start: {error}");
-            return match rosters::are_foreign(config, backup) {
-                true => Err(BackupCommandError::OtherCluster),
-                false => Ok(()),
-            };
-        }
-    };
     let key = KeyFile::read(backup).ok().and_then(|keys| keys.k_token);
-    match key.map(|key| token.unwrap_k_token(&key)) {
-        Some(Err(TokenError::WrongToken)) => Err(BackupCommandError::OtherNode { node: config.node }),
-        _ => Ok(()),
+    let error = match Token::open(config).map(|token| key.map(|key| token.unwrap_k_token(&key))) {
+        Ok(None | Some(Ok(_))) => return Ok(()),
+        Ok(Some(Err(TokenError::WrongToken))) => return Err(BackupCommandError::OtherNode { node: config.node }),
+        Err(error) if error.is_about_pin() => return Err(BackupCommandError::Pin(error)),
+        Ok(Some(Err(error))) | Err(error) => error,
+    };
+    eprintln!("warning: the backup's keys were not checked, and the node needs its token to start: {error}");
+    match rosters::are_foreign(config, backup) {
+        true => Err(BackupCommandError::OtherCluster),
+        false => Ok(()),
     }
 }
 

@@ -123,9 +123,11 @@ fn in_order_of_removal(
         true => Mark::Stalled.is_older_than(&config.data, newest),
         false => is_unchanged_since(&config.data, newest) || Mark::Started.is_older_than(&config.data, newest),
     };
+    // A full disk cannot record its backups, but those of unchanged data have the same size.
+    let is_copy = !is_running && matches!(sizes_of(&backups)[..], [.., previous, newest] if previous == newest);
     if backups
         .last()
-        .is_some_and(|newest| newest.as_path() <= last_known && is_repeated(newest))
+        .is_some_and(|newest| (is_copy || newest.as_path() <= last_known) && is_repeated(newest))
     {
         backups.rotate_right(1);
     }

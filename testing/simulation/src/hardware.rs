@@ -133,7 +133,7 @@ impl Hardware {
         let (node, initial_rosters) = (self.node, &environment.succession.rosters);
         let (store, rosters, boot, legacy) = match previous {
             Some(previous) => {
-                let (rosters, boot, legacy) = previous.hand_over(initial_rosters).await?;
+                let (rosters, boot, legacy) = previous.hand_over().await?;
                 (Arc::clone(&previous.store), rosters, boot, Some(legacy))
             }
             None => {

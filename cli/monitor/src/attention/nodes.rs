@@ -132,6 +132,10 @@ fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
                      persists, check its log. While it waits for another node, it answers only the operators that it knew before"
                 )
             }
+            _ if crate::nodes::has_other_roster(error) => format!(
+                "node {node} runs with another roster. If this lasts, a restore has lost a change of nodes: stop the nodes that \
+                 still have that change, and run symbolon node accept-roster"
+            ),
             _ if is_reported_lost(*node, answers) => format!(
                 "node {node} gives no answer, and another node says that it was declared lost. If so, do not start it; \
                  a restored node learns that after: symbolon operator override {node}"
@@ -190,7 +194,7 @@ fn recovery_advice(reason: &str, answers: &[Answer]) -> String {
     let is_unreachable = |node: &&u16| {
         let entry = answers.iter().find(|(other, _)| other == *node);
         entry.is_some_and(
-            |(_, answer)| matches!(answer, Err(error) if !matches!(error.code, Code::Sealed | Code::Frozen)),
+            |(_, answer)| matches!(answer, Err(error) if !matches!(error.code, Code::Sealed | Code::Frozen) && !crate::nodes::has_other_roster(error)),
         )
     };
     let is_reachable = |node: &&u16| answers.iter().any(|(other, answer)| other == *node && answer.is_ok());

@@ -60,7 +60,8 @@ fn remaining_steps(restore: ClusterRestore) -> String {
         "the cluster was restored at {}, and has lost the changes that no remaining disk or backup had. \
          Removed agents and operators, and erased people, \
          may be back. Keep clients, gateways and rotation timers away at first:\n  \
-         1. repeat the lost revocations and erasures: symbolon recover --from LAST-EXPORT-BEFORE-THE-LOSS\n  \
+         1. repeat the lost revocations and erasures: symbolon recover --from LAST-EXPORT-BEFORE-THE-LOSS\n     \
+         Without an export, use your own records, and remove each agent whose used invitation is open again.\n  \
          2. store again what this lists: symbolon list --lost-fragments\n  \
          3. if it issues JWTs or certificates: symbolon token rekey --leaked, and symbolon ca rekey --leaked (under a \
          company's CA: ca rekey, ca chain, and then ca rekey --now --drop-old)\n  \
