@@ -329,3 +329,51 @@ async fn neither_an_import_s_own_revocation_nor_a_check_hides_another_one() {
         new.expect_exit(7, &format!("symbolon get {path} --reveal"));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_earlier_check_hides_no_destruction_of_a_displaced_copy() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/db", b"leaked");
+    old.ok(&["metadata", "set", "prod/db", "--max-versions", "2"]);
+    new.expect_exit(0, IMPORT);
+    (0..2).for_each(|_| new.put("prod/db", b"leaked"));
+    old.put("prod/db", b"typo");
+    for version in ["2", "1"] {
+        old.ok(&["destroy", "prod/db", "--versions", version, "--yes"]);
+        new.expect_exit(0, suggested_check(&new.expect_exit(8, IMPORT), "prod/db"));
+        new.expect_exit(0, IMPORT);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn this_cluster_s_own_changes_neither_block_a_restriction_nor_suspend_an_agent() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["moved"]);
+    ["prod/api", "prod/hidden"]
+        .into_iter()
+        .for_each(|path| old.put(path, b"value"));
+    old.expect_exit(0, "symbolon agent change moved --join trial; symbolon metadata set prod/api owner=a hosts=a.example,b.example,c.example");
+    new.expect_exit(0, IMPORT);
+    new.expect_exit(
+        0,
+        "symbolon agent change moved --join reports --leave trial; symbolon metadata set prod/api owner=b",
+    );
+    old.expect_exit(
+        0,
+        "symbolon agent change moved --leave trial; symbolon metadata set prod/api hosts=a.example,b.example",
+    );
+    new.expect_exit(0, IMPORT);
+    assert!(new.can_read(&old.path("moved"), "prod/api"));
+    assert!(!new.ok(&["metadata", "get", "prod/api"]).contains("c.example"));
+
+    apply(
+        &new,
+        "hidden",
+        r#"forbid(principal, action == Action::"read", resource == Secret::"prod/hidden");"#,
+    );
+    old.ok(&["metadata", "set", "prod/api", "hosts=a.example"]);
+    new.expect_output(4, IMPORT, "restrict its metadata");
+    assert!(!new.ok(&["metadata", "get", "prod/api"]).contains("b.example"));
+}

@@ -53,6 +53,9 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
     let (old, new) = (shared.old, shared.new);
     let (originals, agents) = (agents_of(old).await?, agents_of(new).await?);
     let (operators, policies) = (new.operators().await?, new.policies().await?);
+    originals
+        .values()
+        .for_each(|original| shared.last_import.note_groups(original));
     let mut comparison = AgentComparison {
         revoked_there: revoked(old, agents.values().flat_map(id_and_key_hashes).collect()).await?,
         revoked_here: revoked(new, originals.values().flat_map(id_and_key_hashes).collect())
@@ -339,7 +342,11 @@ impl AgentComparison<'_, '_> {
             Part::Keys => true,
             Part::Expiry => original.expires_ms < agent.expires_ms,
             Part::Description => {
-                agent.owner != original.owner && (is_in_a_file(&[".owner"]) || is_in_a_file(&["\"owner\"]"]))
+                // An owner cannot approve for their own agent.
+                agent.owner != original.owner
+                    && [".owner", "\"owner\"]", "approvals"]
+                        .iter()
+                        .any(|word| is_in_a_file(&[word]))
                     || agent.purpose != original.purpose
                         && (is_in_a_file(&[".purpose"]) || is_in_a_file(&["\"purpose\"]"]))
             }
@@ -369,6 +376,7 @@ impl AgentComparison<'_, '_> {
             let text = format!("{name} is registered as another kind of principal in this cluster, and stays so");
             self.shared.differences.note(text);
         }
+        self.shared.last_import.note_repeated_groups(agent, original);
         let mut parts = Vec::new();
         for part in Part::ATTRIBUTES {
             let text = format!("{name} differs in its {}", part.name());

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{printable, say};
+use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Client, v1};
 
 async fn audiences_of(client: &Client) -> Result<Vec<v1::Audience>, Error> {
@@ -58,15 +59,22 @@ async fn refusal_warnings(old: &Client, new: &Client) -> Result<Vec<String>, Err
                 .approvals
                 .iter()
                 .filter(|approval| approval.refused)
-                .map(describe)
+                .map(move |refusal| (describe(refusal), refusal.until_ms))
         });
-        Ok::<BTreeSet<String>, Error>(refusals.collect())
+        Ok::<BTreeSet<(String, u64)>, Error>(refusals.collect())
     };
     let (theirs, ours) = (refusals_in(old).await?, refusals_in(new).await?);
-    let advice = "that is not migrated, so they must repeat it here: symbolon approve --refuse";
+    let is_missing = |(refusal, until_ms): &&(String, u64)| {
+        !ours
+            .iter()
+            .any(|(own, own_until_ms)| own == refusal && own_until_ms >= until_ms)
+    };
+    let advice = "that is not migrated, so they must repeat it here, for at least as long: symbolon approve --refuse. If they \
+                  cannot, suspend the agent from those paths";
     Ok(theirs
-        .difference(&ours)
-        .map(|refusal| format!("{refusal}; {advice}"))
+        .iter()
+        .filter(is_missing)
+        .map(|(refusal, until_ms)| format!("{refusal} until {}; {advice}", format_timestamp(*until_ms)))
         .collect())
 }
 
@@ -121,7 +129,7 @@ async fn ca_warning(old: &Client, new: &Client) -> Result<Option<String>, Error>
     Ok(match ours.signing_key() {
         None => Some(format!(
             "the CA is not migrated; run symbolon ca setup {domain} --for {lifetime_s}s{chain}. Add each lease role \
-             that trusts it again, with the new ca.crt"
+             that trusts it again, with the ca.crt of both clusters until the move ends"
         )),
         Some(_) if ours.trust_domain == *domain && ours.lifetime_s == lifetime_s && !lacks_chain => None,
         Some(_) => Some(format!(

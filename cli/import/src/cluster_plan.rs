@@ -10,7 +10,7 @@ use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, Code};
 use symbolon_monitor::nodes::{Answer, median};
-use symbolon_monitor::restore::ClusterRestore;
+use symbolon_monitor::restore::{ClusterRestore, last_loss_ms};
 use symbolon_recovery::revocation::{self};
 
 use crate::access::AccessImport;
@@ -283,7 +283,10 @@ impl Planner<'_> {
             Ok(())
         };
         let compared = compare_secrets.await;
-        let has_restrictions = !plan.secret_differences.revocations.is_empty() || !plan.items.is_empty();
+        let differences = &plan.secret_differences;
+        let has_restrictions = !differences.revocations.is_empty()
+            || !differences.metadata_restrictions.is_empty()
+            || !plan.items.is_empty();
         match first_error(compared, read_error.map_or(Ok(()), Err)) {
             Err(error) if is_first || plan.access.is_none() && !has_restrictions => {
                 return Err(error);
@@ -312,7 +315,7 @@ fn note_lost_copies(source: &Source, differences: &mut Differences) {
 fn require_finished_restore(statuses: &[Answer]) -> Result<Option<u64>, Error> {
     let restore = match ClusterRestore::of(statuses) {
         Some(restore) if !restore.is_confirmed => restore,
-        restore => return Ok(restore.map(|restore| restore.time_ms)),
+        _ => return Ok(last_loss_ms(statuses)),
     };
     let error = Error::new(
         Code::Conflict,

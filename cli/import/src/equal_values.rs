@@ -7,8 +7,8 @@ use symbolon_client::{Client, Code, Opened, v1};
 use symbolon_recovery::revocation::describe_versions;
 
 use crate::differences::Differences;
-use crate::origin::{self, CHECKED_KEY, KEEP_KEY, Origin};
-use crate::possible_copies::note_revocations;
+use crate::origin::{self, KEEP_KEY, Origin};
+use crate::possible_copies::{confirmation, last_checked, note_revocations};
 use crate::restrictions::is_personal;
 use crate::source_cluster::SourceSecret;
 use crate::versions::{exceeds_limit, is_abandoned, is_displaced, is_revoked_only_here};
@@ -86,11 +86,12 @@ pub(super) async fn add_to_origin(
         differences.origins.push((path.to_owned(), origin.to_text()));
     }
 
-    let uncompared = uncompared_versions(stored, origin);
+    let uncompared = uncompared_versions(&secret.metadata, stored, origin);
     if let Some((versions, last)) = describe_versions(&uncompared).zip(uncompared.last()) {
         let text = format!(
             "the other cluster has revoked a value of {path} that cannot be compared with this one's own {versions}; if it \
-             is the same: symbolon destroy {path} --versions N; if not: symbolon metadata set {path} {CHECKED_KEY}={last}"
+             is the same: symbolon destroy {path} --versions N; if not: {}",
+            confirmation(path, *last, &secret.metadata, origin)
         );
         differences.restriction_conflict(path, text);
     }
@@ -104,10 +105,11 @@ pub(super) async fn has_same_value(client: &Client, secret: &SourceSecret, versi
 }
 
 /// Returns the versions that may have a revoked value, and that no operator has checked or destroyed yet.
-pub(super) fn uncompared_versions(stored: &v1::MetadataReply, origin: &Origin) -> Vec<u64> {
+pub(super) fn uncompared_versions(source: &v1::MetadataReply, stored: &v1::MetadataReply, origin: &Origin) -> Vec<u64> {
+    let last_checked = last_checked(source, stored, origin);
     let numbers = own_versions(stored, origin).into_iter().map(|version| version.version);
     numbers
-        .filter(|number| *number > origin::checked_version(stored) && Some(*number) <= origin.last_uncompared)
+        .filter(|number| *number > last_checked && Some(*number) <= origin.last_uncompared)
         .collect()
 }
 
@@ -116,13 +118,14 @@ fn revoked_copies(source: &v1::MetadataReply, stored: &v1::MetadataReply, origin
         Some(info) => (info.deleted, info.destroyed),
         None => (is_displaced(number, secret), is_displaced(number, secret)),
     };
+    let last_checked = last_checked(source, stored, origin);
     let to_copy = |(&version, &original): (&u64, &u64)| {
         let (is_original_deleted, is_original_destroyed) = state(source, original);
         let (is_deleted, is_destroyed) = state(stored, version);
         let is_deleted = is_deleted && (!exceeds_limit(version, stored) || origin.has_handled(version));
         let is_pending = is_original_deleted && !is_deleted || is_original_destroyed && !is_destroyed;
         // Somebody may have stored the value again, and then tidied up.
-        let is_checked = version <= origin::checked_version(stored) && Some(version) <= origin.last_uncompared;
+        let is_checked = version <= last_checked && Some(version) <= origin.last_uncompared;
         let is_unchecked = !origin.has_handled(version) && !is_checked;
         (is_pending || is_original_deleted && is_unchecked).then_some(RevokedCopy {
             version,

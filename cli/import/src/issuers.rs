@@ -82,9 +82,9 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::S
         }
         let previous = match issuers.iter().find(|(issuer, _)| issuer.name == original.name) {
             None if removed_here.contains(&original.id) => {
-                comparison
-                    .differences
-                    .note(format!("{name} is skipped because it was removed in this cluster"));
+                comparison.differences.note(format!(
+                    "{name} is skipped because it was removed in this cluster; if it is wanted, add it here"
+                ));
                 None
             }
             None if was_namesake_removed(&name, comparison).await => {
@@ -301,7 +301,7 @@ fn stays(
                 .push(Revocation::command(&name, "remove", payload));
         }
         _ if comparison.last_import.has_any(&subject(issuer)) => differences.permission_conflict(format!(
-            "{name} was imported, and the other cluster no longer has it: symbolon issuer remove {}",
+            "{name} was imported, and the other cluster no longer has it; if a restore has lost it, add it there again. Otherwise: symbolon issuer remove {}",
             issuer.name
         )),
         Some(false) if may_be_removed => differences.permission_conflict(format!(

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::settings::Settings;
-use symbolon_client::Client;
+use symbolon_client::{Client, v1};
 use symbolon_crypto::enc::sha256;
 
+use crate::agent_parts::Part;
 use crate::record_file::RecordFile;
 
 /// In which cluster a value has changed since the last import.
@@ -91,6 +92,9 @@ struct Record {
     maybe_lost: BTreeSet<String>,
     /// The time of that restore, in Unix milliseconds, or 0. Earlier builds have recorded none.
     own_restored_ms: Option<u64>,
+    /// The lists of groups that agents of the other cluster have had, by their hashes.
+    #[serde(default)]
+    group_lists: BTreeMap<String, Vec<String>>,
 }
 
 /// The values that were the same in both clusters after the last import.
@@ -296,6 +300,31 @@ impl LastImport {
         };
         maybe_lost.remove(subject);
         changed
+    }
+
+    /// Remembers the groups of an agent of the other cluster, so that a later import can tell what has changed.
+    pub(super) fn note_groups(&mut self, original: &v1::Principal) {
+        self.record
+            .group_lists
+            .insert(hash(&Part::Groups.value(original)), original.groups.clone());
+    }
+
+    /// Counts the groups of `original` as imported if operators have repeated each of their changes for `agent`.
+    pub(super) fn note_repeated_groups(&mut self, agent: &v1::Principal, original: &v1::Principal) {
+        let subject = Part::Groups.subject(agent);
+        let last_hash = self.record.shared.get(&subject).and_then(|hashes| hashes.last());
+        let Some(shared) = last_hash.and_then(|hash| self.record.group_lists.get(hash)) else {
+            return;
+        };
+        let is_settled = |group: &String| {
+            let is_member = original.groups.contains(group);
+            shared.contains(group) == is_member || agent.groups.contains(group) == is_member
+        };
+        let is_certain =
+            !self.may_be_restored(&subject) && !self.may_be_lost(&subject) && !self.unfinished.contains_key(&subject);
+        if is_certain && shared.iter().chain(&original.groups).all(is_settled) {
+            self.note_shared(&subject, hash(&Part::Groups.value(original)));
+        }
     }
 
     fn note_shared(&mut self, subject: &str, hash: String) {

@@ -44,6 +44,8 @@ mod versions;
 mod visibility;
 mod write_permissions;
 
+pub use permits::forbids_in;
+
 use std::path::PathBuf;
 
 use clap::Args;

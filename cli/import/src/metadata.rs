@@ -1,6 +1,6 @@
 //! Decides which of a secret's settings and metadata entries an import copies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_cli_common::marks::{HOSTS_KEY, LEAKED_BEFORE_KEY, LEAKED_KEY, RULE_SET_KEY};
 use symbolon_client::{MetadataChange, v1};
@@ -12,7 +12,7 @@ use crate::differences::Differences;
 use crate::origin::{self, Origin};
 use crate::restrictions::{has_more_hosts, lacks_rule_set};
 
-/// Of the keys that only one cluster has, so many are tried in all combinations to find those of the last import.
+/// Of the keys in which the clusters differ, so many are tried in all combinations to find those of the last import.
 const UNCERTAIN_KEYS_MAX: usize = 8;
 
 /// Metadata entries, by key.
@@ -130,7 +130,11 @@ pub(super) fn merge(
     }
     for (key, text) in theirs.iter().filter(|(key, text)| ours.get(*key) != Some(text)) {
         match ours.get(key) {
-            own if is_unchanged_there || own.is_none() && was_imported(key) => {
+            _ if is_unchanged_there
+                || imported
+                    .as_ref()
+                    .is_some_and(|imported| imported.get(key) == Some(text)) =>
+            {
                 change.set.remove(*key);
                 differences.note(format!(
                     "the metadata key {key} of {path} was changed in this cluster, and stays so"
@@ -225,21 +229,24 @@ fn undone_here<'a>(ours: &Entries<'_>, theirs: &Entries<'_>) -> impl Iterator<It
         .chain(is_switched.then_some((RULE_SET_KEY, "this cluster may have gone back from that rule set")))
 }
 
-/// Returns the entries of the last import, which has recorded only their hash. Returns `None` if this cluster has changed
-/// the text of one since.
+/// Returns the entries of the last import, which has recorded only their hash. Returns `None` if both clusters have changed
+/// one of them since.
 fn find_imported<'a>(ours: &Entries<'a>, theirs: &Entries<'a>, imported_hash: &str) -> Option<Entries<'a>> {
-    let mut all = theirs.clone();
-    all.extend(ours);
-    let is_shared = |key: &str| ours.contains_key(key) && theirs.contains_key(key);
-    let uncertain: Vec<&str> = all.keys().copied().filter(|key| !is_shared(key)).collect();
-    let with_only = |is_kept: &dyn Fn(usize) -> bool| {
-        let mut entries = all.clone();
-        entries.retain(|key, _| uncertain.iter().position(|other| other == key).is_none_or(is_kept));
-        entries
+    let keys: BTreeSet<&str> = ours.keys().chain(theirs.keys()).copied().collect();
+    let (mut uncertain, equal): (Vec<&str>, Vec<&str>) =
+        keys.iter().partition(|key| ours.get(*key) != theirs.get(*key));
+    uncertain.sort_by_key(|key| ours.contains_key(key) && theirs.contains_key(key));
+    // By default, a key that one cluster lacks is new, and a text that differs was changed in the other cluster.
+    let with_exceptions = |is_exception: &dyn Fn(usize) -> bool| {
+        let entry = |(position, key): (usize, &&'a str)| match is_exception(position) {
+            true => Some((*key, *theirs.get(key).or(ours.get(key))?)),
+            false => Some((*key, *theirs.get(key).and(ours.get(key))?)),
+        };
+        uncertain.iter().chain(&equal).enumerate().filter_map(entry).collect()
     };
     let subset_count = 1_u32 << uncertain.len().min(UNCERTAIN_KEYS_MAX);
-    let subsets =
-        (0..subset_count).map(|bits| with_only(&|position| position < UNCERTAIN_KEYS_MAX && bits >> position & 1 == 1));
+    let subsets = (0..subset_count)
+        .map(|bits| with_exceptions(&|position| position < UNCERTAIN_KEYS_MAX && bits >> position & 1 == 1));
     let mut candidates = [ours.clone()].into_iter().chain(subsets);
     candidates.find(|entries| hash(entries) == imported_hash)
 }
@@ -268,6 +275,11 @@ pub(super) fn compare_settings(
     );
     if keeps_more || theirs.cas_required && !ours.cas_required {
         differences.conflict(text);
+    } else if theirs.max_versions != ours.max_versions {
+        differences.note(format!(
+            "{text}; each new value destroys all but the last {} here",
+            ours.max_versions
+        ));
     } else if theirs != ours {
         differences.note(text);
     }
@@ -338,6 +350,7 @@ mod tests {
             ("a=2", "a=1", Some("2"), false),
             ("a=2 b=1", "a=1 c=1", Some("2"), false),
             ("a=1", "a=own", None, false),
+            ("a=1 hosts=b.example", "a=own", None, false),
             ("a=1", "", None, false),
             ("a=2", "a=2", Some("2"), false),
             ("a=2", "a=own", None, true),

@@ -18,7 +18,7 @@ pub(super) const METADATA_KEY: &str = IMPORTED_FROM_KEY;
 pub(super) const CHECKED_KEY: &str = "import-checked";
 
 /// The key of the metadata entry that limits [`CHECKED_KEY`] to the revocations of its time. Its text is a hash of the
-/// numbers of the other cluster's revoked versions that had no recorded copy, and of an expired latest one.
+/// numbers of the other cluster's revoked versions that no import could compare, and of an expired latest one.
 pub(super) const CHECKED_REVOCATIONS_KEY: &str = "import-checked-revocations";
 
 /// The key of the metadata entry with which an operator declares that the other cluster's value differs from this one's

@@ -272,7 +272,7 @@ fn describe_outdated(
     report_possible_copies(path, (original, copy), &origin, &mut possible_copies);
     let may_lack_restriction = lacks_rule_set(original, Some(copy))
         || has_withdrawn_hosts(&comparable_entries(copy), &comparable_entries(original), &origin)
-        || !uncompared_versions(copy, &origin).is_empty()
+        || !uncompared_versions(original, copy, &origin).is_empty()
         || possible_copies.has_conflicts();
     may_lack_restriction.then_some("may lack a restriction of the other cluster")
 }

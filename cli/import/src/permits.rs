@@ -30,7 +30,8 @@ fn policies_in(text: &str, effect: &str) -> BTreeSet<String> {
     policies
 }
 
-pub(super) fn forbids_in(text: &str) -> BTreeSet<String> {
+/// Returns what follows `forbid(principal` in each forbid of a policy file, without comments and spacing.
+pub fn forbids_in(text: &str) -> BTreeSet<String> {
     policies_in(text, "forbid")
 }
 

@@ -44,8 +44,23 @@ impl Plan {
         [
             self.changes.iter().filter(|change| **change != Change::None).count(),
             self.access.as_ref().map_or(0, AccessImport::count),
-            self.access_differences.records().len() + self.secret_differences.records().len(),
+            self.access_differences.records().len()
+                + self.secret_differences.records().len()
+                + self.restriction_records().len(),
         ]
+    }
+
+    /// Lists the restrictions of metadata that no write includes, because the comparison has failed.
+    fn restriction_records(&self) -> Vec<Record> {
+        let restrictions = self.secret_differences.metadata_restrictions.iter();
+        restrictions
+            .filter(|_| self.secrets_error.is_some() && self.items.is_empty())
+            .map(|(path, _)| {
+                Record::new()
+                    .with("revoke", path.as_str())
+                    .with("action", "restrict its metadata")
+            })
+            .collect()
     }
 
     /// Fails if the import leaves something undone.
@@ -67,6 +82,7 @@ impl Plan {
             self.access.iter().flat_map(AccessImport::records).collect(),
         ];
         tables.extend(differences.map(Differences::records));
+        tables.push(self.restriction_records());
         if settings.output.is_human_readable() {
             tables.retain(|table| !table.is_empty());
         } else {

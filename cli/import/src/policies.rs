@@ -307,7 +307,7 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
         let is_only_here = their_texts.is_empty() && (!old.is_unknown || is_own);
 
         let conflict = format!(
-            "the policy file {name} differs, and {}; make it the same in both, by copying its text (symbolon policy show --text)",
+            "the policy file {name} differs, and {}; make it the same in both, by copying it into the directory with all of a cluster's policies, and applying that directory",
             changed.describe_conflict()
         );
         if changed == Changed::Nowhere {

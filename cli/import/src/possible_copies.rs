@@ -40,6 +40,14 @@ pub(super) fn note_revocations(source: &v1::MetadataReply, stored: Option<&v1::M
 /// Returns the text of [`CHECKED_REVOCATIONS_KEY`] for today's revocations. It is 0 if there are none.
 fn hash_revocations(source: &v1::MetadataReply, origin: &Origin) -> u64 {
     let mut versions = uncopied_revocations(source, origin);
+    // Once a copy was gone before it could be compared, the check stands in for those comparisons too.
+    if let Some(last) = origin.last_uncompared {
+        let mut compared = origin.clone();
+        compared
+            .source_versions
+            .retain(|copy, _| *copy > last && origin.has_handled(*copy));
+        versions = uncopied_revocations(source, &compared);
+    }
     versions.extend(origin.has_source_expired.then_some(source.latest));
     let bytes: Vec<u8> = versions.iter().flat_map(|version| version.to_be_bytes()).collect();
     let [first, second, third, ..] = sha256(&bytes);
@@ -49,22 +57,27 @@ fn hash_revocations(source: &v1::MetadataReply, origin: &Origin) -> u64 {
     }
 }
 
-/// Returns the readable versions that `origin` does not name, and that no operator has checked against today's revocations.
-fn unchecked_versions(source: &v1::MetadataReply, stored: &v1::MetadataReply, origin: &Origin) -> Vec<u64> {
+/// Returns the version up to which an operator has checked `stored` against today's revocations, or 0.
+pub(super) fn last_checked(source: &v1::MetadataReply, stored: &v1::MetadataReply, origin: &Origin) -> u64 {
     let hash = hash_revocations(source, origin);
-    let last_checked = match hash == 0 || hash == origin::marked_version(stored, CHECKED_REVOCATIONS_KEY) {
+    match hash == 0 || hash == origin::marked_version(stored, CHECKED_REVOCATIONS_KEY) {
         true => origin::checked_version(stored),
         false => origin::marked_version(stored, KEEP_KEY),
-    };
+    }
+}
+
+/// Returns the readable versions that `origin` does not name, and that no operator has checked against today's revocations.
+fn unchecked_versions(source: &v1::MetadataReply, stored: &v1::MetadataReply, origin: &Origin) -> Vec<u64> {
+    let last_checked = last_checked(source, stored, origin);
     let readable = stored.versions.iter().filter(|version| !version.deleted);
     let is_unchecked = |number: &u64| *number > last_checked && !origin.source_versions.contains_key(number);
     readable.map(|version| version.version).filter(is_unchecked).collect()
 }
 
-/// Returns the command with which an operator confirms that check.
-fn confirmation(path: &str, (source, stored): (&v1::MetadataReply, &v1::MetadataReply), origin: &Origin) -> String {
+/// Returns the command with which an operator confirms that check, up to `version`.
+pub(super) fn confirmation(path: &str, version: u64, source: &v1::MetadataReply, origin: &Origin) -> String {
     let hash = hash_revocations(source, origin);
-    let mut command = format!("symbolon metadata set {path} {CHECKED_KEY}={}", stored.latest);
+    let mut command = format!("symbolon metadata set {path} {CHECKED_KEY}={version}");
     command.extend((hash != 0).then(|| format!(" {CHECKED_REVOCATIONS_KEY}={hash}")));
     command
 }
@@ -94,7 +107,7 @@ pub(super) fn report_missing_expiry(
             .any(|version| version.version == *number && lasts_longer(version))
     });
     if let Some(versions) = describe_versions(&own).filter(|_| is_latest_own) {
-        let confirmation = confirmation(path, (&secret.metadata, stored), origin);
+        let confirmation = confirmation(path, stored.latest, &secret.metadata, origin);
         let text = format!(
             "{path} has expired only in the other cluster; check this one's own {versions}, and delete any with a value from \
              there: symbolon delete {path} --versions N; if there is none: {confirmation}"
@@ -143,7 +156,7 @@ pub(super) fn report_possible_copies(
     let Some(versions) = describe_versions(unknown) else {
         return;
     };
-    let confirmation = confirmation(path, (source, stored), origin);
+    let confirmation = confirmation(path, stored.latest, source, origin);
     let is_revoked = source_versions.last().is_some_and(|latest| latest.deleted);
     let has_revoked_version = source_versions.iter().any(|source| source.deleted);
     // An import copies only the latest version, so a copy of an earlier one is older than that.

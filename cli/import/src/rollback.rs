@@ -9,7 +9,7 @@ use symbolon_cli_common::output::say;
 use symbolon_client::{AuditRange, Client, Code};
 use symbolon_crypto::enc::sha256;
 use symbolon_monitor::nodes::Answer;
-use symbolon_monitor::restore::ClusterRestore;
+use symbolon_monitor::restore::last_loss_ms;
 use symbolon_recovery::revocation::cluster_time_ms;
 
 use crate::differences::Differences;
@@ -82,7 +82,7 @@ impl Position {
             record.rolled_back_ms = Some(cluster_time_ms(client).await?);
             record.ends.clear();
         }
-        let restored_ms = ClusterRestore::of(statuses).map_or(0, |restore| restore.time_ms);
+        let restored_ms = last_loss_ms(statuses).unwrap_or_default();
         // The record may have been lost together with the cluster.
         let has_new_restore = record.restored_ms.unwrap_or_default() < restored_ms;
         record.restored_ms = record.restored_ms.max(Some(restored_ms));

@@ -263,13 +263,19 @@ fn sign(path: &Path, hash: Option<&str>, save: Option<&str>, settings: &Settings
     if let (Some(name), Some(identity)) = (save, &settings.identity) {
         let identity = std::path::absolute(identity).map_err(|error| file(identity, &error))?;
         let hosts = draft.body().nodes.iter().map(|node| node.address.as_str());
-        write_context(
+        let written = write_context(
             &settings.user_file,
             name,
             &format_address(hosts, draft.hash()),
             &identity,
         )?;
         say(&format!("saved context {name} in {}", settings.user_file.display()));
+        if let Some(endpoint) = written.previous_endpoint {
+            say(&format!(
+                "warning: commands with this context no longer reach {}; if that cluster is in use, put its address back",
+                printable(&endpoint)
+            ));
+        }
     }
     settings.output.one(&draft_record(&draft)?)?;
     Ok(DONE)

@@ -109,8 +109,12 @@ pub fn publish(publish: &Publish, cluster: &str, settings: &TokenSettings, now_m
         .iter()
         .filter(|old| !keys.iter().any(|key| is_same_key(key, old)))
     {
+        let advice = match owners.get(text(old_key, "kid")).is_some_and(|owner| owner != cluster) {
+            true => ". It is another cluster's; if programs still use that one, publish from there with --also now",
+            false => "",
+        };
         say(&format!(
-            "note: the key {} is no longer published",
+            "note: the key {} is no longer published{advice}",
             printable(text(old_key, "kid"))
         ));
     }

@@ -183,7 +183,10 @@ pub(super) async fn install(args: &Install, settings: &Settings) -> Result<u8, E
     } else {
         databases.join(", ")
     };
-    say(&format!("{} serves {databases} at {}", contact.name, contact.url));
+    say(&format!(
+        "{} serves {databases} at {}\n  cluster  {cluster}",
+        contact.name, contact.url
+    ));
     if systemd.path(TIMER).exists() {
         say(&format!(
             "  next     once gateways run all of this timer's rotations: {} disable --now {TIMER}",
