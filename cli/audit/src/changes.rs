@@ -142,6 +142,13 @@ impl Change {
         (self.action == "setIssuer").then_some(url)
     }
 
+    /// Returns whether a key of the CA has a chain to another CA after this change, if it has set or removed one.
+    #[must_use]
+    pub fn leaves_ca_chain(&self) -> Option<bool> {
+        let chain = self.details.split("; ").nth(3).filter(|_| self.action == "setCaKeys")?;
+        Some(chain.starts_with("gives "))
+    }
+
     /// Returns whether both changes have applied the same signed request.
     pub fn is_same_request(&self, other: &Self) -> bool {
         self.request_hash == other.request_hash

@@ -27,6 +27,8 @@ pub enum GapCause {
     Rewritten,
     /// The node has left the roster, and its log with it.
     Replaced,
+    /// Other nodes contradict the node, so the cluster may lack changes that its log has.
+    Frozen,
 }
 
 /// Entries of one node's log that were not read. Unless they are archived, their number is unknown, and may be zero.
@@ -66,7 +68,7 @@ impl fmt::Display for Gap {
             ),
             GapCause::Restored { .. } => write!(
                 f,
-                "node {node} was restored from a backup; if its earlier log had entries from {first_index} on that were \
+                "node {node} was restored from a backup or an earlier disk; if its earlier log had entries from {first_index} on that were \
                  not read in time, they are lost"
             ),
             GapCause::Extended { .. } => write!(
@@ -78,6 +80,11 @@ impl fmt::Display for Gap {
                 f,
                 "the log of node {node} has changed before entry {first_index}, although the node reports no restore; \
                  check it: symbolon audit verify --node {node}"
+            ),
+            GapCause::Frozen => write!(
+                f,
+                "other nodes contradict node {node}, so the cluster may lack a change that its log has, and only operators \
+                 can read that log; follow docs/operations/frozen-node.md"
             ),
             GapCause::Replaced => write!(
                 f,

@@ -112,6 +112,7 @@ pub fn gap_finding(gap: &Gap, cluster: &str, now_ms: u64) -> Value {
         GapCause::Restored { time_ms } => ("restored", MEDIUM, None, Some(time_ms)),
         GapCause::Extended { time_ms } => ("extended", MEDIUM, None, Some(time_ms)),
         GapCause::Rewritten => ("rewritten", HIGH, None, None),
+        GapCause::Frozen => ("frozen", HIGH, None, None),
         GapCause::Replaced => ("replaced", MEDIUM, None, None),
     };
     let uid = format!(

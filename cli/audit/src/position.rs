@@ -38,6 +38,12 @@ pub struct Position {
     restored_ms: Option<u64>,
     /// Whether the node has left the roster, and that has been reported.
     pub(crate) is_closed: bool,
+    /// Whether the node is frozen, and that has been reported.
+    is_frozen: bool,
+    /// The fingerprint of the node's key, in hexadecimal. A restored cluster may give its number to another node.
+    node_key: Option<String>,
+    /// The number and the surviving size of the last rollback that was reported. A restart only gives it a later time.
+    rollback: Option<(u64, u64)>,
 }
 
 impl Position {
@@ -50,6 +56,9 @@ impl Position {
             boot: Some(entry.leaf.boot_counter),
             restored_ms: self.restored_ms,
             is_closed: false,
+            is_frozen: self.is_frozen,
+            node_key: self.node_key.clone(),
+            rollback: self.rollback,
         }
     }
 }
@@ -65,6 +74,10 @@ enum StoredPosition {
         boot: Option<u64>,
         restored_ms: Option<u64>,
         is_closed: bool,
+        #[serde(default)]
+        is_frozen: bool,
+        node_key: Option<String>,
+        rollback: Option<(u64, u64)>,
     },
 }
 
@@ -81,12 +94,18 @@ impl From<StoredPosition> for Position {
                 boot,
                 restored_ms,
                 is_closed,
+                is_frozen,
+                node_key,
+                rollback,
             } => Self {
                 next,
                 last_hash,
                 boot,
                 restored_ms,
                 is_closed,
+                is_frozen,
+                node_key,
+                rollback,
             },
         }
     }
@@ -122,11 +141,36 @@ pub(crate) async fn read_page(
         page: Page::default(),
     };
     let is_continued = position.is_some();
+    let node_key = client
+        .roster()
+        .node(node)
+        .map(|entry| hex::encode(entry.identity.fingerprint()));
     match position {
+        Some(position)
+            if position
+                .node_key
+                .as_ref()
+                .zip(node_key.as_ref())
+                .is_some_and(|(known, key)| known != key) =>
+        {
+            reader
+                .page
+                .gaps
+                .extend((!position.is_closed).then(|| Gap::new(node, position.next, GapCause::Replaced)));
+            reader.begin(Start::Beginning).await?;
+        }
         Some(position) => reader.page.position = position,
         None => reader.begin(start).await?,
     }
     let position = &mut reader.page.position;
+    (position.node_key, position.is_closed) = (node_key, false);
+    let is_frozen = status.state == "frozen" || status.disputed;
+    if !std::mem::replace(&mut position.is_frozen, is_frozen) && is_frozen {
+        reader.page.gaps.push(Gap::new(node, position.next, GapCause::Frozen));
+        // The next read may fail, which must not drop this gap.
+        reader.page.has_more = true;
+        return Ok(reader.page);
+    }
     // Earlier builds did not store which restore they knew of. Only a shorter log shows that it is a new one.
     let assumed_ms = if is_continued && status.audit_size < position.next {
         0
@@ -135,8 +179,15 @@ pub(crate) async fn read_page(
     };
     let reported_ms = *position.restored_ms.get_or_insert(assumed_ms);
     let restored_ms = Some(status.restored_ms).filter(|restored_ms| *restored_ms > reported_ms);
-    if restored_ms.is_some() || status.audit_size != position.next && reader.page.entries.is_empty() {
+    // A node whose disk was rolled back knows of no restore, and operators may never record its gap.
+    let rollback = (status.unrecorded_gap.as_ref()).filter(|gap| gap.until_ms > reported_ms.max(status.restored_ms));
+    if restored_ms.is_some()
+        || (rollback.is_some() || status.audit_size != position.next) && reader.page.entries.is_empty()
+    {
         reader.advance(&status, restored_ms).await?;
+    }
+    if let Some(gap) = rollback.filter(|_| !reader.page.has_more) {
+        reader.report(gap);
     }
     Ok(reader.page)
 }
@@ -304,16 +355,25 @@ impl Reader<'_> {
     /// Reports a gap of this log that `leaf` records, unless the node has reported that restore itself. A node whose disk
     /// was rolled back knows of no restore.
     fn report_recorded_gaps(&mut self, leaf: &AuditLeaf) {
+        let node = u32::from(self.node);
+        for gap in AuditGap::in_entry(leaf).filter(|gap| gap.node == node) {
+            self.report(&gap);
+        }
+    }
+
+    /// Reports `gap` if it is newer than the last one that was reported.
+    fn report(&mut self, gap: &AuditGap) {
         let position = &mut self.page.position;
-        for gap in AuditGap::in_entry(leaf).filter(|gap| gap.node == u32::from(self.node)) {
-            if position
-                .restored_ms
-                .is_some_and(|reported_ms| reported_ms < gap.until_ms)
-            {
-                position.restored_ms = Some(gap.until_ms);
-                let cause = GapCause::Restored { time_ms: gap.until_ms };
-                self.page.gaps.push(Gap::new(self.node, gap.surviving_size, cause));
-            }
+        if position
+            .restored_ms
+            .is_some_and(|reported_ms| reported_ms < gap.until_ms)
+        {
+            position.restored_ms = Some(gap.until_ms);
+            let cause = match position.rollback.replace((gap.number, gap.surviving_size)) == position.rollback {
+                true => GapCause::Extended { time_ms: gap.until_ms },
+                false => GapCause::Restored { time_ms: gap.until_ms },
+            };
+            self.page.gaps.push(Gap::new(self.node, gap.surviving_size, cause));
         }
     }
 
@@ -376,6 +436,9 @@ mod tests {
             boot: Some(2),
             restored_ms: Some(5),
             is_closed: true,
+            is_frozen: true,
+            node_key: Some("ab".to_owned()),
+            rollback: Some((1, 5)),
         };
         cursor.insert(3, complete);
         assert_eq!(

@@ -266,7 +266,7 @@ pub async fn rekey(rekey: &Rekey, client: &Client) -> Result<Change, Error> {
 }
 
 /// Returns whether `key` came with the backups of a restored cluster. It may have signed certificates that nobody can revoke.
-async fn predates_restore(client: &Client, key: &v1::AuthorityKey, now_ms: u64) -> bool {
+pub(crate) async fn predates_restore(client: &Client, key: &v1::AuthorityKey, now_ms: u64) -> bool {
     let statuses = while_waiting("querying every node", client.status()).await;
     statuses.into_iter().flat_map(|(_, status)| status).any(|status| {
         let losses = [

@@ -38,10 +38,28 @@ async fn fetch(client: &Client) -> Result<Vec<v1::CertificateRecord>, Error> {
     }
 }
 
+/// Warns while verifiers trust a key whose records of certificates a restore may have lost.
+async fn warn_of_unknown_certificates(client: &Client, ca: &CaSettings) {
+    if let Some(oldest) = ca
+        .authority
+        .keys
+        .iter()
+        .filter(|key| key.published_ms != 0)
+        .min_by_key(|key| key.published_ms)
+        && crate::ca::predates_restore(client, oldest, u64::MAX).await
+    {
+        say(
+            "warning: the cluster has lost changes, so it may not know every certificate. Only their expiry or \
+             replacing the CA's key ends those (docs/operations/backup.md)",
+        );
+    }
+}
+
 /// Returns the rows of `symbolon cert list`.
 pub(crate) async fn list(client: &Client) -> Result<Vec<Record>, Error> {
     let mut certificates = fetch(client).await?;
     let ca = CaSettings::fetch(client).await?;
+    warn_of_unknown_certificates(client, &ca).await;
     let now_s = client.certificate_time_s().await?;
     certificates.retain(|certificate| now_s < certificate.end_s);
     certificates.sort_by_cached_key(|certificate| (certificate.holder_name.clone(), certificate.start_s));
@@ -56,6 +74,7 @@ pub(crate) async fn revoke(client: &Client, serial: &str) -> Result<Record, Erro
     let certificate = match certificates.as_slice() {
         [certificate] => certificate,
         [] => {
+            warn_of_unknown_certificates(client, &CaSettings::fetch(client).await?).await;
             return Err(
                 Error::new(Code::NotFound, format!("there is no unexpired certificate {serial}"))
                     .because("the certificates of CI jobs and pods are not recorded, and expire within an hour")

@@ -184,6 +184,12 @@ pub async fn create(client: &Client, report: &Path, options: &Options<'_>) -> Re
 fn covered_period(client: &Client, requested: Period, inventory: &Inventory) -> Result<Period, Error> {
     let created_ms = known_rosters(client)?.genesis().created_ms;
     let has_imports = inventory.secrets.values().any(|secret| secret.is_imported);
+    if has_imports && requested.until_ms <= created_ms {
+        return Err(
+            Error::new(Code::Usage, "the period ends before this cluster was created")
+                .next("make this report in the cluster from which its secrets were imported"),
+        );
+    }
     if !has_imports || !requested.contains(created_ms) {
         return Ok(requested);
     }
@@ -238,13 +244,19 @@ async fn copy_logs(
                         0..0,
                     );
                 }
+                if status.state == "frozen" || status.disputed {
+                    add_gap(
+                        format!("node {node} is frozen, so the cluster may lack the changes that only its log has"),
+                        0..0,
+                    );
+                }
                 let lost = recorded_gaps.into_iter().map(|signed| signed.gap);
                 let lost: Vec<v1::AuditGap> = lost.chain(status.unrecorded_gap).collect();
                 for gap in lost.iter().filter(|gap| gap.overlaps(period.since_ms, period.until_ms)) {
                     add_gap(describe_loss(gap), gap.from_ms..gap.until_ms);
                 }
-                // Earlier builds report only the time of their last restore.
-                if lost.is_empty() && status.restored_ms > period.since_ms {
+                // Earlier builds report only the time of their last restore, and so does a frozen node.
+                if (lost.is_empty() || status.frozen_with_gap) && status.restored_ms > period.since_ms {
                     let time = format_timestamp(status.restored_ms);
                     add_gap(
                         format!("node {node} was restored at {time}, and has lost the entries after its backup"),

@@ -143,7 +143,7 @@ impl Page<'_> {
                 or_unknown(sprawl.keys_outside_the_cluster.map(number)),
             ),
             (
-                "Older secrets that nobody read in the period",
+                "Older secrets with no read in the logs of the period",
                 number(sprawl.unread_secrets),
             ),
             (

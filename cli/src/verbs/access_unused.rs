@@ -56,8 +56,8 @@ pub(super) async fn unused(options: &UnusedOptions, settings: &Settings) -> Resu
     }
     let days = usize::try_from(now_ms()?.saturating_sub(first_ms) / DAY_MS).unwrap_or(usize::MAX);
     say(&format!(
-        "warning: this rests on the {} since {:.10}. A job that runs more rarely, or a permission that is new, looks \
-         unused too",
+        "warning: this rests on the {} since {:.10}. A job that runs more rarely or still uses another cluster, or a \
+         permission that is new, looks unused too",
         format_count(days, "day", "days"),
         format_timestamp(first_ms)
     ));

@@ -1,6 +1,7 @@
 //! `audit tail|verify|export`, and the arguments of all `audit` subcommands. Every node keeps its own log; a query
 //! combines all of them.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -35,6 +36,9 @@ use super::audit_saved_logs;
 use super::audit_search::{self, Search, TimeRange};
 use super::audit_siem::{self, SiemOptions};
 use crate::verbs::prove::Prove;
+
+/// The file that names the logs which an export of all nodes lacks.
+const MISSING_LOGS_FILE: &str = "missing-logs";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Audit {
@@ -219,25 +223,9 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
         ))
     };
     let Some(node) = export.node else {
-        let nodes = selected_nodes(&client, None).await?;
-        std::fs::create_dir(to).map_err(|error| file(to, &error))?;
-        let mut results = Vec::new();
-        for node in nodes {
-            let directory = to.join(format!("node-{node}"));
-            let result = while_waiting("fetching and verifying", audit::export(&client, node, &directory)).await;
-            let result = result.and_then(|log| audit_gap::mark_export(&directory, &log, gaps.get(&node)).map(|()| log));
-            if result.is_ok() {
-                audit_saved_logs::mark_if_frozen(&client, node, &directory).await?;
-            }
-            // An incomplete log would keep the others from being used.
-            if result.is_err() && directory.exists() {
-                std::fs::remove_dir_all(&directory).map_err(|error| file(&directory, &error))?;
-            }
-            results.push(result.map_err(|error| error.because(format!("the export lacks the log of node {node}"))));
-        }
-        match results.iter().any(Result::is_ok) {
-            true => print_hint(),
-            false => std::fs::remove_dir(to).map_err(|error| file(to, &error))?,
+        let results = export_all_logs(&client, to, &gaps).await?;
+        if results.iter().any(Result::is_ok) {
+            print_hint();
         }
         return print_verifications(results, &incomplete, settings);
     };
@@ -251,12 +239,11 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
         );
     }
     let is_new = to.symlink_metadata().is_err();
-    let result = match while_waiting("fetching and verifying", audit::export(&client, node, to)).await {
-        Err(error) if error.code == Code::AuditBroken && audit_saved_logs::is_frozen(&client, node).await => {
-            return export_frozen_log(&client, (node, to), error, settings).await;
-        }
-        Ok(log) if log.anchored.is_none() && audit_saved_logs::is_frozen(&client, node).await => {
-            return export_frozen_log(&client, (node, to), unconfirmed_error(node), settings).await;
+    let result = match audit_saved_logs::export(&client, node, to).await {
+        Ok((log, Some(error))) => {
+            audit_gap::note_gaps(&log);
+            settings.output.one(&verification_record(&log, "unconfirmed"))?;
+            return Err(error);
         }
         // The entries of a log that does not verify are evidence.
         Err(error)
@@ -272,40 +259,59 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
             std::fs::remove_dir_all(to).map_err(|error| file(to, &error))?;
             return Err(error);
         }
-        result => result?,
+        result => result?.0,
     };
     audit_gap::mark_export(to, &result, gaps.get(&node))?;
-    audit_saved_logs::mark_if_frozen(&client, node, to).await?;
     print_hint();
     print_verification(&result, &incomplete, settings)
 }
 
-fn unconfirmed_error(node: u16) -> Error {
-    Error::new(
-        Code::AuditBroken,
-        format!("too few nodes confirm the audit log of node {node}"),
-    )
+/// Exports each node's log into a subdirectory of `to`. `gaps` describes the unrecorded gaps, by node.
+async fn export_all_logs(
+    client: &Client,
+    to: &Path,
+    gaps: &BTreeMap<u16, String>,
+) -> Result<Vec<Result<Audited, Error>>, Error> {
+    let nodes = selected_nodes(client, None).await?;
+    std::fs::create_dir(to).map_err(|error| file(to, &error))?;
+    let (mut results, mut missing) = (Vec::new(), Vec::new());
+    for node in nodes {
+        let directory = to.join(format!("node-{node}"));
+        let result = match audit_saved_logs::export(client, node, &directory).await {
+            Ok((_, Some(unconfirmed))) => {
+                results.push(Err(unconfirmed));
+                continue;
+            }
+            Ok((log, None)) => audit_gap::mark_export(&directory, &log, gaps.get(&node)).map(|()| log),
+            Err(error) => Err(error),
+        };
+        let cause = format!("the export lacks the log of node {node}");
+        if let Err(error) = &result {
+            missing.push(format!("{cause}: {}\n", printable(&error.message)));
+            // An incomplete log would keep the others from being used.
+            audit_saved_logs::remove_directory(&directory)?;
+        }
+        results.push(result.map_err(|error| error.because(cause)));
+    }
+    if missing.len() == results.len() {
+        std::fs::remove_dir(to).map_err(|error| file(to, &error))?;
+    } else if !missing.is_empty() {
+        let path = to.join(MISSING_LOGS_FILE);
+        std::fs::write(&path, missing.concat()).map_err(|error| file(&path, &error))?;
+    }
+    Ok(results)
 }
 
-/// Exports the log of a frozen node, after its export has failed with `error`. Such a node cannot record a gap, and the
-/// others may not share its anchors, but only its log has the changes that they lack.
-async fn export_frozen_log(
-    client: &Client,
-    (node, to): (u16, &Path),
-    error: Error,
-    settings: &Settings,
-) -> Result<u8, Error> {
-    std::fs::remove_dir_all(to).map_err(|error| file(to, &error))?;
-    let log = while_waiting("fetching", audit::export_unanchored(client, node, to)).await?;
-    audit_gap::mark_unconfirmed_export(to, node)?;
-    audit_saved_logs::mark_if_frozen(client, node, to).await?;
-    audit_gap::note_gaps(&log);
-    settings.output.one(&verification_record(&log, "unconfirmed"))?;
-    Err(error
-        .because(format!(
-            "node {node} is frozen; its log was exported, but only that node vouches for it, and it may lack entries"
-        ))
-        .next(format!("symbolon recover --frozen {}", to.display())))
+/// Names the logs that [`export_all_logs`] could not write into `directory`.
+fn warn_of_missing_logs(directory: &Path) -> Result<(), Error> {
+    let path = directory.join(MISSING_LOGS_FILE);
+    if path.is_file() {
+        let text = std::fs::read(&path).map_err(|error| file(&path, &error))?;
+        for line in String::from_utf8_lossy(&text).lines() {
+            say(&format!("warning: {}", printable(line)));
+        }
+    }
+    Ok(())
 }
 
 /// Exports audit entries as JSON lines, one node after another.
@@ -400,9 +406,11 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
                     )),
                     _ => error,
                 })?;
+            audit_saved_logs::warn_if_frozen(log.node, dir);
             audit_gap::require_unmarked_export(dir).map(|()| log)
         };
         let exports = find_exports(dir)?;
+        warn_of_missing_logs(dir)?;
         return match exports.is_empty() || exports.contains(dir) {
             true => print_verification(&verify_export(dir)?, &[], settings),
             false => print_verifications(exports.iter().map(verify_export), &[], settings),
@@ -427,7 +435,7 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
         } else if result.as_ref().is_ok_and(|log| log.anchored.is_none())
             && audit_saved_logs::is_frozen(&client, *node).await
         {
-            *result = Err(unconfirmed_error(*node).next("follow docs/operations/frozen-node.md"));
+            *result = Err(audit_saved_logs::unconfirmed_error(*node).next("follow docs/operations/frozen-node.md"));
         }
     }
     print_verifications(results.into_iter().map(|(_, result)| result), &[], settings)

@@ -77,8 +77,8 @@ pub(super) async fn scan_all(
             .filter(|gap| gap.overlaps(span.since_ms, span.until_ms))
         {
             gaps.push(describe_loss(&gap));
-        } else if !nodes_with_gaps.contains(&node) && status.restored_ms > span.since_ms {
-            // Earlier builds report only the time of their last restore.
+        } else if (!nodes_with_gaps.contains(&node) || status.frozen_with_gap) && status.restored_ms > span.since_ms {
+            // Earlier builds report only the time of their last restore, and so does a frozen node.
             let time = format_timestamp(status.restored_ms);
             gaps.push(format!(
                 "node {node} was restored from a backup at {time}, and has lost the entries after that backup"

@@ -200,8 +200,8 @@ pub(super) fn note_gaps(log: &Audited) {
 /// Describes what a node's log has lost, unless operators have recorded that. A restored node knows its gap only once it serves.
 fn describe_unrecorded_loss(node: u16, status: &v1::StatusReply) -> Option<String> {
     let is_rejoining = status.restore.is_some_and(|restore| !restore.rejoined);
-    let unknown_loss =
-        is_rejoining.then(|| format!("node {node} was restored, and its log lacks what followed its backup"));
+    let unknown_loss = (is_rejoining || status.frozen_with_gap)
+        .then(|| format!("node {node} was restored, and its log lacks what followed its backup"));
     status.unrecorded_gap.as_ref().map(describe_loss).or(unknown_loss)
 }
 

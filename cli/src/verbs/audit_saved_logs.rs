@@ -25,11 +25,56 @@ pub(super) async fn is_frozen(client: &Client, node: u16) -> bool {
 }
 
 /// Marks the exported log in `directory` if its node is frozen. Nothing else shows that once the node is replaced.
-pub(super) async fn mark_if_frozen(client: &Client, node: u16, directory: &Path) -> Result<(), Error> {
+async fn mark_if_frozen(client: &Client, node: u16, directory: &Path) -> Result<(), Error> {
     let path = directory.join(FROZEN_FILE);
     match is_frozen(client, node).await {
         true => std::fs::write(&path, "").map_err(|error| file(&path, &error)),
         false => Ok(()),
+    }
+}
+
+/// Returns the error for a frozen node's log that has no confirmed anchor.
+pub(super) fn unconfirmed_error(node: u16) -> Error {
+    Error::new(
+        Code::AuditBroken,
+        format!("too few nodes confirm the audit log of node {node}"),
+    )
+}
+
+/// Exports the log of `node`. A frozen node's log is exported even if the others do not confirm it, because only it has the
+/// changes that they lack. It is then returned together with that error.
+pub(super) async fn export(client: &Client, node: u16, to: &Path) -> Result<(audit::Audited, Option<Error>), Error> {
+    let error = match while_waiting("fetching and verifying", audit::export(client, node, to)).await {
+        Err(error) if error.code == Code::AuditBroken && is_frozen(client, node).await => error,
+        Ok(log) if log.anchored.is_none() && is_frozen(client, node).await => unconfirmed_error(node),
+        Ok(log) => return mark_if_frozen(client, node, to).await.map(|()| (log, None)),
+        Err(error) => return Err(error),
+    };
+    remove_directory(to)?;
+    let log = while_waiting("fetching", audit::export_unanchored(client, node, to)).await?;
+    super::audit_gap::mark_unconfirmed_export(to, node)?;
+    mark_if_frozen(client, node, to).await?;
+    let cause = format!(
+        "node {node} is frozen; its log was exported, but only that node vouches for it, and it may lack entries"
+    );
+    Ok((
+        log,
+        Some(
+            error
+                .because(cause)
+                .next(format!("symbolon recover --frozen {}", to.display())),
+        ),
+    ))
+}
+
+/// Prints a warning if the exported log in `directory` is that of a frozen node.
+pub(super) fn warn_if_frozen(node: u16, directory: &Path) {
+    if directory.join(FROZEN_FILE).exists() {
+        say(&format!(
+            "warning: node {node} was frozen, so the cluster may have lost the changes that only its log has, even erasures: \
+             symbolon recover --frozen {} --dry-run",
+            directory.display()
+        ));
     }
 }
 
@@ -50,10 +95,15 @@ pub(super) async fn save(client: &Client, node: u16, settings: &Settings) -> Res
     }
     remove_directory(&partial_directory)?;
     let saved_ms = client.ask_the_time().await;
-    match while_waiting("saving the audit log", audit::export(client, node, &partial_directory)).await {
-        Ok(log) => {
-            symbolon_audit::exported_gaps::save(&partial_directory, &log)?;
-            mark_if_frozen(client, node, &partial_directory).await?;
+    match export(client, node, &partial_directory).await {
+        Ok((log, unconfirmed)) => {
+            match unconfirmed {
+                Some(error) => say(&format!(
+                    "warning: only node {node} vouches for its log: {}",
+                    error.message
+                )),
+                None => symbolon_audit::exported_gaps::save(&partial_directory, &log)?,
+            }
             let time_file = partial_directory.join(SAVED_AT_FILE);
             std::fs::write(&time_file, saved_ms.to_string()).map_err(|error| file(&time_file, &error))?;
             // The node may have been restored since, so that only the earlier copy has its lost entries.
@@ -88,7 +138,7 @@ pub(super) async fn save(client: &Client, node: u16, settings: &Settings) -> Res
 }
 
 /// Removes a directory with its contents, if it exists.
-fn remove_directory(directory: &Path) -> Result<(), Error> {
+pub(super) fn remove_directory(directory: &Path) -> Result<(), Error> {
     match std::fs::remove_dir_all(directory) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(file(directory, &error)),
         _ => Ok(()),
@@ -115,13 +165,7 @@ pub(super) fn scan(
         ));
         return Ok(None);
     }
-    if directory.join(FROZEN_FILE).exists() {
-        say(&format!(
-            "warning: node {node} was frozen, so the cluster may have lost the changes that only its log has, even erasures: \
-             symbolon recover --frozen {} --dry-run",
-            directory.display()
-        ));
-    }
+    warn_if_frozen(node, &directory);
     let (found, mut scanned) = scan_export_with_archives(
         &directory,
         client.endpoint().genesis(),

@@ -164,6 +164,7 @@ fn record((node, answer): &Answer, lost: bool) -> Record {
             let (state, reason) = match lost {
                 true => ("lost", "operators declared it lost"),
                 false if error.code == Code::Sealed => ("sealed", error.message.as_str()),
+                false if error.code == Code::Frozen => ("frozen", error.message.as_str()),
                 false => ("no answer", error.message.as_str()),
             };
             let record = Record::new().with("node", *node).with("state", state);

@@ -6,6 +6,7 @@ use symbolon_monitor::Error;
 use symbolon_monitor::access::rules_with_actions;
 use symbolon_monitor::attention::agents::{EXPIRES_SOON_MS, describe_suspension};
 use symbolon_monitor::command::Command;
+use symbolon_monitor::restore::last_loss_ms;
 use symbolon_monitor::search::{Filter, Query};
 use symbolon_policy::{Effect, Rule};
 use symbolon_wire::ids::PrincipalKind;
@@ -133,6 +134,9 @@ fn commands(view: &View<'_>, row: &Row<'_>) -> Markup {
     inner(html! {
         @for command in commands { (view.command(command)) }
         @if is_restricted { small { "Resuming ends all of its suspensions." } }
+        @if is_restricted && last_loss_ms(view.snapshot.answers()).is_some() {
+            small { " This cluster has lost changes. If the agent had new keys or was removed, repeat that first." }
+        }
     })
 }
 

@@ -20,7 +20,7 @@ pub(super) fn list(view: &View<'_>, holder: Option<&str>) -> Markup {
     certificates.retain(|(certificate, _)| holder.is_none_or(|holder| holder == certificate.holder_name));
     certificates.sort_by_key(|(certificate, _)| (!overdue.contains(&certificate.serial), certificate.end_s));
     if certificates.is_empty() {
-        return sentence("There is no unexpired certificate.");
+        return sentence("No unexpired certificate is on record.");
     }
 
     let (certificates, page_links) = paginate(&certificates, &view.url, "certificates");

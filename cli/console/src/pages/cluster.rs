@@ -55,6 +55,7 @@ fn nodes(snapshot: &Snapshot) -> Vec<Node<'_>> {
             None => ("Connecting", Tone::Quiet),
             Some(Err(error)) if error.code == Code::Sealed => ("Sealed", Tone::Bad),
             Some(Err(error)) if matches!(error.code, Code::UnknownKey | Code::Denied) => ("Unknown", Tone::Quiet),
+            Some(Err(error)) if error.code == Code::Frozen => ("Not serving", Tone::Bad),
             Some(Err(_)) => ("Unreachable", Tone::Bad),
             Some(Ok(status)) => match status.state.as_str() {
                 "serving" if status.fragments_missing > 0 => ("Repairing", Tone::Warning),

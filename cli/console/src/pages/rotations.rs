@@ -93,7 +93,8 @@ fn state(view: &View<'_>, path: &Path, summary: &RotationSummary) -> Markup {
         RotationState::Overdue => (("Overdue", Tone::Warning), "No gateway or timer runs it.", run()),
         RotationState::Stale => (
             ("Stale", Tone::Warning),
-            "The cluster was restored, so the database may have a newer password.",
+            "The cluster was restored, so the database may have a newer password. Rotate it after symbolon recover --done, \
+             and only if programs get it from this cluster.",
             run(),
         ),
         RotationState::Blocked(reason) => (("Blocked", Tone::Bad), reason, run()),

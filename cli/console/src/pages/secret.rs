@@ -180,7 +180,7 @@ async fn reads(view: &View<'_>, path: &str) -> Markup {
         let mut results = results.clone();
         results.groups.sort_by_key(|group| group.last.outcome());
         html! {
-            (requests::results_table(view, &results, "Nobody read it or tried to in this period."))
+            (requests::results_table(view, &results, "This cluster's logs show no read of it in this period."))
             @if results.has_more { p.foot { small { "There are more readers. Choose a shorter period." } } }
         }
     };
