@@ -56,7 +56,10 @@ impl ServedDatabase {
     /// only new sessions have the privileges that were granted with that version.
     pub(crate) fn update(&self, version: u64, record: Database) {
         let mut current = self.current.lock();
-        if current.version != version {
+        // A restored cluster uses version numbers again.
+        let has_same_login =
+            current.record.user == record.user && current.record.password.expose() == record.password.expose();
+        if current.version != version || !has_same_login {
             *current = CurrentRecord {
                 version,
                 record: Arc::new(record),
@@ -107,7 +110,7 @@ impl ServedDatabase {
             )
             .next("check that server")
         };
-        let version = self.current.lock().version;
+        let record = self.record();
         let mut pooled = self.take_idle();
         loop {
             let is_new = pooled.is_none();
@@ -129,7 +132,7 @@ impl ServedDatabase {
                 // The server may have restarted since the session's last use.
                 Err(error) if !error.is_final() && !is_new => {}
                 result => {
-                    if self.current.lock().version == version {
+                    if Arc::ptr_eq(&self.record(), &record) {
                         self.idle_sessions.lock().push((Instant::now(), session));
                     }
                     return result.map_err(from_account_error);

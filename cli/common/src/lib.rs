@@ -10,6 +10,7 @@ pub mod interrupt;
 pub mod json;
 pub mod limits;
 pub mod long_running;
+pub mod lost_watch;
 pub mod marks;
 pub mod output;
 pub mod passphrase;

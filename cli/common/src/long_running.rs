@@ -73,8 +73,16 @@ pub async fn recover_from_rekey(error: Error, client: &Client) -> Result<(), Err
     Err(error)
 }
 
+/// Returns whether `client` rejects t nodes, as it does if it has seen later boots than those of a restored cluster. Only a
+/// restart ends that.
+pub async fn rejects_the_nodes(client: &Client) -> bool {
+    let errors = client.status().await.into_iter().filter_map(|(_, answer)| answer.err());
+    errors.filter(|error| error.code == Code::NotTheNode).count() >= usize::from(client.roster().threshold)
+}
+
 /// Waits until the nodes reject the key of a service that has got a copy of its identity from systemd, and returns their
-/// error. Only a restart gets it a new copy. For any other program, this never returns.
+/// error. Only a restart gets it a new copy. It also returns if the service [rejects the nodes](rejects_the_nodes).
+/// For any other program, this never returns.
 pub async fn wait_until_copy_is_rejected(client: &Client, settings: &Settings) -> Error {
     let copies = std::env::var_os("CREDENTIALS_DIRECTORY").filter(|directory| !directory.is_empty());
     if !settings
@@ -90,6 +98,9 @@ pub async fn wait_until_copy_is_rejected(client: &Client, settings: &Settings) -
         match client.agreed_node_clock_ms().await {
             Err(error) if error.code == Code::UnknownKey => {
                 return error.because("this service exits, so that systemd starts it with its current identity file");
+            }
+            Err(error) if rejects_the_nodes(client).await => {
+                return error.because("this service exits, because only a restart makes it accept restored nodes");
             }
             _ => {}
         }

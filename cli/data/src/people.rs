@@ -51,7 +51,7 @@ pub(crate) struct People {
     /// Replacing the cache also discards the decisions that are still on their way.
     cache: Mutex<Arc<Cache>>,
     /// See [`Self::restore_suffix`].
-    restore_suffix: OnceCell<String>,
+    restore_suffix: Mutex<Arc<OnceCell<String>>>,
 }
 
 impl People {
@@ -61,13 +61,14 @@ impl People {
             rule_set,
             purpose,
             cache: Mutex::default(),
-            restore_suffix: OnceCell::new(),
+            restore_suffix: Mutex::default(),
         }
     }
 
     /// Forgets all decisions, so that the nodes are asked again.
     pub(crate) fn forget(&self) {
         *self.cache.lock() = Arc::default();
+        *self.restore_suffix.lock() = Arc::default();
     }
 
     /// Returns the nodes' decision on each person. Fails if they cannot decide.
@@ -160,7 +161,8 @@ impl People {
     async fn store_batches(&self, person: Arc<Person>, batches: Vec<Values>, cache: &Cache) -> Result<(), Error> {
         let folder = self.rule_set.values_folder(person.token());
         let existing = self.client.secrets_below(&folder).await?;
-        let suffix = self.restore_suffix.get_or_try_init(|| self.restore_suffix()).await?;
+        let cached_suffix = Arc::clone(&self.restore_suffix.lock());
+        let suffix = cached_suffix.get_or_try_init(|| self.restore_suffix()).await?;
         for values in batches {
             let tokens: Vec<String> = values.keys().cloned().collect();
             let path = format!("{folder}/{}", person.storage_name(&(tokens.join(" ") + suffix)));

@@ -5,6 +5,7 @@ use std::future::Future;
 use std::os::unix::process::CommandExt;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{join_all, pending};
@@ -12,6 +13,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::getpid;
 use symbolon_cli_common::failure::{Error, local};
+use symbolon_cli_common::lost_watch;
 use symbolon_cli_common::marks::LEAKED_BEFORE_KEY;
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
@@ -88,13 +90,15 @@ impl Watches {
     /// secret or of the lease's role, or [`CERTIFICATE`], and whether the cluster has lost the history of a watch.
     async fn wait_for_change(&mut self) -> (String, bool) {
         let path_watches = std::mem::take(&mut self.path_watches);
-        let wait_for_new_value = |(path, watch)| wait_for_new_value(&self.client, &self.purpose, path, watch);
+        let has_lost_history = AtomicBool::new(false);
+        let wait_for_new_value = |watched| wait_for_new_value(&self.client, &self.purpose, watched, &has_lost_history);
         let mut path_watches: FuturesUnordered<_> = path_watches.into_iter().map(wait_for_new_value).collect();
         let mut restarts = self.restarts.1.lock().await;
-        tokio::select! {
-            Some(change) = path_watches.next() => change,
-            path = restarts.recv() => (path.unwrap_or_default(), false),
-        }
+        let path = tokio::select! {
+            Some(path) = path_watches.next() => path,
+            path = restarts.recv() => path.unwrap_or_default(),
+        };
+        (path, has_lost_history.load(Ordering::Relaxed))
     }
 }
 
@@ -103,18 +107,34 @@ impl Watches {
 pub(super) async fn report_changes(client: &Client, paths: Vec<String>) -> Infallible {
     let mut path_watches = Vec::new();
     for path in paths {
+        // A user who may not watch the path gets no reports.
         if let Ok(watch) = client.watch(&path, None).await {
             path_watches.push((path, watch));
         }
     }
     let reporters = path_watches.into_iter().map(|(path, mut watch)| async move {
-        // A user who may not watch the path gets no reports.
-        while let Ok(change) = watch.next().await {
-            if change.kind == ChangeKind::Put {
-                say(&format!(
-                    "{path} has a new value, but this server still has the old one: restart it in your client"
-                ));
-            }
+        loop {
+            let state = match watch.next().await {
+                Ok(change) if change.kind == ChangeKind::Put => "has",
+                Ok(_) => continue,
+                Err(error) if error.code == Code::TooFarBehind => {
+                    tokio::time::sleep(DENIED_PAUSE).await;
+                    // If this fails, the old watch leads here again.
+                    let Ok(restarted) = client.watch(&path, None).await else {
+                        continue;
+                    };
+                    watch = restarted;
+                    "may have"
+                }
+                // An outage or a suspension may end.
+                Err(_) => {
+                    tokio::time::sleep(DENIED_PAUSE).await;
+                    continue;
+                }
+            };
+            say(&format!(
+                "{path} {state} a new value, but this server still has the old one: restart it in your client"
+            ));
         }
     });
     join_all(reporters).await;
@@ -187,17 +207,35 @@ async fn try_reading(client: &Client, path: &str, purpose: &str) -> Result<(), E
     Ok(())
 }
 
-/// Returns the path that may have a new value, and whether that is only because its history is lost.
-async fn wait_for_new_value(client: &Client, purpose: &str, path: String, mut watch: Watch) -> (String, bool) {
+/// Returns the path that may have a new value. Sets `has_lost_history` if the nodes no longer know the watch's position.
+async fn wait_for_new_value(
+    client: &Client,
+    purpose: &str,
+    (path, mut watch): (String, Watch),
+    has_lost_history: &AtomicBool,
+) -> String {
     let mut is_reported = false;
+    let started_ms = client.now_ms();
     loop {
+        let position = watch.position();
         match watch.next().await {
-            Ok(change) if change.kind == ChangeKind::Put && !repeats_value(client, &change, purpose).await => {
-                return (change.path, false);
+            Ok(change)
+                if change.kind == ChangeKind::Put
+                    && (has_lost_history.load(Ordering::Relaxed) || !repeats_value(client, &change, purpose).await) =>
+            {
+                return change.path;
             }
             Ok(_) => is_reported = false,
-            // The nodes no longer have the history that shows whether it has changed.
-            Err(error) if error.code == Code::TooFarBehind => return (path.trim_end_matches('/').to_owned(), true),
+            Err(error) if error.code == Code::TooFarBehind => {
+                has_lost_history.store(true, Ordering::Relaxed);
+                let Ok((restarted, false)) = lost_watch::restart(client, &path, position, started_ms).await else {
+                    return path.trim_end_matches('/').to_owned();
+                };
+                say(&format!(
+                    "note: the cluster was restored; the command keeps what it has from {path} until a new value is stored"
+                ));
+                watch = restarted;
+            }
             Err(error) if error.is_temporary() => tokio::time::sleep(RETRY_PAUSE).await,
             // The watch continues after a suspension, or with a new key.
             Err(error) => {

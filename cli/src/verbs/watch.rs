@@ -6,12 +6,13 @@ use std::process::Stdio;
 use clap::Args;
 use serde_json::Value;
 use symbolon_cli_common::failure::{DONE, Error, local, usage};
-use symbolon_cli_common::long_running;
 use symbolon_cli_common::output::{Format, Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::secret_path;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::format_timestamp;
+use symbolon_cli_common::{long_running, lost_watch};
+use symbolon_client::renewal::RETRY_PAUSE;
 use symbolon_client::{Change, ChangeKind, Client, Watch as Watching};
 use symbolon_monitor::restore::ClusterRestore;
 use symbolon_wire::Code;
@@ -27,6 +28,7 @@ The command reports which secrets and versions changed, but never a value. Each 
 and --after INDEX resumes from there. Without --after, the watch starts now. It survives lost
 connections and node restarts. If the nodes no longer remember the position, it exits with SY0420
 and prints a position to restart from. In that case, read all watched secrets again first.
+With --run, it continues instead, and runs the command once if it may have missed a version.
 
 Watching a secret needs the readMetadata permission. Watching a folder needs the list permission,
 and reports the secrets whose metadata you may read. Expiry is not reported as a change, but get and
@@ -70,7 +72,7 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
         .map(|_| long_running::Hangups::survive())
         .transpose()?;
     let outcome = tokio::select! {
-        outcome = print_changes(&client, &mut watching, watch.run.as_deref(), settings) => outcome.map(Some),
+        outcome = print_changes(&client, (&path, &mut watching), watch.run.as_deref(), settings) => outcome.map(Some),
         () = signals.wait() => Ok(None),
     };
     let position = match &outcome {
@@ -129,16 +131,40 @@ async fn is_folder(client: &Client, path: &str) -> bool {
 /// printed.
 async fn print_changes(
     client: &Client,
-    watching: &mut Watching,
+    (path, watching): (&str, &mut Watching),
     run: Option<&str>,
     settings: &Settings,
 ) -> Result<u64, Error> {
+    let started_ms = client.now_ms();
     loop {
         let previous_position = watching.position();
         let change = match watching.next().await {
             Ok(change) => change,
             Err(error) => {
-                long_running::recover_from_rekey(error, client).await?;
+                // A supervisor would start a new watch, which would miss the versions in between.
+                let error = match run.filter(|_| error.code == Code::TooFarBehind) {
+                    None => error,
+                    Some(command) => match lost_watch::restart(client, path, previous_position, started_ms).await {
+                        Ok((restarted, may_have_changed)) => {
+                            say(&format!(
+                                "warning: changes may be missing from this list: {}",
+                                error.message
+                            ));
+                            *watching = restarted;
+                            if may_have_changed {
+                                run_shell_command(command).await?;
+                            }
+                            continue;
+                        }
+                        Err(error) => error,
+                    },
+                };
+                if run.is_some() && error.is_temporary() && !long_running::rejects_the_nodes(client).await {
+                    say(&format!("warning: {}; trying again", error.message));
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                } else {
+                    long_running::recover_from_rekey(error, client).await?;
+                }
                 continue;
             }
         };

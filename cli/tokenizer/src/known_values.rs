@@ -182,7 +182,20 @@ impl KnownValues {
         person: Option<&Arc<Person>>,
         values: impl Iterator<Item = (ValueClass, &'a str)>,
     ) {
-        let values_so_far = self.people.remove(&token).map(|known| known.values);
+        let earlier = self.people.remove(&token);
+        // A person gets a new key if a restore has lost theirs.
+        let has_other_key = |(earlier, person): (&Arc<Person>, &Arc<Person>)| {
+            !Arc::ptr_eq(earlier, person) && earlier.storage_name("") != person.storage_name("")
+        };
+        if earlier
+            .as_ref()
+            .and_then(|known| known.person.as_ref())
+            .zip(person)
+            .is_some_and(has_other_key)
+        {
+            self.searcher = None;
+        }
+        let values_so_far = earlier.map(|known| known.values);
         let mut known = KnownPerson {
             person: person.cloned(),
             values: values_so_far.unwrap_or_default(),

@@ -27,7 +27,7 @@ use symbolon_gateway::overdue::RotationScope;
 use symbolon_gateway::records::{ClusterRecords, failed};
 use symbolon_gateway::rotations::{self, ClusterTimes, describe_outcome};
 use symbolon_gateway::summary::{RotationState, RotationSummary};
-use symbolon_monitor::restore::ClusterRestore;
+use symbolon_monitor::restore::last_loss_ms;
 use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;
 
@@ -314,11 +314,7 @@ async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Er
     let cluster = ClusterRecords::with_policy_checks(connect_without_deadline(settings).await?).await?;
     // This rotation runs in any case, so the word of one node is enough to distrust what a backup had.
     let answers = cluster.client.status().await;
-    let confirmed_ms = symbolon_monitor::nodes::median(&answers, |status| status.restore_confirmed_ms);
-    let reported_ms = ClusterRestore::of(&answers)
-        .map(|restore| restore.time_ms)
-        .max(confirmed_ms)
-        .unwrap_or_default();
+    let reported_ms = last_loss_ms(&answers).unwrap_or_default();
     let times = ClusterTimes::with_restore(
         &cluster.client,
         symbolon_gateway::overdue::restored_ms(&answers).max(reported_ms),
