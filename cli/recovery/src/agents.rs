@@ -98,7 +98,6 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
     let lost_histories = histories(&changes.lost);
     for (&name, lost) in &lost_histories {
         let later = later_histories.get(name).unwrap_or(&unchanged);
-        advise_on_registration(name, (lost, later), plan);
         match agents.get(name).filter(|_| later.registration.is_none()) {
             // Logs that have skipped the registration of a successor still show the removal before it.
             Some(_) if lost.is_removed && lost.registration.is_none() && removed_since.contains(name) => {
@@ -107,6 +106,28 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
             Some(agent) => plan_agent(agent, lost, later, context, plan),
             None => {}
         }
+        // The name is free only after those steps.
+        advise_on_registration(name, (lost, later), plan);
+    }
+
+    // A machine that was invited again is a new agent, which lacks the restrictions of the restored one.
+    let is_replaced_since = |name: &str| {
+        later_histories
+            .get(name)
+            .is_some_and(|later| later.registration.is_some())
+            && lost_histories
+                .get(name)
+                .is_some_and(|lost| !lost.is_removed && lost.registration.is_none())
+    };
+    for change in changes
+        .lost
+        .iter()
+        .filter(|change| is_about_agent(change) && is_replaced_since(&change.subject))
+    {
+        plan.report(
+            change,
+            "the name was registered again since; if this restricted the agent, repeat it for the new one",
+        );
     }
 
     // Policies can test an agent's owner and purpose.
@@ -138,7 +159,7 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
             false => "its invitation has expired, so it has no access if it joined after the backup",
         };
         let mut advice = format!(
-            "{state}; if so, remove the agent, and invite it again. It gets another id, so before it joins, repeat each symbolon allow"
+            "{state}; unless you know that it was not used, remove the agent, and invite it again. It gets another id, so before it joins, repeat each symbolon allow"
         );
         let mut restored = active_suspensions(agent);
         restored.retain(|_| !lost.change.is_resumed);
@@ -152,7 +173,7 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
         let until = format_timestamp(lost.change.expires_ms.unwrap_or(agent.expires_ms));
         plan.advise(
             &agent.name,
-            format!("{advice}. Give it its former --kind, the groups [{groups}], and no time beyond {until}"),
+            format!("{advice}. Give it its former --kind, --owner and --purpose (symbolon agent list), the groups [{groups}], and no time beyond {until}"),
         );
     }
 }
@@ -178,12 +199,15 @@ fn advise_on_registration(name: &str, (lost, later): (&History<'_>, &History<'_>
     };
     if !is_removed {
         plan.reminders.push(format!(
-            "give {name} its former --kind. With a new identity or invitation, it has another id. Before it starts, repeat each symbolon allow and \
-             audit baseline --pin for it, or their approvals and limits no longer apply"
+            "give {name} its former --kind and --purpose, which policies may test. With a new identity or invitation, it has \
+             another id. Before it starts, repeat each symbolon allow for it, and follow the warnings about its old policy files"
         ));
     }
     let advice = match later.registration {
-        Some(_) if is_removed || changes.is_empty() => return,
+        Some(_) if changes.is_empty() => return,
+        Some(_) if is_removed => format!(
+            "it was removed afterwards; if you have only repeated that registration: symbolon agent remove {name}"
+        ),
         Some(_) => format!("the name was registered again since, so check that against what followed: {changes}"),
         None if is_removed => "it was removed afterwards, so never register its key again".to_owned(),
         None if changes.is_empty() => format!("repeat it if the agent is still needed{key_advice}"),

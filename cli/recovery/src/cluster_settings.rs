@@ -32,6 +32,11 @@ pub(crate) async fn plan(
     let mut serials = Vec::new();
     let last_changes: BTreeMap<_, &Change> = lost.iter().map(|change| (topic(change), *change)).collect();
     let later_topics: BTreeSet<_> = later.iter().map(|change| topic(change)).collect();
+    let is_audience_removed_since = |change: &Change| {
+        later
+            .iter()
+            .any(|other| other.action == "removeAudience" && other.subject == change.subject)
+    };
     for change in &lost {
         let sequel = Sequel {
             is_superseded: last_changes.get(&topic(change)) != Some(change),
@@ -56,11 +61,14 @@ pub(crate) async fn plan(
                 let issuers = client.issuers().await?.issuers.into_iter();
                 let issuers: Vec<_> = issuers.filter_map(|issuer| issuer.set).collect();
                 let issuer = issuers.iter().find(|issuer| issuer.name == name);
-                if issuer.is_none() && !sequel.is_superseded && !sequel.is_changed_since {
+                if issuer.is_none() && (may_change || !sequel.is_superseded) && !sequel.is_changed_since {
                     reserve_issuer_name((change, name), (&lost, &issuers), may_change, plan);
                 }
                 let removal = issuer.map(|issuer| Payload::RemoveIssuer(v1::RemoveIssuer { id: issuer.id.clone() }));
                 add_removal(change, removal, (sequel, may_change), plan);
+            }
+            Effect::AudienceRemoved(_) if sequel.is_superseded && sequel.is_changed_since && !is_audience_removed_since(change) => {
+                plan.report(change, "the approvals and consents that it ended are back, so remove the audience, and add it again")
             }
             Effect::AudienceRemoved(name) => {
                 let removal = audience_removal(client, name).await?;
@@ -72,7 +80,7 @@ pub(crate) async fn plan(
                 if !secrets::is_rotation_record(&change.subject) {
                     let step = match sequel.is_changed_since {
                         true => "unless the later change of its metadata has repeated it, do so",
-                        false => "repeat it",
+                        false => "repeat it (if the secret is missing, right after you store it)",
                     };
                     let reason = "metadata may restrict how a key is used, and versions that a lower --max-versions destroyed are back";
                     plan.report(change, &format!("{step}, because {reason}: symbolon metadata set"));
@@ -80,8 +88,9 @@ pub(crate) async fn plan(
             }
             _ if change.action == "refuse" => plan.report(
                 change,
-                "approvals for this agent count again; unless the refusal has ended, its author must repeat it: symbolon \
-                 approve --refuse",
+                "approvals for this agent count again, also any of its author's that it had cancelled. The author must repeat \
+                 it with the remaining --for, or with --for 1m if it has ended: symbolon approve --refuse. If they cannot, \
+                 suspend the agent from those paths until the refusal and those approvals end",
             ),
             _ if change.action == "withdraw" => plan.report(
                 change,
@@ -98,18 +107,22 @@ pub(crate) async fn plan(
                  which also lifts that approver's refusals); otherwise the agent \
                  asks again")
             }
+            _ if change.action == "setAudience" && sequel.is_superseded && !is_audience_removed_since(change) => plan.report(
+                change,
+                "it may have ended approvals and consents that are back now, so remove the audience before you repeat its last change",
+            ),
             _ if ["setIssuer", "setAudience"].contains(&change.action.as_str()) => match sequel {
                 Sequel {
                     is_superseded: true, ..
                 } => {}
                 Sequel {
                     is_changed_since: true, ..
-                } => plan.report(change, "check that its later change includes this"),
+                } => plan.report(change, "check that it exists, and that its later change includes this"),
                 _ => plan.report(change, "repeat it, because it may have replaced keys or limited access"),
             },
             _ if ["dealSigningKey", "dealCaKey"].contains(&change.action.as_str()) => {
                 let commands = match change.action == "dealCaKey" {
-                    true => "those for the unknown certificates below, or without an earlier key, symbolon ca setup",
+                    true => "those for the unknown certificates below, or without an earlier key, symbolon ca setup; afterwards repeat each lost symbolon lease add that trusts this CA",
                     false => "symbolon token rekey --leaked, or without an earlier key, symbolon token setup",
                 };
                 let situation = match later.iter().any(|other| other.action == change.action) {
@@ -124,8 +137,9 @@ pub(crate) async fn plan(
 
     for change in last_changes.values().filter(|change| change.issuer_url().is_some()) {
         plan.reminders.push(format!(
-            "if {} must be added again, its jobs get other ids. First rewrite each forbid that names a job's id, so that it \
-             tests the job's claims",
+            "if {} must be added again, use its former provider and any --keys, because the provider oidc does not exclude \
+             outside contributors. If an earlier build or an import had added it, or it was ever removed, its jobs may get other \
+             ids; then first rewrite each forbid that names a job's id, so that it tests the job's claims",
             change.subject
         ));
     }
@@ -144,7 +158,8 @@ async fn advise_on_unknown_certificates(client: &Client, changes: &LostChanges, 
         result => result?.authority,
     };
     if let Some(key) = authority.as_ref().and_then(|authority| authority.signing_key()) {
-        let commands = match key.chain.is_empty() {
+        let has_lost_chain = changes.lost.iter().rev().find_map(Change::leaves_ca_chain) == Some(true);
+        let commands = match key.chain.is_empty() && !has_lost_chain {
             true => "symbolon ca rekey --leaked",
             false => {
                 "switch to any key that is waiting, add one with symbolon ca rekey and symbolon ca chain, and then symbolon ca rekey --now --drop-old"

@@ -5,6 +5,7 @@
 mod agents;
 mod cluster_settings;
 mod exports;
+pub mod issuer_ids;
 mod lost_changes;
 mod plan;
 pub mod revocation;
@@ -14,6 +15,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
+use symbolon_audit::scan::{known_rosters, replaced_nodes, replacement_ms};
 use symbolon_cli_common::confirmation::confirm;
 use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, format_count, printable, say};
@@ -22,7 +24,7 @@ use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{format_timestamp, now_ms, parse_past};
 use symbolon_client::{Client, Code};
-use symbolon_monitor::nodes::{Answer, median};
+use symbolon_monitor::nodes::{Answer, contradicted_log_warning, median};
 use symbolon_monitor::restore::{ClusterRestore, STEP_AFTER_CONFIRMATION};
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -91,7 +93,9 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
     }
     let restore = ClusterRestore::of(&answers);
     if recover.done {
-        return confirm_restore(&client, restore, &answers).await.map(|()| DONE);
+        return confirm_restore(&client, restore, &answers, recover.yes)
+            .await
+            .map(|()| DONE);
     }
 
     let changes = match &recover.frozen {
@@ -125,7 +129,7 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
     }
     if (recover.frozen.is_some() || recover.since.is_some()) && !changes.lost.iter().all(secrets::is_about_secret) {
         let reminder = "saved commands that the lost history has used work again. Delete their files, and once a gap is \
-                        recorded, invalidate them: symbolon recover --done";
+                        recorded or the node is replaced, invalidate them: symbolon recover --done";
         plan.reminders.push(reminder.to_owned());
     }
     print_plan(&plan, settings)?;
@@ -251,9 +255,14 @@ async fn last_gap_ms(client: &Client) -> Result<Option<u64>, Error> {
     Ok(times.into_iter().max())
 }
 
-/// Confirms the restore of the cluster, or else the last one of a node. The nodes cannot know that a frozen node or a disk
-/// snapshot has lost a history, whose saved commands must not work again.
-async fn confirm_restore(client: &Client, restore: Option<ClusterRestore>, answers: &[Answer]) -> Result<(), Error> {
+/// Confirms the restore of the cluster, or else the last restore or replacement of a node. The nodes cannot know that a
+/// frozen node or a disk snapshot has lost a history, whose saved commands must not work again.
+async fn confirm_restore(
+    client: &Client,
+    restore: Option<ClusterRestore>,
+    answers: &[Answer],
+    yes: bool,
+) -> Result<(), Error> {
     let confirmed_ms = median(answers, |status| status.restore_confirmed_ms).unwrap_or_default();
     let unconfirmed = restore.filter(|restore| !restore.is_confirmed);
     let awaits_gap = |(_, answer): &&Answer| {
@@ -267,10 +276,33 @@ async fn confirm_restore(client: &Client, restore: Option<ClusterRestore>, answe
     if let Some((node, _)) = answers.iter().find(awaits_gap).filter(|_| unconfirmed.is_none()) {
         return Err(usage(format!("the gap of node {node} is not recorded yet")).next("symbolon audit gap list"));
     }
-    let restored_ms = match unconfirmed {
+    if let Some(warning) = answers
+        .iter()
+        .find_map(contradicted_log_warning)
+        .filter(|_| unconfirmed.is_none())
+    {
+        return Err(usage(warning).next("first restore or replace it: docs/operations/frozen-node.md"));
+    }
+    let mut restored_ms = match unconfirmed {
         Some(restore) => Some(restore.time_ms),
         None => last_gap_ms(client).await?.max(restore.map(|restore| restore.time_ms)),
     };
+    let rosters = known_rosters(client)?;
+    let replacements = replaced_nodes(client)?
+        .into_iter()
+        .map(|node| (replacement_ms(&rosters, node), node));
+    if let Some((time_ms, node)) = replacements
+        .max()
+        .filter(|(time_ms, _)| unconfirmed.is_none() && Some(*time_ms) > restored_ms)
+    {
+        // An unconfirmed gap needs this confirmation in any case.
+        if !yes && confirmed_ms < time_ms && restored_ms <= Some(confirmed_ms) {
+            confirm(&format!(
+                "Was node {node} frozen when it was replaced, so that changes may be lost?"
+            ))?;
+        }
+        restored_ms = Some(time_ms);
+    }
     let restored_ms = restored_ms.ok_or_else(|| no_restore_error().next("symbolon status"))?;
     if unconfirmed.is_some() || confirmed_ms < restored_ms {
         // This tells the client when commands expire, because log time lags after an outage.
@@ -283,7 +315,8 @@ async fn confirm_restore(client: &Client, restore: Option<ClusterRestore>, answe
         })?;
     }
     say(&format!(
-        "the restore of {} is confirmed; saved commands from before it must be created again",
+        "the recovery of {} is confirmed. Saved commands from before it must be created again, and watches and imports \
+         assume that changes were lost",
         format_timestamp(restored_ms)
     ));
     if unconfirmed.is_some_and(|restore| restore.is_agreed) {

@@ -6,7 +6,6 @@ use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::times::{format_timestamp, now_ms};
 use symbolon_client::{Client, Code, Level, Options};
-use symbolon_crypto::enc::sha256;
 use symbolon_data::erase::{erase_key, hide_key, keys_of_other_spellings};
 use symbolon_wire::limits::DELETE_VERSIONS_MAX;
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -45,12 +44,10 @@ impl Revocation {
         Self::command(&agent.name, "remove", payload)
     }
 
-    /// Creates the removal of an issuer that does not exist, so that no other provider can take its name and its permits.
-    /// The issuer exists for a moment, with an empty key that verifies no token.
+    /// Creates the removal of an issuer that does not exist, so that no other provider can take its name and its permits,
+    /// and its id is not used again. The issuer exists for a moment, with an empty key that verifies no token.
     pub(crate) fn reserve_issuer(name: &str, url: &str) -> Self {
-        let hash = sha256(format!("reserved issuer {name} {url}").as_bytes());
         let issuer = v1::SetIssuer {
-            id: hash.into_iter().take(16).collect(),
             name: name.to_owned(),
             url: url.to_owned(),
             inner: true,
@@ -142,18 +139,17 @@ impl Revocation {
         let path = self.subject.as_str();
         match &self.operation {
             Operation::Command(payload) => submit_or_suspend(client, payload).await?,
-            Operation::ReserveIssuer(issuer)
-                if client
-                    .revoked(std::slice::from_ref(&issuer.id))
-                    .await?
-                    .contains(&issuer.id) => {}
             Operation::ReserveIssuer(issuer) => {
-                sign_and_submit(client, Payload::SetIssuer(*issuer.clone())).await?;
+                let id = crate::issuer_ids::next(client, issuer).await?;
                 sign_and_submit(
                     client,
-                    Payload::RemoveIssuer(v1::RemoveIssuer { id: issuer.id.clone() }),
+                    Payload::SetIssuer(v1::SetIssuer {
+                        id: id.clone(),
+                        ..*issuer.clone()
+                    }),
                 )
                 .await?;
+                sign_and_submit(client, Payload::RemoveIssuer(v1::RemoveIssuer { id })).await?;
             }
             Operation::Delete(versions) => {
                 for versions in versions.chunks(DELETE_VERSIONS_MAX) {

@@ -41,7 +41,9 @@ fn by_path(changes: &[Change]) -> BTreeMap<&str, Vec<&Change>> {
 pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan) -> Result<(), Error> {
     let later_by_path = by_path(&changes.later);
     let reconfigured = paths_with_uncertain_limit(changes);
-    let mut new_people = 0;
+    let (mut new_people, mut has_lost_names) = (0, false);
+    let metadata_changes = changes.lost.iter().filter(|change| change.action == "writeMetadata");
+    let lost_metadata: BTreeSet<&str> = metadata_changes.map(|change| change.subject.as_str()).collect();
     let mut erased_folders = BTreeSet::new();
     let rotated_paths = rotated_paths(&changes.lost);
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
@@ -56,7 +58,10 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         if !undeleted.is_empty() {
             let versions: Vec<String> = undeleted.iter().map(u64::to_string).collect();
             let command = format!("symbolon undelete {path} --versions {}", versions.join(","));
-            plan.advise(path, format!("versions had been undeleted: {command}"));
+            plan.advise(
+                path,
+                format!("versions had been undeleted; unless --max-versions has destroyed them since: {command}"),
+            );
         }
         let is_value_lost = newest_write(&lost).is_some_and(|(_, is_readable)| is_readable);
         let read_error = try_reading_rule_set(client, path).await;
@@ -115,12 +120,17 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                     describe_authors(&lost)
                 );
                 plan.advise(path, advice);
-            } else if !is_stored_values(path) && !is_rotation_record(path) {
+            } else if is_stored_values(path) {
+                has_lost_names = true;
+            } else if !is_rotation_record(path) {
                 advise_on_lost_value(path, (&lost, later), plan);
             }
         }
         if !is_stored_values(path) && values_folder.is_none() && !is_rotation_record(path) {
             advise_on_revoked_values(path, &lost, plan);
+            if !rotated_paths.contains(path) {
+                advise_on_earlier_values(path, &lost, plan);
+            }
         }
         let has_only_writes = lost.iter().all(is_write);
         // A first version displaces nothing.
@@ -188,12 +198,14 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 let certainty = Certainty {
                     of_changes: changes.is_certain && !may_be_needed,
                     of_limit: !reconfigured.contains(path),
+                    has_lost_metadata: lost_metadata.contains(path),
                     is_rotated: is_value_lost && rotated_paths.contains(path),
                 };
                 plan_versions(path, (&lost, later), stored, certainty, plan);
             }
         }
     }
+    advise_on_removed_rotations(&by_path(&changes.lost), plan);
     let is_lost_write = |change: &&Change| matches!(change.effect(), Effect::Written(1));
     for change in changes.lost.iter().filter(is_lost_write) {
         if let Some(rule_set) = rule_set_of_keys(&change.subject)
@@ -211,6 +223,10 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         let advice = format!(
             "{people}, so their names in existing copies cannot be revealed; tokenize that data again after all other steps"
         );
+        plan.advise("data", advice);
+    } else if has_lost_names {
+        let advice = "names that were first tokenized after the backups cannot be revealed; tokenize that data again after all \
+                      other steps";
         plan.advise("data", advice);
     }
     Ok(())
@@ -287,15 +303,13 @@ fn written_versions(changes: &[&Change]) -> Vec<u64> {
 
 /// Entries show no values, so a later write may have repeated an earlier lost one, or changed another setting.
 fn advise_on_lost_value(path: &str, (lost, later): (&[&Change], &[&Change]), plan: &mut Plan) {
-    let may_be_added = |change: &&Change| matches!(change.effect(), Effect::Written(1) | Effect::Destroyed(_));
-    if path.starts_with("rotation/databases/") && lost.iter().any(may_be_added) {
+    if path.starts_with("rotation/databases/") {
         let advice = "if this database was added after the backups, nothing revokes its leases from that time. Have its \
                       administrator lock the managing account of that time (symbolon_…) and those that begin with its name, \
                       and close their sessions. Spare the new one that adding the database again creates";
         plan.advise(path, advice);
     }
-    let holds_settings = matches!(path.split('/').next(), Some("leases" | "rotation" | "data"));
-    let advice = match (written_versions(later).is_empty(), holds_settings) {
+    let advice = match (written_versions(later).is_empty(), holds_settings(path)) {
         (true, true) => "so it has an older value or none; repeat the command that changed it",
         (true, false) => {
             "so it has an older value or none; store it again, with any remaining --ttl, or delete the secret if that version \
@@ -310,17 +324,56 @@ fn advise_on_lost_value(path: &str, (lost, later): (&[&Change], &[&Change]), pla
     plan.advise(path, format!("its newest version is lost, {advice}"));
 }
 
+/// Returns whether `changes` may have left `version` deleted or destroyed.
+fn may_be_revoked(version: u64, changes: &[&Change]) -> bool {
+    changes.iter().fold(false, |is_revoked, change| match change.effect() {
+        Effect::Deleted(versions) | Effect::Destroyed(versions) => is_revoked || versions.may_include(version),
+        Effect::Undeleted(versions) => is_revoked && !versions.includes(version),
+        _ => is_revoked,
+    })
+}
+
+/// Names the lost values other than the newest, which programs may ask for by their numbers.
+fn advise_on_earlier_values(path: &str, lost: &[&Change], plan: &mut Plan) {
+    let mut earlier: BTreeSet<u64> = written_versions(lost).into_iter().collect();
+    earlier.pop_last();
+    let readable: Vec<u64> = earlier
+        .into_iter()
+        .filter(|version| !may_be_revoked(*version, lost))
+        .collect();
+    if let Some(versions) = describe_versions(&readable).filter(|_| !holds_settings(path)) {
+        plan.reminders.push(format!(
+            "{path} has also lost {versions}. Those numbers are used again, so change any program that names one"
+        ));
+    }
+}
+
+/// Returns whether commands other than `put` write the secret at `path`.
+fn holds_settings(path: &str) -> bool {
+    matches!(path.split('/').next(), Some("leases" | "rotation" | "data"))
+}
+
+/// Names the passwords that a rotation may have changed before it was removed, so that it cannot repair them.
+fn advise_on_removed_rotations(lost: &BTreeMap<&str, Vec<&Change>>, plan: &mut Plan) {
+    for (path, changes) in lost {
+        let removes = |change: &&Change| matches!(change.effect(), Effect::Destroyed(_));
+        let record = lost.get(format!("{ROTATION_RECORDS}{path}").as_str());
+        if newest_write(changes).is_some() && record.is_some_and(|changes| changes.iter().any(removes)) {
+            let advice = "it may have been rotated before its rotation was removed. If the stored password no longer works, \
+                          have a new one set, and store it";
+            plan.advise(path, advice);
+        }
+    }
+}
+
 /// Names the lost values that were revoked. They are gone here, but somebody may store them again.
 fn advise_on_revoked_values(path: &str, lost: &[&Change], plan: &mut Plan) {
-    let is_revoked = |version: &u64| {
-        lost.iter().fold(false, |is_revoked, change| match change.effect() {
-            Effect::Deleted(versions) | Effect::Destroyed(versions) => is_revoked || versions.may_include(*version),
-            Effect::Undeleted(versions) => is_revoked && !versions.includes(*version),
-            _ => is_revoked,
-        })
-    };
-    let revoked: BTreeSet<u64> = written_versions(lost).into_iter().filter(is_revoked).collect();
-    if let Some(versions) = describe_versions(&Vec::from_iter(revoked)) {
+    let written: BTreeSet<u64> = written_versions(lost).into_iter().collect();
+    let revoked: Vec<u64> = written
+        .into_iter()
+        .filter(|version| may_be_revoked(*version, lost))
+        .collect();
+    if let Some(versions) = describe_versions(&revoked) {
         plan.advise(path, format!("the lost {versions} had been deleted or destroyed; make sure that nobody stores or imports such a value again, or already has"));
     }
 }
@@ -438,6 +491,8 @@ struct Certainty {
     of_changes: bool,
     /// Whether the number of versions that the secret keeps has stayed the same.
     of_limit: bool,
+    /// Whether a change of metadata is lost, which may have set that number.
+    has_lost_metadata: bool,
     /// Whether a rotation has written the lost value. The next one needs the latest version.
     is_rotated: bool,
 }
@@ -475,6 +530,22 @@ fn plan_versions(
     if was_removed && !is_rotation_record(path) && newest_write(later).is_some_and(|(_, is_readable)| is_readable) {
         let advice =
             "it had been removed, but was written since, perhaps by a gateway; unless that was meant, remove it again";
+        plan.advise(path, advice);
+    }
+    let is_restored = |version: &&v1::VersionInfo| !version.destroyed && !new_versions.contains(&version.version);
+    let restored: Vec<u64> = stored
+        .versions
+        .iter()
+        .filter(is_restored)
+        .map(|version| version.version)
+        .collect();
+    if certainty.has_lost_metadata
+        && let Some(((newest, _), versions)) = newest_write(lost).zip(describe_versions(&restored))
+    {
+        let advice = format!(
+            "it had reached version {newest}. If its lost metadata had set --max-versions, that may have destroyed {versions}; \
+             repeat that once it has its newest value again"
+        );
         plan.advise(path, advice);
     }
     for version in stored.versions.iter().filter(|version| !version.destroyed) {

@@ -72,7 +72,8 @@ pub(super) async fn pin(
     let ranges: Vec<String> = ranges.iter().filter(is_widest).map(ToString::to_string).collect();
 
     let id = format!("pin-{:.8}", hex::encode(&principal.id));
-    let (scope, id_condition) = principal_scope(principal)?;
+    // The forbid tests no id, so that it also restricts the agent after it is invited again.
+    let (scope, _) = principal_scope(principal)?;
     let conditions: Vec<String> = ranges
         .iter()
         .map(|range| format!("context.sourceAddress.isInRange(ip(\"{range}\"))"))
@@ -81,7 +82,7 @@ pub(super) async fn pin(
         "{GENERATED_HEADER}{name} --pin\n// To let it move, add the new range here, or delete this file.\n\
          @id(\"{id}\")\n@note(\"this identity may read only from its usual networks\")\n\
          forbid(\n  {scope},\n  action in [Action::\"read\", Action::\"issue\", Action::\"list\", Action::\"readMetadata\"],\n  \
-         resource\n) when {{\n  {id_condition}\n}} unless {{\n  {}\n}};\n",
+         resource\n) unless {{\n  {}\n}};\n",
         conditions.join(" ||\n  ")
     );
     let current = while_waiting("fetching the current policies", client.policies()).await?;

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
@@ -13,6 +12,7 @@ use symbolon_cli_common::session::{connect, connect_without_deadline};
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::Client;
 use symbolon_logins::keys;
+use symbolon_recovery::issuer_ids;
 use symbolon_wire::audience;
 use symbolon_wire::v1::{self, command_body::Payload};
 
@@ -149,7 +149,10 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     });
     (issuer_settings.id, issuer_settings.previous) = match existing {
         Some(existing) => (existing.set.unwrap_or_default().id, existing.revision),
-        None => (Bytes::copy_from_slice(&rand::random::<[u8; 16]>()), 0),
+        None => (
+            while_waiting("choosing an id", issuer_ids::next(&client, &issuer_settings)).await?,
+            0,
+        ),
     };
 
     let name = issuer_settings.name.clone();

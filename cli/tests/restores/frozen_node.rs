@@ -127,6 +127,8 @@ async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_eras
     world.wait_until_anchored(1).await;
     world.restore_and_start(1).await;
     world.back_up(3);
+    let siem_export = "symbolon audit export --format ocsf --cursor cursor";
+    world.expect_exit(0, siem_export);
     world.cluster.stop(2).await.unwrap();
     world.expect_exit(0, "symbolon agent suspend thief; symbolon data erase clinic 55 --yes");
     eventually("node 1 has logged the erasure", async || {
@@ -146,6 +148,10 @@ async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_eras
     world.wait_for_warning(export).await;
     world.expect_output(9, export, "unconfirmed");
     world.expect_output(9, "symbolon audit verify --dir frozen-1", "did not confirm");
+    world.expect_exit(9, "symbolon audit export --to all");
+    world.expect_output(9, "symbolon audit verify --dir all", "node 1 was frozen");
+    world.expect_output(0, siem_export, r#""cause":"frozen""#);
+    assert!(!world.expect_exit(0, siem_export).contains(r#""cause":"frozen""#));
     world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "this person was erased");
     assert!(!world.can_read(&world.path("thief"), "prod/key"));
 }
@@ -337,4 +343,27 @@ async fn the_kept_history_keeps_a_version_that_both_have_written() {
         text(&world.run(&["get", "prod/key"]).stdout) == value
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_confirmed_replacement_invalidates_saved_commands_without_a_gap() {
+    let mut world = World::with_a_bot().await;
+    world.expect_exit(0, "symbolon agent change billing-bot --expires 2d --save renewal");
+    world.cluster.kill(3).unwrap();
+    let entry = crate::replaced_node::create_node(&mut world, 4, "elsewhere").await;
+    world.ok(&["node", "replace", "3", &entry, "--yes"]);
+    world.expect_exit(2, "symbolon recover --done");
+    world.ok(&["recover", "--done", "--yes"]);
+    let operator = world.cluster.operator().await.unwrap();
+    for node in [1, 2, 4] {
+        eventually("the node has the confirmation", async || {
+            operator
+                .node_status(node)
+                .await
+                .is_ok_and(|status| status.restore_confirmed_ms > 0)
+        })
+        .await;
+    }
+    world.expect_output(0, "! symbolon command submit renewal", "may have been used already");
 }

@@ -436,7 +436,7 @@ async fn a_program_keeps_running_until_its_lost_secret_is_stored_again() {
     eventually("the program runs", async || read(&world, "started") == "first\n").await;
     restore_all(&mut world).await;
     eventually("the restart waits", async || {
-        read(&world, "errors").contains("can be read again")
+        read(&world, "errors").contains("keeps what it has from prod/lost")
     })
     .await;
     world.put("prod/lost", b"second");
@@ -446,4 +446,91 @@ async fn a_program_keeps_running_until_its_lost_secret_is_stored_again() {
     .await;
     world.expect_exit(0, &format!("kill {}", program.id()));
     program.wait().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn forbids_still_apply_to_an_agent_and_an_issuer_that_are_added_again() {
+    let mut world = World::with_a_bot().await;
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    let add_issuer = async |world: &World| {
+        crate::import_order::add_issuer(world, "");
+        let mut issuers = world.cluster.operator().await.unwrap().issuers().await.unwrap().issuers;
+        issuers.remove(0).set.unwrap().id
+    };
+    let removed_id = add_issuer(&world).await;
+    world.ok(&["issuer", "remove", "vendor"]);
+    let id = add_issuer(&world).await;
+    assert_ne!(id, removed_id);
+    world.add_bots(&["web"]);
+    world.expect_exit(
+        0,
+        "symbolon allow web --read prod/key --if-approved-by leads --expires 1d; symbolon agent suspend billing-bot",
+    );
+    world.export_after("suspendAgent", "export").await;
+    restore_all(&mut world).await;
+
+    world.expect_exit(0, "symbolon recover --from export --yes; rm web web.pub");
+    assert_eq!(add_issuer(&world).await, id);
+    world.add_bots(&["web"]);
+    assert!(world.can_read(&world.path("web"), "prod/key"));
+    world.expect_output(0, "symbolon policy apply policies", "it restricts this one too");
+    world.expect_exit(5, "symbolon --identity web get prod/key --reveal");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_watch_runs_its_command_for_a_new_value_but_not_for_a_restored_one() {
+    let mut world = World::with_a_bot().await;
+    world.put("prod/key", b"restored");
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.put("prod/key", b"lost");
+    let line = "exec symbolon watch prod/key --run 'symbolon get prod/key >>values' >/dev/null 2>errors";
+    let mut watch = world.line(line).spawn().unwrap();
+    let read = |world: &World, name| std::fs::read_to_string(world.path(name)).unwrap_or_default();
+    eventually("it watches", async || read(&world, "errors").contains("watching")).await;
+    restore_all(&mut world).await;
+    eventually("it continues", async || {
+        read(&world, "errors").contains("may be missing")
+    })
+    .await;
+    world.put("prod/key", b"new");
+    eventually("it runs the command", async || {
+        read(&world, "values").starts_with("new")
+    })
+    .await;
+    world.expect_exit(0, &format!("kill {}", watch.id()));
+    watch.wait().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn lost_names_version_numbers_limits_and_logs_are_named() {
+    let mut world = World::with_a_bot().await;
+    world.add_patient();
+    world.put("prod/key", b"first");
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.ok(&["metadata", "set", "prod/key", "--max-versions", "2"]);
+    (0..2).for_each(|_| world.put("prod/key", b"lost"));
+    world.expect_exit(0, "sed -i s/Second/Renamed/ patients.csv; symbolon data hide clinic patients.csv; symbolon agent suspend billing-bot");
+    world.wait_until_logged("suspendAgent").await;
+    world.cluster.stop(3).await.unwrap();
+    world.expect_output(
+        0,
+        "! symbolon audit export --to export 2>/dev/null; symbolon audit verify --dir export",
+        "lacks the log of node 3",
+    );
+    restore_all(&mut world).await;
+    let output = world.expect_exit(0, "symbolon recover --from export --yes");
+    for step in [
+        "tokenize that data again",
+        "also lost version 2",
+        "may have destroyed version 1",
+    ] {
+        assert!(output.contains(step), "{step} is not in\n{output}");
+    }
 }

@@ -7,7 +7,7 @@ use symbolon_wire::rights::ACT_FOR;
 
 use super::certificates::Lifetimes;
 use super::scope::Scope;
-use super::{Allow, GENERATED_HEADER, Subject, format_utc_minute, suspension};
+use super::{Allow, GENERATED_HEADER, Holder, Subject, format_utc_minute, suspension};
 
 /// What a policy file says besides the options of the command.
 pub(super) struct PolicyFile<'a> {
@@ -78,8 +78,14 @@ impl PolicyFile<'_> {
         // Permits add up, so only a forbid keeps a wider policy from lifting the requirement. It does not expire, because
         // the wider policy would apply from that day on.
         if !allow.is_implied(resource) {
+            // An agent that is invited again has another id, but its groups give it the same permits.
+            let subject_conditions = match self.subject.holder {
+                Holder::Agent(_) => &[][..],
+                _ => conditions,
+            };
+            let conditions = [subject_conditions, &["context.approvals < 1".to_owned()]].concat();
             text += &format!(
-                "@id(\"{id}-approval-required\")\nforbid(\n  {scope},\n  action == Action::\"{action}\",\n  {resource}\n) when {{\n  {} &&\n  context.approvals < 1\n}};\n",
+                "@id(\"{id}-approval-required\")\nforbid(\n  {scope},\n  action == Action::\"{action}\",\n  {resource}\n) when {{\n  {}\n}};\n",
                 conditions.join(" &&\n  ")
             );
         }
