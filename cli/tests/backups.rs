@@ -508,3 +508,28 @@ async fn neither_messages_nor_a_second_backup_damage_a_backup() {
     assert_eq!(output.matches("copied node 1").count(), 1, "{output}");
     world.expect_exit(0, &world.node_line(1, "drill --from shared"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-long"]
+async fn a_stopped_node_keeps_the_date_of_its_isolation_and_a_torn_manifest_is_refused() {
+    let mut world = World::with(Spec::default()).await;
+    for node in [2, 3] {
+        world.cluster.stop(node).await.unwrap();
+    }
+    let isolated = std::time::SystemTime::now();
+    let stalled = world.cluster.paths().data(1).join("stalled");
+    eventually("the log stands still", async || stalled.exists()).await;
+    world.cluster.stop(1).await.unwrap();
+    world.back_up(1);
+    let summary = world.expect_exit(0, &world.node_line(1, "restore --from backups/node-1-*.tar --replace"));
+    let date = summary
+        .split([' ', ','])
+        .find_map(|word| humantime::parse_rfc3339(word).ok());
+    assert!(date.is_some_and(|date| date <= isolated), "{summary}");
+
+    world.expect_exit(
+        0,
+        &format!("truncate -s -1 {:?}/db/db/MANIFEST-*", world.cluster.paths().data(2)),
+    );
+    world.expect_output(1, &world.node_line(2, "backup --to torn.tar"), "is cut short");
+}

@@ -16,7 +16,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use symbolon_consensus::{Storage, WriteKind};
 use symbolon_crypto::enc::sha256;
-use symbolon_node_core::{Member, ServingState};
+use symbolon_node_core::Member;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
@@ -120,12 +120,7 @@ pub(crate) async fn serve(member: Arc<Member>, config: Config) {
         {
             continue;
         }
-        let is_booting = matches!(
-            member.serving_state(),
-            ServingState::Booting(_) | ServingState::Disputed(_)
-        );
-        let stalled = (is_booting || !member.is_log_advancing()).then(|| member.published.load_full());
-        crate::backup::marks::note_stall(&data, stalled.map(|state| (state.applied, state.log_time_ms)));
+        crate::backup::marks::note_stall(&member, &data);
         if let Err(reason) = serve_copy(&member, (&data, keys_at_start.as_ref()), stream).await {
             tracing::warn!(%reason, "serving a copy of the database failed");
         }

@@ -718,6 +718,10 @@ impl NodeResources {
         tasks.spawn(live_copy::serve(Arc::clone(&member), config.clone()));
         let states = member.serving_state.subscribe();
         tasks.spawn(crate::backup::marks::maintain(states, config.data.clone()));
+        tasks.spawn(crate::backup::marks::follow_stalls(
+            Arc::clone(&member),
+            config.data.clone(),
+        ));
         tasks.spawn(announce_state(Arc::clone(&member)));
         let peers = Arc::clone(&server.peers);
         let genesis = self.genesis_chain.genesis().hash;

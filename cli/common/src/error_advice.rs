@@ -101,7 +101,7 @@ pub fn advice(code: Code) -> &'static str {
             "Two processes are running with the same node's keys. Stop the wrong one, and find out who copied the disk or the HSM token."
         }
         Code::ClockApart => {
-            "Correct the node's clock (NTP), and it recovers automatically. `symbolon status` shows which node it is."
+            "Correct the node's clock (NTP), and it recovers automatically. `symbolon status` shows which node it is. A node without a quorum also says this, because it gets no new clock readings."
         }
         Code::OutcomeUnknown => {
             "The command may or may not have been applied. `symbolon command submit FILE` sends the same command again, and it is applied at most once."

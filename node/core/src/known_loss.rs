@@ -41,24 +41,30 @@ pub(crate) fn is_any_known(member: &Member) -> bool {
     member.restore.has_heard_of_loss.load(Ordering::Relaxed) || member.restore.cluster_losses().next().is_some()
 }
 
-/// Rejects a command that was saved before a loss, of which the replicated state knows only once operators have confirmed
-/// it. Another node's report counts only up to the last recorded gap. A frozen node that was replaced leaves no gap, so
-/// here a confirmation also counts up to the last change of nodes.
+/// Rejects a command that was saved before a loss, of which the replicated state knows only once operators have confirmed it.
 pub(crate) fn check_saved_command(member: &Member, command: &ParsedCommand) -> Result<(), v1::Error> {
     if command.rejection_after_restore(u64::MAX).is_none() {
         return Ok(());
     }
+    command
+        .rejection_after_restore(trusted_loss_ms(member)?)
+        .map_or(Ok(()), Err)
+}
+
+/// Returns the time before which saved changes may have been used in a lost history, or 0. Another node's report counts only
+/// up to the last recorded gap. A frozen node that was replaced leaves no gap, so a confirmation counts up to the last
+/// change of nodes.
+pub(crate) fn trusted_loss_ms(member: &Member) -> Result<u64, v1::Error> {
     let (own, known) = own_and_known(member)?;
     let reader = member.store.reader();
     let view = ViewAdapter::new(&reader);
     let gap_ms = restores::last_gap_ms(&view).map_err(unreadable_state_error)?;
     let confirmed_ms = restores::confirmed_ms(&view).map_err(unreadable_state_error)?;
     let reported_ms = known.time_ms.min(gap_ms.unwrap_or_default());
-    let loss_ms = own
+    Ok(own
         .time_ms
         .max(reported_ms)
-        .max(confirmed_ms.min(member.roster.created_ms));
-    command.rejection_after_restore(loss_ms).map_or(Ok(()), Err)
+        .max(confirmed_ms.min(member.roster.created_ms)))
 }
 
 /// Returns when the positions of watches last became invalid, or 0. Unless this node was restored with its cluster, only an

@@ -113,11 +113,7 @@ pub(crate) async fn propose(
 
     let next = member.rosters.successor(&step, member.provider.as_ref());
     let next = next.map_err(|invalid| error(Code::Conflict, invalid.to_string(), "symbolon status"))?;
-    if member
-        .restore
-        .cluster_losses()
-        .any(|loss| next.created_ms < loss.time_ms)
-    {
+    if next.created_ms < crate::known_loss::trusted_loss_ms(member)? {
         let message = "this change of nodes is from before the cluster was restored";
         return Err(error(Code::Conflict, message, "create it again"));
     }

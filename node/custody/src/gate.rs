@@ -565,7 +565,11 @@ fn begin_ruling(
     let skew = skew.filter(|_| !symbolon_sabotage::Bug::ClocksApartIgnored.on());
     if let Some(skew) = skew {
         let message = format!("the clock of node {} {skew}", context.node);
-        let refusal = Refusal::new(Code::ClockApart, message, "set that node's clock (NTP)");
+        let refusal = Refusal::new(
+            Code::ClockApart,
+            message,
+            "set that node's clock (NTP); if it is right, the node lacks a quorum: symbolon status",
+        );
         return Ok(RulingStart::Refused(Box::new(refuse(leaf, refusal))));
     }
     let Some(caller) = Caller::find(context, requester.client_key, requester.login)? else {

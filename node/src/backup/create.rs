@@ -117,10 +117,14 @@ fn write_backup(
         .min()
         .filter(|_| live_copy.is_none());
     let idle_ms = modified.and_then(|time| u64::try_from(time.elapsed().ok()?.as_millis()).ok());
-    let stalled_ms = marks::stalled_since_ms(&config.data).filter(|_| live_copy.is_some());
-    let data_ms = taken_ms.min(stalled_ms.unwrap_or(clocks::wall_ms().saturating_sub(idle_ms.unwrap_or_default())));
+    let stalled_ms = marks::stalled_since_ms(&config.data);
+    let written_ms = clocks::wall_ms().saturating_sub(idle_ms.unwrap_or_default());
+    let data_ms = taken_ms.min(written_ms).min(stalled_ms.unwrap_or(u64::MAX));
 
     let mut copy = || {
+        if live_copy.is_none() {
+            symbolon_store::backup::require_whole_manifest(&store)?;
+        }
         let checked = symbolon_store::backup::check(&store)?;
         symbolon_store::backup::require_write_ahead_log(&store)?;
         super::require_epoch_key(&config.data, &store)?;

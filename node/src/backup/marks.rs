@@ -3,15 +3,20 @@
 use super::{BackupCommandError, file_error};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use symbolon_node_core::ServingState;
+use std::sync::Arc;
+use std::time::Duration;
+use symbolon_node_core::{Member, ServingState};
 use tokio::sync::watch;
+
+/// How often a node checks whether its log stands still.
+const STALL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What has happened to a node since it last served.
 #[derive(Clone, Copy)]
 pub(super) enum Mark {
     Frozen,
     Restored,
-    /// Its log stood still or lagged at its last backup. The file has the log index and the log time.
+    /// Its log stands still or lags, or did when it stopped. The file has the log index and the log time.
     Stalled,
     /// It has opened its store.
     Started,
@@ -69,8 +74,31 @@ pub(crate) fn note_start(data: &Path, modified: Option<std::time::SystemTime>) {
     }
 }
 
-/// Notes at the start of a backup at which index and log time the log stands still, if it does.
-pub(crate) fn note_stall(data: &Path, position: Option<(u64, u64)>) {
+/// Returns at which index and log time the log stands still, if it does.
+fn stalled_position(member: &Member) -> Option<(u64, u64)> {
+    let is_booting = matches!(
+        member.serving_state(),
+        ServingState::Booting(_) | ServingState::Disputed(_)
+    );
+    let state = member.published.load();
+    (is_booting || !member.is_log_advancing()).then_some((state.applied, state.log_time_ms))
+}
+
+/// Keeps the mark of a stalled log current, so that it is still right once the node has stopped or was killed.
+pub(crate) async fn follow_stalls(member: Arc<Member>, data: PathBuf) {
+    let mut noted = None;
+    loop {
+        tokio::time::sleep(STALL_INTERVAL).await;
+        let position = stalled_position(&member);
+        if std::mem::replace(&mut noted, position) != position || position.is_none() && Mark::Stalled.is_set(&data) {
+            note_stall(&member, &data);
+        }
+    }
+}
+
+/// Notes whether the log stands still, and where.
+pub(crate) fn note_stall(member: &Member, data: &Path) {
+    let position = stalled_position(member);
     let path = Mark::Stalled.path(data);
     let result = match position.map(|(index, time_ms)| format!("{index} {time_ms}")) {
         Some(text) if std::fs::read_to_string(&path).is_ok_and(|marked| marked == text) => Ok(()),
@@ -88,13 +116,13 @@ pub(super) fn stalled_since_ms(data: &Path) -> Option<u64> {
     text.split_once(' ')?.1.parse().ok().filter(|time_ms| *time_ms != 0)
 }
 
-/// Sets a mark whenever other nodes contradict this one, and removes it and those of a restore and a start when it serves.
+/// Sets a mark whenever other nodes contradict this one, and removes all marks when it serves.
 pub(crate) async fn maintain(mut states: watch::Receiver<ServingState>, data: PathBuf) {
     loop {
         let state = states.borrow_and_update().clone();
         let result = match state {
             _ if state.is_contradicted() => Mark::Frozen.set(&data),
-            ServingState::Serving => [Mark::Frozen, Mark::Restored, Mark::Started]
+            ServingState::Serving => [Mark::Frozen, Mark::Restored, Mark::Started, Mark::Stalled]
                 .into_iter()
                 .try_for_each(|mark| mark.remove(&data)),
             _ => Ok(()),

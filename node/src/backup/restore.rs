@@ -193,6 +193,11 @@ fn copy_fragments(old_data: &Path, backup: &Path) -> Result<u64, BackupCommandEr
     if let Some(damage) = copied.damage {
         warn_of_damage(&damage, old_data);
     }
+    if let Err(error) =
+        backup::require_readable_logs(&old_store).and_then(|()| backup::require_whole_manifest(&old_store))
+    {
+        warn_of_damage(&error, old_data);
+    }
     Ok(copied.count)
 }
 
@@ -281,6 +286,7 @@ fn move_into_place(backup: &Path, data: &Path, taken_ms: Option<u64>) -> Result<
     Event::Restore.record(data, now_ms)?;
     Mark::Frozen.remove(data)?;
     Mark::Started.remove(data)?;
+    Mark::Stalled.remove(data)?;
     Mark::Restored.set(data)?;
     times::mark_unopened(data, &backup.join(STORE_DIR))?;
     Event::Backup.record(data, taken_ms.unwrap_or_default())?;

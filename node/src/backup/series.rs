@@ -119,9 +119,10 @@ fn in_order_of_removal(
     last_known: &Path,
 ) -> Result<Vec<PathBuf>, BackupCommandError> {
     let is_running = live_copy::is_running(config).map_err(file_error(&config.data))?;
-    let is_repeated = |newest: &PathBuf| match is_running {
-        true => Mark::Stalled.is_older_than(&config.data, newest),
-        false => is_unchanged_since(&config.data, newest) || Mark::Started.is_older_than(&config.data, newest),
+    let is_repeated = |newest: &PathBuf| {
+        Mark::Stalled.is_older_than(&config.data, newest)
+            || !is_running
+                && (is_unchanged_since(&config.data, newest) || Mark::Started.is_older_than(&config.data, newest))
     };
     // A full disk cannot record its backups, but those of unchanged data have the same size.
     let is_copy = !is_running && matches!(sizes_of(&backups)[..], [.., previous, newest] if previous == newest);

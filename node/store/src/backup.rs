@@ -19,6 +19,8 @@ use crate::rocks::{DATABASE_DIRECTORY, FROZEN_DIRECTORY, family_descriptors};
 const LOCK_FILE: &str = "LOCK";
 /// The file that names the database's manifest. RocksDB starts a new manifest whenever it opens a database for writing.
 const CURRENT_FILE: &str = "CURRENT";
+/// The size of the blocks of a manifest. Each one begins with a record.
+const MANIFEST_BLOCK_BYTES: usize = 32 * 1024;
 
 /// An error from listing or checking the files of a store.
 #[derive(Debug, thiserror::Error)]
@@ -50,6 +52,15 @@ pub enum BackupError {
     )]
     NoWriteAheadLog {
         /// The path of the database.
+        path: PathBuf,
+    },
+    /// The store may have lost track of its newest files.
+    #[error(
+        "{path} is cut short, so the data may be incomplete. After a crash or a full disk, start the node, which repairs \
+         it; if a copy or the disk has damaged it, restore the node with --replace"
+    )]
+    TornManifest {
+        /// The path of the database's manifest.
         path: PathBuf,
     },
     /// A file could not be read or written.
@@ -152,11 +163,52 @@ pub fn is_in_use(store: &Path) -> Result<bool, BackupError> {
 /// [`BackupError::NoWriteAheadLog`] or [`BackupError::File`].
 pub fn require_write_ahead_log(store: &Path) -> Result<(), BackupError> {
     let path = store.join(DATABASE_DIRECTORY);
-    let is_log = |name: &String| Path::new(name).extension().is_some_and(|extension| extension == "log");
-    match path.join(LOCK_FILE).exists() && !names_in(&path)?.iter().any(is_log) {
+    match path.join(LOCK_FILE).exists() && write_ahead_logs(store)?.is_empty() {
         true => Err(BackupError::NoWriteAheadLog { path }),
         false => Ok(()),
     }
+}
+
+/// Fails if the manifest of the store in the directory `store` ends within a record, and only the newest write-ahead log is
+/// left. RocksDB would take that for a crash, although an interrupted flush leaves the earlier log too.
+///
+/// # Errors
+/// [`BackupError::TornManifest`] or [`BackupError::File`].
+pub fn require_whole_manifest(store: &Path) -> Result<(), BackupError> {
+    let database = store.join(DATABASE_DIRECTORY);
+    let path = database.join(String::from_utf8_lossy(&manifest_name(&database)?).trim_end());
+    let manifest = std::fs::read(&path).map_err(file_error(&path))?;
+    let mut rest = manifest.chunks(MANIFEST_BLOCK_BYTES).next_back().unwrap_or_default();
+    // A record has a checksum of four bytes, its length, its type, and its content.
+    while let [_, _, _, _, low, high, _, content @ ..] = rest
+        && let Some(next) = content.get(usize::from(u16::from_le_bytes([*low, *high]))..)
+    {
+        rest = next;
+    }
+    match rest.iter().all(|padding| *padding == 0) || write_ahead_logs(store)?.len() > 1 {
+        true => Ok(()),
+        false => Err(BackupError::TornManifest { path }),
+    }
+}
+
+/// Fails if a write-ahead log of the store in the directory `store` cannot be read. [`copy_local_records`] skips such a file.
+///
+/// # Errors
+/// [`BackupError::File`].
+pub fn require_readable_logs(store: &Path) -> Result<(), BackupError> {
+    for path in write_ahead_logs(store)? {
+        let read = std::fs::File::open(&path).and_then(|mut log| std::io::copy(&mut log, &mut std::io::sink()));
+        read.map_err(file_error(&path))?;
+    }
+    Ok(())
+}
+
+fn write_ahead_logs(store: &Path) -> Result<Vec<PathBuf>, BackupError> {
+    let database = store.join(DATABASE_DIRECTORY);
+    let paths = names_in(&database)?.into_iter().map(|name| database.join(name));
+    Ok(paths
+        .filter(|path| path.extension().is_some_and(|extension| extension == "log"))
+        .collect())
 }
 
 /// The amount of data that [`check`] read from a backup.
