@@ -80,7 +80,7 @@ async fn a_value_without_a_recorded_copy_does_not_return() {
     (1..=3).for_each(|node| old.put_old_disk_back(node));
     old.cluster.start_all(READY_TIMEOUT).await.unwrap();
     new.expect_output(8, IMPORT, "rolled back");
-    new.expect_output(8, IMPORT, "has lost its deletion or destruction");
+    new.expect_output(8, IMPORT, "has lost its expiry, deletion or destruction");
     new.expect_exit(7, "symbolon get prod/leaked --reveal");
     assert_eq!(new.ok(&["get", "other/key"]), "current");
 }
@@ -366,6 +366,12 @@ async fn this_cluster_s_own_changes_neither_block_a_restriction_nor_suspend_an_a
     );
     new.expect_exit(0, IMPORT);
     assert!(new.can_read(&old.path("moved"), "prod/api"));
+    let allow = "symbolon allow moved --read prod/api --if-approved-by leads --expires";
+    for (lifetime, code) in [("5h", 8), ("9h", 0)] {
+        old.expect_exit(0, &format!("{allow} 9h"));
+        new.expect_exit(0, &format!("{allow} {lifetime}"));
+        new.expect_exit(code, IMPORT);
+    }
     assert!(!new.ok(&["metadata", "get", "prod/api"]).contains("c.example"));
 
     apply(
@@ -376,4 +382,51 @@ async fn this_cluster_s_own_changes_neither_block_a_restriction_nor_suspend_an_a
     old.ok(&["metadata", "set", "prod/api", "hosts=a.example"]);
     new.expect_output(4, IMPORT, "restrict its metadata");
     assert!(!new.ok(&["metadata", "get", "prod/api"]).contains("b.example"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_rule_set_is_not_imported_to_where_its_erasures_would_be_lost() {
+    let (old, new) = old_and_new().await;
+    new.expect_exit(0, IMPORT);
+    old.add_patient();
+    old.ok(&["data", "erase", "clinic", "1002", "--yes"]);
+    new.expect_output(
+        8,
+        &IMPORT.replace("--access", "--secrets-only --to staging"),
+        "keep this person erased",
+    );
+    new.expect_exit(7, "symbolon get staging/data/clinic/keys --reveal");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_restore_of_the_old_cluster_revives_no_expired_agent_or_value() {
+    let (mut old, new) = old_and_new().await;
+    old.add_bots(&["brief"]);
+    old.put("prod/other", b"value");
+    old.ok(&["agent", "change", "brief", "--expires", "55m"]);
+    new.expect_exit(0, IMPORT);
+    old.put("prod/ended", b"value");
+    old.wait_for_replication();
+    (1..=3).for_each(|node| old.back_up(node));
+    old.expect_exit(0, "printf value | symbolon put prod/ended - --ttl 2s");
+    eventually("the value expires", async || {
+        !old.can_read(&old.path("brief"), "prod/ended")
+    })
+    .await;
+    old.ok(&["agent", "change", "brief", "--expires", "15s"]);
+    new.expect_exit(0, IMPORT);
+    (1..=3).for_each(|node| old.restore(node));
+    old.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    eventually("the restore is confirmed", async || {
+        old.run(&["recover", "--done"]).status.success()
+    })
+    .await;
+    old.wait_for_replication();
+    new.expect_output(8, IMPORT, "prod/ended is skipped");
+    eventually("the agent expires", async || {
+        !new.can_read(&old.path("brief"), "prod/other")
+    })
+    .await;
 }

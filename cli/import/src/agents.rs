@@ -19,7 +19,7 @@ use crate::permissions::AgentChange;
 use crate::recent_changes::undone_parts;
 
 /// How far apart two expiries may be if an operator has run the same renewal in both clusters.
-const SAME_RENEWAL_MS: u64 = 3_600_000;
+pub(super) const SAME_RENEWAL_MS: u64 = 3_600_000;
 
 /// What the comparison of all agents shares.
 struct AgentComparison<'a, 'b> {
@@ -296,6 +296,10 @@ impl AgentComparison<'_, '_> {
             Changed::MaybeRestored
                 if part == Part::Expiry && agent.expires_ms.abs_diff(original.expires_ms) < SAME_RENEWAL_MS =>
             {
+                // Or it has lost a shortening, so the agent gets no more time.
+                if original.expires_ms > agent.expires_ms {
+                    return Changed::Both;
+                }
                 last_import.accept(&subject);
                 if self.may_change { Changed::There } else { Changed::Both }
             }

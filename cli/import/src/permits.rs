@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::v1;
 
+use crate::agents::SAME_RENEWAL_MS;
+
 /// Returns the policies of a file that have this `effect`, without their annotations, comments and spacing. The result only
 /// serves to recognize copies, so it need not be valid Cedar.
 fn policies_in(text: &str, effect: &str) -> BTreeSet<String> {
@@ -52,6 +54,26 @@ fn without_expiry(permit: &str) -> Option<String> {
         ]
         .concat(),
     )
+}
+
+/// Returns whether the same `symbolon allow` has written both files, so that they differ only a little in their expiry.
+pub(super) fn is_same_grant(first: &str, second: &str) -> bool {
+    let expiry = |line: &str| {
+        line.trim()
+            .strip_prefix("context.logTime < ")?
+            .split_once(" //")?
+            .0
+            .parse::<u64>()
+            .ok()
+    };
+    let is_same_line = |(number, (first, second)): (usize, (&str, &str))| match expiry(first).zip(expiry(second)) {
+        Some((first_ms, second_ms)) => first_ms.abs_diff(second_ms) < SAME_RENEWAL_MS,
+        // The second line is a comment with the expiry.
+        None => first == second || number == 1 && first.starts_with("//") && second.starts_with("//"),
+    };
+    first.starts_with("// Made by: symbolon allow ")
+        && first.lines().count() == second.lines().count()
+        && first.lines().zip(second.lines()).enumerate().all(is_same_line)
 }
 
 /// The permits that a cluster has had.

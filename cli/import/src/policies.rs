@@ -13,7 +13,7 @@ use symbolon_policy::{PolicySet, Source};
 use crate::comparison::Comparison;
 use crate::differences::Differences;
 use crate::last_import::{Changed, LastImport};
-use crate::permits::{PermitHistory, permits_in};
+use crate::permits::{PermitHistory, is_same_grant, permits_in};
 
 /// The number of recent versions of a cluster's policies that are compared. A file that has changed more often since
 /// its import counts as changed in both clusters.
@@ -324,6 +324,15 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
         } else if has_had_theirs && !may_be_imported && changed != Changed::Both {
             differences.note(format!(
                 "the policy file {name} was changed or removed in this cluster, and stays so"
+            ));
+        } else if old
+            .current
+            .get(name)
+            .zip(new.current.get(name))
+            .is_some_and(|(theirs, ours)| is_same_grant(theirs, ours))
+        {
+            differences.note(format!(
+                "the policy file {name} differs only in its expiry, by less than an hour"
             ));
         } else {
             differences.permission_conflict(conflict);

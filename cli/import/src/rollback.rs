@@ -35,7 +35,7 @@ struct Record {
     rolled_back_ms: Option<u64>,
     /// When the whole cluster had last been restored, or 0. It is `None` before the first import.
     restored_ms: Option<u64>,
-    /// The newest deleted or destroyed version of each secret, by its id. It may have no copy that would show it.
+    /// The newest expired, deleted or destroyed version of each secret, by its id. It may have no copy that would show it.
     #[serde(default)]
     revoked: BTreeMap<String, RevokedValue>,
     #[serde(default)]
@@ -153,7 +153,12 @@ impl Position {
             );
             let is_undone =
                 |revoked: &RevokedValue| restored_ms > revoked.restored_ms && created_ms <= revoked.created_ms;
-            let newest_revoked = secret.metadata.versions.iter().rfind(|version| version.deleted);
+            let has_ended = secret.latest.is_none() && secret.read_error.is_none();
+            let newest_revoked = secret
+                .metadata
+                .versions
+                .iter()
+                .rfind(|version| has_ended || version.deleted);
             if !self.record.revoked.get(&id).is_some_and(is_undone) {
                 self.record.revoked.remove(&id);
                 let revoked = newest_revoked.map(|version| RevokedValue {
@@ -163,7 +168,7 @@ impl Position {
                 self.record.revoked.extend(revoked.map(|revoked| (id, revoked)));
             } else if secret.latest.take().is_some() {
                 differences.conflict(format!(
-                    "{} is skipped, because the other cluster has lost its deletion or destruction in a restore; repeat \
+                    "{} is skipped, because the other cluster has lost its expiry, deletion or destruction in a restore; repeat \
                      that there, or store a good value",
                     secret.path
                 ));

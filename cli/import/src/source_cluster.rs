@@ -8,7 +8,7 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::secret_path;
 use symbolon_client::{Client, Opened, PutOptions, v1};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_data::erase::values_folder_of_key;
+use symbolon_data::erase::{is_erased, is_hidden, values_folder_of_key};
 use symbolon_recovery::revocation::cluster_time_ms;
 use symbolon_wire::Code;
 use symbolon_wire::ids::SecretId;
@@ -105,6 +105,17 @@ pub(super) async fn read(
             }
             None => path.clone(),
         };
+        let is_gone = metadata.as_ref().is_ok_and(|key| is_erased(key) || is_hidden(key));
+        if is_gone && values_folder_of_key(path.as_str()).is_some() && values_folder_of_key(target.as_str()).is_none() {
+            let error = Error::new(
+                Code::Conflict,
+                format!("{target} is in no rule set, so it would not keep this person erased"),
+            );
+            failures.push((
+                path,
+                error.next("import the folder data without --to, and each other folder separately"),
+            ));
+        }
         targets.insert(target.clone());
         secrets.extend(metadata.map(|metadata| SourceSecret {
             path: path.clone(),
