@@ -266,7 +266,8 @@ impl Reader<'_> {
         if let Some(time_ms) = restored_ms {
             // The node's status names only its last restore.
             let is_earlier = |gap: &&AuditGap| reported_ms < Some(gap.until_ms) && gap.until_ms < time_ms;
-            for gap in self.recorded_gaps().await?.iter().filter(is_earlier) {
+            let recorded = self.recorded_gaps().await?;
+            for gap in recorded.iter().filter(is_earlier) {
                 let cause = GapCause::Restored { time_ms: gap.until_ms };
                 self.page.gaps.push(Gap::new(self.node, gap.surviving_size, cause));
             }
@@ -275,7 +276,11 @@ impl Reader<'_> {
                 true => GapCause::Extended { time_ms },
                 false => GapCause::Restored { time_ms },
             };
-            self.page.gaps.push(Gap::new(self.node, next, cause));
+            // Between two restores, unread entries may have had the indices of those that were read.
+            let gaps = recorded.iter().chain(&status.unrecorded_gap);
+            let last_gap = gaps.filter(|gap| gap.until_ms == time_ms && fetched.is_none());
+            let first_index = last_gap.map(|gap| gap.surviving_size).fold(next, u64::min);
+            self.page.gaps.push(Gap::new(self.node, first_index, cause));
             self.page.position.restored_ms = restored_ms;
         }
         let Some(fetched) = fetched else {

@@ -53,11 +53,12 @@ pub fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usize) -> 
         request.sort_by_key(|entry| dating_rank(&entry.leaf) > latest);
     }
     requests.extend(changes.into_values());
+    // The changes that a node has replayed share the time of a clock reading.
     requests.sort_by_key(|request| {
         let leaves = request.iter().map(|entry| &entry.leaf);
         leaves
             .min_by_key(|leaf| dating_rank(leaf))
-            .map(|leaf| leaf.local_time_ms)
+            .map(|leaf| (leaf.local_time_ms, leaf.state_index))
     });
     requests
 }
