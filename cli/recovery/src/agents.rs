@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_audit::changes::{AgentChange, Change, Effect};
 use symbolon_cli_common::times::format_timestamp;
+use symbolon_client::{Client, Error};
+use symbolon_crypto::enc::sha256;
+use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use crate::lost_changes::LostChanges;
@@ -176,6 +179,42 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
             format!("{advice}. Give it its former --kind, --owner and --purpose (symbolon agent list), the groups [{groups}], and no time beyond {until}"),
         );
     }
+}
+
+/// Suspends the agents that had a key in the lost history which this cluster has never known. Joining is not logged, so only
+/// that shows that another machine has used the same invitation.
+pub(crate) async fn plan_reused_invitations(
+    client: &Client,
+    changes: &LostChanges,
+    (agents, context): (&[v1::Principal], Context),
+    plan: &mut Plan,
+) -> Result<(), Error> {
+    let (lost, later) = (histories(&changes.lost), histories(&changes.later));
+    let has_chosen_keys = |history: &History<'_>| history.change.has_new_keys || history.registration.is_some();
+    let is_explained = |name: &str| {
+        lost.get(name).is_some_and(|lost| lost.change.has_new_keys)
+            || later
+                .get(name)
+                .is_some_and(|later| has_chosen_keys(later) || later.change.is_resumed)
+    };
+    for agent in agents
+        .iter()
+        .filter(|agent| agent.invited_until_ms == 0 && agent.kind != PrincipalKind::Operator as u32)
+    {
+        if let Some(used) = changes.used_keys.get(&agent.id)
+            && agent.keys.iter().all(|key| sha256(key)[..] != *used)
+            && !is_explained(&agent.name)
+            && client.revoked(std::slice::from_ref(used)).await?.is_empty()
+        {
+            plan.revocations
+                .extend(Revocation::suspend(agent, &v1::Suspension::default(), context.now_ms));
+            plan.advise(
+                &agent.name,
+                "it had another key, so a second machine may have used its invitation; remove it, and invite it again",
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Says what became of an agent whose registration is lost, or whose name was registered again since.

@@ -10,6 +10,7 @@ mod lost_changes;
 mod plan;
 pub mod revocation;
 pub mod secrets;
+mod versions;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -129,7 +130,8 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
     }
     if (recover.frozen.is_some() || recover.since.is_some()) && !changes.lost.iter().all(secrets::is_about_secret) {
         let reminder = "saved commands that the lost history has used work again. Delete their files, and once a gap is \
-                        recorded or the node is replaced, invalidate them: symbolon recover --done";
+                        recorded or the node is replaced, invalidate them: symbolon recover --done. A rollback of all \
+                        disks leaves no gap, so they then work until they expire";
         plan.reminders.push(reminder.to_owned());
     }
     print_plan(&plan, settings)?;
@@ -195,6 +197,7 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
     let mut plan = Plan::default();
     let principals = while_waiting("fetching agents", client.principals()).await?.principals;
     agents::plan(changes, &principals, context, &mut plan);
+    agents::plan_reused_invitations(client, changes, (&principals, context), &mut plan).await?;
     cluster_settings::plan(client, changes, (operators, may_change), &mut plan).await?;
     secrets::plan(client, changes, &mut plan).await?;
     for indices in &changes.skipped {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use symbolon_audit::changes::{AgentChange, Change, Effect, Tally, skipped_indices};
 use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanRange, find_exports, scan, scan_export};
 use symbolon_cli_common::failure::{Error, usage};
@@ -36,6 +37,8 @@ pub(crate) struct LostChanges {
     pub(crate) skipped: Vec<RangeInclusive<u64>>,
     /// The newest generation of unseal keys before the loss, or 0 if none is known.
     pub(crate) unseal_generation: u64,
+    /// The hash of the key that a frozen node has last accepted from each principal, by its id.
+    pub(crate) used_keys: BTreeMap<Bytes, Bytes>,
 }
 
 /// Where the search for lost changes begins.
@@ -282,7 +285,11 @@ pub(crate) async fn from_frozen_node(
         );
     }
     let (mut exported, mut skipped) = (Tally::default(), Vec::new());
+    let mut used_keys = BTreeMap::new();
     let (frozen, counts) = scan_export(export, client.endpoint().genesis(), WHOLE_LOG, |entry| {
+        if entry.leaf.allowed && !entry.leaf.source.is_empty() {
+            used_keys.insert(entry.leaf.principal.clone(), entry.leaf.client_key.clone());
+        }
         exported.add(&entry, |_| true);
         skipped.extend(skipped_indices(&entry.leaf));
         Ok(())
@@ -370,6 +377,7 @@ pub(crate) async fn from_frozen_node(
     skipped.retain(|indices| Some(*indices.end()) > last_common);
     Ok(LostChanges {
         skipped,
+        used_keys,
         ..sort_out(compared, threshold)
     })
 }

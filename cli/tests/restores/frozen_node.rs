@@ -367,3 +367,31 @@ async fn a_confirmed_replacement_invalidates_saved_commands_without_a_gap() {
     }
     world.expect_output(0, "! symbolon command submit renewal", "may have been used already");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_second_machine_with_an_invitation_that_the_lost_history_has_used_is_suspended() {
+    let mut world = World::with_a_bot().await;
+    world.put("prod/key", b"value");
+    world.expect_exit(0, "mkdir first second; symbolon agent invite spiffe://acme/web --group bots --owner me --purpose test --expires 1d \
+         --field invitation >invitation");
+    let on = |machine: &str| format!("env -i PATH=\"$PATH\" HOME=$PWD/{machine} symbolon");
+    let join = |machine| format!("{0} join <invitation; {0} get prod/key --reveal", on(machine));
+    world.wait_for_replication();
+    world.back_up(3);
+    world.cluster.stop(2).await.unwrap();
+    world.expect_exit(0, &join("first"));
+    world.cluster.stop(1).await.unwrap();
+    world.restore(3);
+    world.continue_without(1, &[2, 3]).await;
+    world.expect_exit(0, &join("second"));
+    (0..30).for_each(|_| world.put("prod/key", b"value"));
+    world.cluster.start(1).unwrap();
+    let export = "symbolon audit export --node 1 --to frozen-1";
+    world.wait_for_warning(export).await;
+    world.expect_exit(
+        0,
+        &format!("{export} || test $? = 9; symbolon recover --frozen frozen-1 --yes"),
+    );
+    world.expect_output(3, &format!("{} get prod/key --reveal", on("second")), "suspended");
+}
