@@ -42,6 +42,9 @@ pub(crate) async fn plan(
             is_superseded: last_changes.get(&topic(change)) != Some(change),
             is_changed_since: later_topics.contains(&topic(change)),
         };
+        let ends_removed = last_changes
+            .get(&topic(change))
+            .is_some_and(|last| last.action == "removeAudience");
         match change.effect() {
             Effect::OperatorsSet(_) if sequel.is_superseded => plan.report(
                 change,
@@ -107,7 +110,7 @@ pub(crate) async fn plan(
                  which also lifts that approver's refusals); otherwise the agent \
                  asks again")
             }
-            _ if change.action == "setAudience" && sequel.is_superseded && !is_audience_removed_since(change) => plan.report(
+            _ if change.action == "setAudience" && sequel.is_superseded && !ends_removed && !is_audience_removed_since(change) => plan.report(
                 change,
                 "it may have ended approvals and consents that are back now, so remove the audience before you repeat its last change",
             ),
