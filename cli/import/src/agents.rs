@@ -296,9 +296,10 @@ impl AgentComparison<'_, '_> {
             Changed::MaybeRestored
                 if part == Part::Expiry && agent.expires_ms.abs_diff(original.expires_ms) < SAME_RENEWAL_MS =>
             {
-                // Or it has lost a shortening, so the agent gets no more time.
-                if original.expires_ms > agent.expires_ms {
-                    return Changed::Both;
+                // Or it has lost a shortening, and is back at an earlier expiry.
+                let is_back = last_import.has_had(&subject, &part.value(original)) == Some(true);
+                if original.expires_ms > agent.expires_ms && (is_back || agent.expires_ms <= self.shared.now_ms) {
+                    return Changed::MaybeRestored;
                 }
                 last_import.accept(&subject);
                 if self.may_change { Changed::There } else { Changed::Both }
