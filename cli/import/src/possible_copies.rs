@@ -40,7 +40,7 @@ pub(super) fn note_revocations(source: &v1::MetadataReply, stored: Option<&v1::M
 /// Returns the text of [`CHECKED_REVOCATIONS_KEY`] for today's revocations. It is 0 if there are none.
 fn hash_revocations(source: &v1::MetadataReply, origin: &Origin) -> u64 {
     let mut versions = uncopied_revocations(source, origin);
-    // Once a copy was gone before it could be compared, the check stands in for those comparisons too.
+    // The operator's check also covers the copies that were gone before an import could compare them.
     if let Some(last) = origin.last_uncompared {
         let mut compared = origin.clone();
         compared

@@ -1,5 +1,5 @@
 //! Tells all nodes that a restore has lost changes, so that operators are reminded even if the restored node is stopped
-//! or restored again. One node's word is enough, because no node acts on it before operators have signed a gap.
+//! or restored again. One node's word is enough, because no command is rejected for it before operators have signed a gap.
 
 use crate::gossip::broadcast;
 use crate::machine::ViewAdapter;

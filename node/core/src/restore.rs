@@ -117,7 +117,7 @@ pub(crate) struct RestoreState {
     rejoining_peers: tokio::sync::Mutex<BTreeSet<u16>>,
     /// What each other node has reported since [`crate::known_loss::exchange`] last ran.
     pub(crate) reported_losses: Mutex<BTreeMap<u16, v1::ClusterLoss>>,
-    /// Whether this process has ever known of an unconfirmed loss of the cluster.
+    /// Whether this process has ever known of a loss of the cluster, confirmed or not.
     pub(crate) has_heard_of_loss: AtomicBool,
     pub(crate) comparisons: Comparisons,
 }
