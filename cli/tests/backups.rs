@@ -503,6 +503,7 @@ async fn the_backup_of_a_node_that_has_not_caught_up_has_the_date_of_its_data() 
 async fn neither_messages_nor_a_second_backup_damage_a_backup() {
     let world = World::with(Spec::default()).await;
     world.expect_exit(1, &world.node_line(1, "backup --to - >mixed.tar 2>&1"));
+    world.expect_output(1, &world.node_line(1, "backup --to - >>mixed.tar"), "other content");
     let backup = world.node_line(1, "backup --to shared");
     let output = world.expect_exit(0, &format!("{backup} & {backup} & wait"));
     assert_eq!(output.matches("copied node 1").count(), 1, "{output}");
@@ -511,7 +512,7 @@ async fn neither_messages_nor_a_second_backup_damage_a_backup() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: make test-long"]
-async fn a_stopped_node_keeps_the_date_of_its_isolation_and_a_torn_manifest_is_refused() {
+async fn a_stopped_node_keeps_the_date_of_its_isolation() {
     let mut world = World::with(Spec::default()).await;
     for node in [2, 3] {
         world.cluster.stop(node).await.unwrap();
@@ -526,10 +527,22 @@ async fn a_stopped_node_keeps_the_date_of_its_isolation_and_a_torn_manifest_is_r
         .split([' ', ','])
         .find_map(|word| humantime::parse_rfc3339(word).ok());
     assert!(date.is_some_and(|date| date <= isolated), "{summary}");
+}
 
-    world.expect_exit(
-        0,
-        &format!("truncate -s -1 {:?}/db/db/MANIFEST-*", world.cluster.paths().data(2)),
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-long"]
+async fn a_drill_survives_a_wrong_date_and_names_a_missing_manifest() {
+    let world = World::with(Spec::default()).await;
+    world.back_up(1);
+    std::fs::write(world.cluster.paths().data(1).join("backed-up"), "9999999999999").unwrap();
+    world.expect_exit(0, &world.node_line(1, "drill --from backups"));
+
+    world.expect_exit(0, &world.node_line(1, "backup --to copy; rm copy/manifest"));
+    let drill = world.node_line(1, "drill --from copy");
+    world.expect_output(0, &drill, "may be an incomplete copy");
+    world.expect_output(
+        1,
+        &format!("echo damaged >copy/db/db/CURRENT; {drill}"),
+        "use another backup",
     );
-    world.expect_output(1, &world.node_line(2, "backup --to torn.tar"), "is cut short");
 }

@@ -2,6 +2,7 @@
 //! (an entry that marks a snapshot).
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -61,6 +62,8 @@ struct Snapshots {
     /// The newest snapshot whose metadata has been computed. Once enough members have signed it, it replaces `current`
     /// as the snapshot that is sent to lagging members.
     newest_marked: Option<RetainedSnapshot>,
+    /// The index of the mark that is about to become `current`. A newer mark must not delete its state meanwhile.
+    adopting_index: Option<u64>,
 }
 
 /// A read-only copy of the state together with its snapshot metadata.
@@ -396,7 +399,10 @@ impl Shared {
     /// Makes `snapshot` the current snapshot, which is sent to members that have fallen behind the log.
     async fn adopt(&self, snapshot: RetainedSnapshot) -> Result<(), StoreFault> {
         self.write_slot(Slot::Snapshot, snapshot.meta.encode()).await?;
-        self.snapshots.lock().current = Some(snapshot);
+        let mut snapshots = self.snapshots.lock();
+        snapshots.adopting_index.take_if(|index| *index <= snapshot.meta.index);
+        snapshots.current = Some(snapshot);
+        drop(snapshots);
         self.delete_unused_states()
     }
 
@@ -407,6 +413,7 @@ impl Shared {
             .into_iter()
             .flatten()
             .map(|snapshot| snapshot.meta.index)
+            .chain(snapshots.adopting_index)
             .collect();
         drop(snapshots);
         // States newer than both stay: one may be a mark that is still being described, or a snapshot just installed.
@@ -542,8 +549,12 @@ impl RaftStateMachine<TypeConfig> for StateAdapter {
         if force {
             return Some(self.get_snapshot_builder().await);
         }
-        let snapshots = self.shared.snapshots.lock();
-        let marked = snapshots.newest_marked.clone()?;
+        let mut snapshots = self.shared.snapshots.lock();
+        let signed_index = self.shared.progress.signed_mark.load(Ordering::SeqCst);
+        let marked = snapshots
+            .newest_marked
+            .clone()
+            .filter(|marked| marked.meta.index == signed_index)?;
         if snapshots
             .current
             .as_ref()
@@ -551,6 +562,7 @@ impl RaftStateMachine<TypeConfig> for StateAdapter {
         {
             return None;
         }
+        snapshots.adopting_index = Some(marked.meta.index);
         Some(SnapshotBuilder {
             shared: Arc::clone(&self.shared),
             from: Ok(BuildFrom::Mark(marked)),

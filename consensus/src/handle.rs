@@ -576,13 +576,16 @@ impl Consensus {
         self.inner.marks.clone()
     }
 
-    /// Makes the most recently taken snapshot the one that is sent to lagging members, and purges the log before it.
-    /// Call this once enough members have signed the snapshot's metadata. A member that needs a snapshot earlier has to
-    /// wait.
+    /// Makes the snapshot at `index` the one that is sent to lagging members, and purges the log before it, unless a newer
+    /// one has been taken. Call this once enough members have signed its metadata. A member that needs a snapshot earlier
+    /// has to wait.
     ///
     /// # Errors
     /// [`StoreFault`] if the member has stopped.
-    pub async fn adopt_mark(&self) -> Result<(), StoreFault> {
+    pub async fn adopt_mark(&self, index: u64) -> Result<(), StoreFault> {
+        self.progress()
+            .signed_mark
+            .store(index, std::sync::atomic::Ordering::SeqCst);
         let stopped_error = |_| self.fault().unwrap_or(StoreFault::Stopped);
         let trigger = self.inner.raft.trigger();
         trigger.snapshot().await.map_err(stopped_error)?;

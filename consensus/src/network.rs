@@ -52,6 +52,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, _node: &()) -> Peer {
         Peer {
+            last_snapshot_error: None,
             node: self.node,
             target,
             transport: Arc::clone(&self.transport),
@@ -65,6 +66,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 /// The connection to one other member.
 pub(crate) struct Peer {
+    /// Why the last attempt to send a snapshot has failed, so that each cause is logged once.
+    last_snapshot_error: Option<String>,
     node: u64,
     target: u64,
     transport: Arc<dyn Transport>,
@@ -335,13 +338,22 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let sending = self.send_snapshot(vote, &snapshot.snapshot).fuse();
-        let cancel = cancel.fuse();
-        futures::pin_mut!(sending, cancel);
-        match futures::future::select(cancel, sending).await {
-            futures::future::Either::Left((closed, _)) => Err(closed.into()),
-            futures::future::Either::Right((sent, _)) => sent.map(SnapshotResponse::new),
+        let sent = {
+            let sending = self.send_snapshot(vote, &snapshot.snapshot).fuse();
+            let cancel = cancel.fuse();
+            futures::pin_mut!(sending, cancel);
+            match futures::future::select(cancel, sending).await {
+                futures::future::Either::Left((closed, _)) => return Err(closed.into()),
+                futures::future::Either::Right((sent, _)) => sent,
+            }
+        };
+        // openraft retries silently.
+        let error = sent.as_ref().err().map(ToString::to_string);
+        if error.is_some() && error != self.last_snapshot_error {
+            tracing::warn!(member = self.target, error, "a snapshot could not be sent");
         }
+        self.last_snapshot_error = error;
+        sent.map(SnapshotResponse::new)
     }
 }
 
@@ -366,6 +378,7 @@ mod tests {
     /// Returns member 1's connection to member 2, which answers everything with `reply`.
     fn peer(reply: Reply) -> Peer {
         Peer {
+            last_snapshot_error: None,
             node: 1,
             target: 2,
             transport: Arc::new(FixedReply(reply)),

@@ -55,6 +55,8 @@ pub struct Progress {
     installing: AtomicBool,
     /// The number of snapshots whose metadata is being computed.
     metadata_task_count: AtomicUsize,
+    /// The index of the last snapshot mark that enough members have signed.
+    pub(crate) signed_mark: AtomicU64,
     /// The number of times that the log has been truncated. A reader loads this counter before and after it loads the
     /// accepted log index, to detect a truncation in between.
     truncation_count: AtomicU64,
@@ -88,6 +90,7 @@ impl Progress {
             applied: AtomicU64::new(applied),
             installing: AtomicBool::new(false),
             metadata_task_count: AtomicUsize::new(0),
+            signed_mark: AtomicU64::new(0),
             truncation_count: AtomicU64::new(0),
             truncations: Mutex::new(VecDeque::new()),
             changed: Notify::new(),

@@ -14,7 +14,7 @@ use crate::chain::{ChainValue, hash_field, membership_bytes, membership_from_byt
 use crate::entry::{AppliedState, put_log_id};
 use crate::limits::{CHUNK_BYTES_MAX, RECORDS_PER_YIELD, SNAPSHOT_HASH_DUTY_DIVISOR};
 use crate::records::Record;
-use crate::storage::{Frozen, Staging, StoreFault};
+use crate::storage::{Frozen, Slot, Staging, Storage, StoreFault};
 use crate::types::{RaftSnapshotMeta, StoredMembership, log_id, term_of};
 
 /// Version of the stored and sent form of [`SnapshotMeta`].
@@ -42,6 +42,15 @@ pub struct SnapshotMeta {
 }
 
 impl SnapshotMeta {
+    /// Returns the index of the snapshot that the member with this store sends to others, or 0.
+    ///
+    /// # Errors
+    /// [`StoreFault`].
+    pub fn current_index(store: &dyn Storage) -> Result<u64, StoreFault> {
+        let meta = store.slot(Slot::Snapshot)?.and_then(|bytes| Self::decode(&bytes));
+        Ok(meta.map_or(0, |meta| meta.index))
+    }
+
     /// Returns the hash of this metadata, which members sign. It covers every field: if it covered only the records,
     /// the sender could choose the snapshot's term, membership and size.
     #[must_use]

@@ -39,6 +39,12 @@ pub enum StoreFault {
         /// The first byte of the item's key, which identifies its kind.
         kind: u8,
     },
+    /// The store has lost records without a checksum showing it.
+    #[error(
+        "the store has lost a write-ahead log (db/db/*.log) or the end of its MANIFEST; put that file back, or restore the \
+         node from an intact backup: symbolon-node restore --replace"
+    )]
+    Incomplete,
     /// The store was encrypted with a different key than the one given to open it (the node's state key).
     #[error("the state key does not open this store: it belongs to another node, or was replaced")]
     WrongStateKey,

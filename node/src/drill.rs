@@ -52,7 +52,13 @@ pub(crate) enum DrillError {
 
 impl From<symbolon_store::StoreFault> for DrillError {
     fn from(fault: symbolon_store::StoreFault) -> Self {
-        Self::Open(fault.into())
+        match fault {
+            symbolon_store::StoreFault::Corrupt { what, .. } => BackupCommandError::Damaged {
+                name: format!("its {what}"),
+            }
+            .into(),
+            _ => Self::Open(fault.into()),
+        }
     }
 }
 

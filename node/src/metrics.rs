@@ -156,7 +156,12 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
         "last_backup_timestamp_seconds",
         "gauge",
         "When the newest complete backup began, seconds since 1970; 0 if none is known",
-        status.backed_up_ms / 1000,
+        // A date from a clock that was ahead would silence alerts.
+        if status.backed_up_ms > status.clock_ms {
+            0
+        } else {
+            status.backed_up_ms / 1000
+        },
     );
     line("syncs_total", "counter", "Syncs of the store", status.syncs);
     // Left out if the disk does not answer; all other metrics are still reported.

@@ -306,3 +306,27 @@ async fn a_disk_with_a_lost_change_of_nodes_does_not_stop_the_restored_ones() {
     world.run(&["node", "accept-roster", "--yes"]);
     world.put("prod/key", b"value");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_restored_node_that_was_replaced_does_not_count_as_a_lost_disk() {
+    let mut world = World::with_a_bot().await;
+    [1, 3].into_iter().for_each(|node| world.back_up(node));
+    world.cluster.kill(3).unwrap();
+    let entry = crate::replaced_node::create_node(&mut world, 4, "elsewhere").await;
+    world.ok(&["node", "replace", "3", &entry, "--yes"]);
+    world.cluster.stop_all().await.unwrap();
+    for node in [1, 3] {
+        world.restore(node);
+        world.cluster.start(node).unwrap();
+    }
+    eventually("the restored nodes have met", async || {
+        let log = std::fs::read_to_string(world.cluster.paths().log(1)).unwrap();
+        let last_start = log.rsplit_once("started node=1 boot=2");
+        last_start.is_some_and(|(_, since)| since.contains("waiting for an answer of node 2\""))
+    })
+    .await;
+    [2, 4].into_iter().for_each(|node| world.cluster.start(node).unwrap());
+    world.wait_for_warning("symbolon audit gap record 1").await;
+    assert!(!world.status().contains("symbolon recover"));
+}

@@ -2,18 +2,20 @@
 //! no snapshot is accepted. The simulation uses the same code.
 
 use crate::peers::raft_id;
+use crate::snapshot_signatures;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use symbolon_consensus::{SnapshotGuard, SnapshotMeta, SnapshotRefused};
+use symbolon_consensus::{SnapshotGuard, SnapshotMeta, SnapshotRefused, StoreFault};
 use symbolon_crypto::provider::Provider;
 use symbolon_crypto::sign::{Ed25519VerifyingKey, VerifyingKey};
 use symbolon_custody::divergence::{HeadAnnouncement, Heads};
 use symbolon_custody::snapshots::{self, Claim, SnapshotSignatures};
 use symbolon_state::{BootView, check_boot};
+use symbolon_store::Store;
 use symbolon_wire::epochs::Epochs;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
@@ -171,6 +173,8 @@ pub fn claim(meta: &SnapshotMeta) -> Claim {
 /// whole cluster, there may be fewer others, so a signature that this node made before its restore counts too.
 /// Any t signers still include an honest one.
 pub struct Guard {
+    /// The store that keeps the signatures of an accepted snapshot.
+    pub store: Arc<Store>,
     /// The current roster.
     pub roster: Arc<Roster>,
     /// The epochs, which assign the seats by which Raft names nodes.
@@ -194,6 +198,17 @@ pub struct Guard {
     pub is_rejoining_with_cluster: Arc<AtomicBool>,
 }
 
+impl Guard {
+    /// Stores the signatures of an accepted snapshot, so that this node can pass it on.
+    fn keep_signatures(&self, claim: &Claim, mut signatures: Vec<v1::SnapshotSignature>) -> Result<(), StoreFault> {
+        signatures.retain(|signature| snapshots::claim_of(signature).as_ref() == Some(claim));
+        let verifier = (self.roster.as_ref(), self.provider.as_ref());
+        let mut collected = self.collected.lock();
+        snapshot_signatures::pin_signatures(&self.store, verifier, &self.boots, &mut collected, signatures)?;
+        snapshot_signatures::store_signatures(&self.store, &self.boots, &mut collected, claim.index)
+    }
+}
+
 impl SnapshotGuard for Guard {
     fn accept(&self, meta: &SnapshotMeta, evidence: &[u8]) -> Result<(), SnapshotRefused> {
         let rejection = |reason| SnapshotRefused::NotVouchedFor {
@@ -201,6 +216,9 @@ impl SnapshotGuard for Guard {
             reason,
         };
         let evidence = v1::SnapshotEvidence::decode(evidence).map_err(|_| rejection("the evidence does not parse"))?;
+        if evidence.signatures.len() > self.roster.nodes.len() {
+            return Err(rejection("it has more signatures than the cluster has nodes"));
+        }
         let keys_of = |node: u16, counter: u64| self.boots.signing_keys(node, counter);
         let counts_own_signature =
             self.is_without_a_node.load(Ordering::Relaxed) || self.is_rejoining_with_cluster.load(Ordering::Relaxed);
@@ -213,7 +231,12 @@ impl SnapshotGuard for Guard {
             keys_of,
             self.provider.as_ref(),
         );
-        checked.map_err(|_| rejection("fewer than t other members signed it"))
+        checked.map_err(|_| rejection("fewer than t other members signed it"))?;
+        self.keep_signatures(&claim(meta), evidence.signatures)
+            .map_err(|fault| {
+                tracing::error!(%fault, "failed to store the signatures of a snapshot");
+                rejection("its signatures cannot be stored")
+            })
     }
 
     fn evidence(&self, meta: &SnapshotMeta, to: u64) -> Option<Bytes> {

@@ -163,7 +163,7 @@ fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
     let announcements = own_announcements.chain(newest).collect();
     let (heads, mut boots) = heads_to_forward(announcements);
     let snapshots = member.snapshots.lock().all();
-    for signer in snapshot_signatures::signer_boots(member, &snapshots) {
+    for signer in snapshot_signatures::signer_boots(&member.boots_seen, &snapshots) {
         if boots.len() < BOOTS_MAX && !boots.contains(&signer) {
             boots.push(signer);
         }
@@ -267,7 +267,8 @@ pub(crate) fn handle_message(member: &Arc<Member>, from: u16, gossip: v1::Gossip
         answer_contested(member, from, contested);
     }
 
-    for signature in gossip.snapshots.into_iter().take(SNAPSHOTS_MAX) {
+    let signatures = gossip.snapshots.into_iter().take(SNAPSHOTS_MAX);
+    for signature in signatures.filter(|signature| may_forward || signature.node == u32::from(from)) {
         let Ok(node) = u16::try_from(signature.node) else {
             continue;
         };

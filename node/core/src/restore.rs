@@ -14,6 +14,7 @@ use std::sync::atomic::AtomicBool;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_custody::gate::describe_clock_skew;
 use symbolon_store::{LocalOp, LocalRecords, Store};
+use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 
 /// The key of the local record that describes the last restore of this node's data.
@@ -194,6 +195,17 @@ impl Member {
         self.update_restore(|status, peers| {
             peers.insert(node);
             status.with_cluster |= peers.len() + 1 >= usize::from(self.roster.threshold);
+        })
+        .await;
+    }
+
+    /// Forgets the rejoining nodes that turn out to have been replaced before this one was admitted.
+    pub(crate) async fn forget_replaced_peers(&self, roster: &Roster) {
+        self.update_restore(|status, peers| {
+            let replaced_count = peers.extract_if(.., |node| roster.node(*node).is_none()).count();
+            if replaced_count > 0 && status.surviving_index == 0 {
+                status.with_cluster = peers.len() + 1 >= usize::from(roster.threshold);
+            }
         })
         .await;
     }

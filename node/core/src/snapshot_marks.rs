@@ -97,6 +97,7 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let mut signed_index = 0;
     let mut adopted_index = 0;
+    let mut stored_signatures = (0, 0);
     let mut schedule = MarkSchedule {
         entries,
         bytes,
@@ -110,7 +111,7 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
         if member.serving_state().rejection_code().is_some() {
             continue;
         }
-        adopted_index = snapshot_signatures::store_for_received_snapshot(&member, adopted_index).await;
+        snapshot_signatures::store_for_current_snapshot(&member, &mut stored_signatures);
         let newest = marks.borrow_and_update().clone();
         if let Some(meta) = &newest {
             schedule.record_described(meta.index, Instant::now());
@@ -133,8 +134,13 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
             let signature_count = member.snapshots.lock().evidence(&claim(meta)).signatures.len();
             if meta.index > adopted_index && signature_count >= usize::from(member.roster.threshold) {
                 let adoption = async {
-                    snapshot_signatures::store_signatures(&member, &claim(meta)).await?;
-                    member.consensus.adopt_mark().await
+                    snapshot_signatures::store_signatures(
+                        &member.store,
+                        &member.boots_seen,
+                        &mut member.snapshots.lock(),
+                        meta.index,
+                    )?;
+                    member.consensus.adopt_mark(meta.index).await
                 };
                 match adoption.await {
                     Ok(()) => adopted_index = meta.index,

@@ -288,10 +288,16 @@ impl Member {
         let changes = machine.changes();
 
         // Start consensus.
-        snapshot_signatures::load_signatures(&store, (&roster, dyn_provider.as_ref()), &boots_seen, &snapshots)?;
+        snapshot_signatures::load_signatures(
+            &store,
+            (&roster, dyn_provider.as_ref()),
+            &boots_seen,
+            &mut snapshots.lock(),
+        )?;
         let is_without_a_node = Arc::new(AtomicBool::new(false));
         let is_rejoining_with_cluster = Arc::new(AtomicBool::new(false));
         let guard = Guard {
+            store: Arc::clone(&store),
             epochs: Arc::clone(&epochs),
             roster: Arc::clone(&roster),
             node,

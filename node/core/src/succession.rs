@@ -270,14 +270,8 @@ fn is_same_except_address(current: &Node, next: &Node) -> bool {
 /// Returns whether `steps` continue with a roster from before a loss that this node has served after. Its log would have that
 /// roster if it had survived, and no command would apply under a roster that the log lacks.
 fn is_from_lost_history(member: &Member, steps: &[v1::RosterStep]) -> bool {
-    // The task that maintains this record logs a fault.
-    let known = crate::known_loss::load(&member.store).ok().flatten();
-    let loss_ms = member
-        .restore
-        .cluster_losses()
-        .chain(known)
-        .map(|loss| loss.time_ms)
-        .max();
+    // The task that maintains these records logs a fault.
+    let loss_ms = crate::known_loss::trusted_loss_ms(member).ok();
     let is_lost = |step: &v1::RosterStep| {
         let next = member.rosters.successor(step, member.provider.as_ref());
         next.is_ok_and(|next| Some(next.created_ms) < loss_ms) && !is_logged(member, step)
@@ -337,6 +331,7 @@ impl Member {
         if rosters.newest().node(self.node).is_none() {
             return Err(StartError::Replaced);
         }
+        self.forget_replaced_peers(rosters.newest()).await;
         let boot = self.boot.for_roster(rosters.newest(), self.identity.as_ref())?;
         let handover = Handover {
             reported_log_position: self.consensus.vote_floor(),

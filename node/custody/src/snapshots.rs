@@ -1,6 +1,6 @@
 //! Signed snapshots: a node accepts a state only if t roster members signed it (docs/contributing/design/consensus.md).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use symbolon_crypto::Hash;
 use symbolon_crypto::provider::Verify;
 use symbolon_crypto::sign::VerifyingKey;
@@ -11,6 +11,8 @@ use symbolon_wire::v1;
 /// The number of each node's latest snapshot signatures that are kept. The limit is per node, so that a node that signs
 /// nonexistent snapshots displaces only its own signatures.
 const SIGNATURES_PER_NODE: usize = 8;
+/// The number of snapshots whose signatures are never displaced: the current one, and those that may replace it.
+const PINNED_MAX: usize = 4;
 
 /// The facts about a Raft snapshot that nodes sign: its last log index, the log's hash at that index, and the hash of
 /// its contents.
@@ -61,7 +63,8 @@ fn is_signed_by(
     verify.p256(key, &statement(signer, roster, claim), &signature).is_ok()
 }
 
-fn claim_of(signed: &v1::SnapshotSignature) -> Option<Claim> {
+/// Returns the description of a snapshot that a signature comes with.
+pub fn claim_of(signed: &v1::SnapshotSignature) -> Option<Claim> {
     Some(Claim {
         index: signed.index,
         chain: signed.chain.as_ref().try_into().ok()?,
@@ -90,6 +93,10 @@ pub fn check<Keys: IntoIterator<Item = VerifyingKey>>(
             node,
             boot_counter: signed.boot_counter,
         };
+        // The receiver passes these fields on, and could not prove the snapshot with wrong ones.
+        if claim_of(signed).as_ref() != Some(claim) || signed.roster_hash != roster.hash[..] {
+            continue;
+        }
         let mut keys = keys_of(node, signed.boot_counter).into_iter();
         if keys.any(|key| is_signed_by(signed, &signer, &key, roster, claim, verify)) {
             signers.push(node);
@@ -125,6 +132,7 @@ pub struct Contradiction {
 #[derive(Default)]
 pub struct SnapshotSignatures {
     by_node: BTreeMap<u16, BTreeMap<u64, v1::SnapshotSignature>>,
+    pinned_indices: BTreeSet<u64>,
 }
 
 impl SnapshotSignatures {
@@ -147,11 +155,41 @@ impl SnapshotSignatures {
         if !is_signed_by(&signed, &signer, key, roster, &claim, verify) {
             return;
         }
+        let earlier = self
+            .by_node
+            .get(&node)
+            .and_then(|marks| claim_of(marks.get(&signed.index)?));
+        // A signer must not take back its part of a proof.
+        if self.pinned_indices.contains(&signed.index)
+            && earlier.is_some()
+            && earlier == self.agreed_claim(signed.index, roster.threshold)
+        {
+            return;
+        }
         let marks = self.by_node.entry(node).or_default();
         marks.insert(signed.index, signed);
-        while marks.len() > SIGNATURES_PER_NODE {
-            marks.pop_first();
+        if marks.len() > SIGNATURES_PER_NODE
+            && let Some(oldest) = marks.keys().copied().find(|index| !self.pinned_indices.contains(index))
+        {
+            marks.remove(&oldest);
         }
+    }
+
+    /// Keeps the signatures of this node's `current` snapshot and of a possible successor, however many newer ones arrive.
+    pub fn pin(&mut self, current: u64, successor: u64) {
+        self.pinned_indices
+            .retain(|index| *index > current && *index != successor);
+        while self.pinned_indices.len() + 2 > PINNED_MAX {
+            self.pinned_indices.pop_first();
+        }
+        self.pinned_indices.extend([current, successor]);
+    }
+
+    /// Returns the signatures that [`Self::pin`] keeps.
+    pub fn pinned(&self) -> Vec<v1::SnapshotSignature> {
+        let mut signatures = self.all();
+        signatures.retain(|signed| self.pinned_indices.contains(&signed.index));
+        signatures
     }
 
     /// Returns the nodes' signatures that have been collected for `claim`, the description of one Raft snapshot.

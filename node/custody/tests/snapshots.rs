@@ -427,6 +427,42 @@ fn an_older_mark_that_is_contradicted_is_found_though_a_newer_one_is_not_signed_
 }
 
 #[test]
+fn the_proof_of_a_pinned_snapshot_is_neither_displaced_nor_taken_back() {
+    let world = TestCluster::new(1, 3, 1);
+    let mut collected = SnapshotSignatures::default();
+    for index in claim().index..claim().index + 20 {
+        collected.pin(claim().index, index);
+        for position in [0, 1] {
+            collect_signature(
+                &mut collected,
+                &world,
+                sign_claim(&world, position, &Claim { index, ..claim() }),
+            );
+        }
+    }
+    let other_claim = Claim {
+        state_root: [9; 32],
+        ..claim()
+    };
+    collect_signature(&mut collected, &world, sign_claim(&world, 1, &other_claim));
+    assert_eq!(collected.agreed_claim(claim().index, 2), Some(claim()));
+    assert_eq!((collected.pinned().len(), collected.all().len()), (2 * 4, 2 * 8));
+}
+
+#[test]
+fn a_signature_that_could_not_be_passed_on_is_not_counted() {
+    let world = TestCluster::new(1, 3, 1);
+    let altered = SnapshotSignature {
+        index: 0,
+        ..sign_claim(&world, 1, &claim())
+    };
+    assert_eq!(
+        check_signatures(&world, vec![altered, sign_claim(&world, 2, &claim())]),
+        Err(1)
+    );
+}
+
+#[test]
 fn each_seeded_bug_is_found_by_its_test_here() {
     symbolon_sabotage::caught_in(file!());
 }

@@ -122,11 +122,8 @@ fn write_backup(
     let data_ms = taken_ms.min(written_ms).min(stalled_ms.unwrap_or(u64::MAX));
 
     let mut copy = || {
-        if live_copy.is_none() {
-            symbolon_store::backup::require_whole_manifest(&store)?;
-        }
-        let checked = symbolon_store::backup::check(&store)?;
         symbolon_store::backup::require_write_ahead_log(&store)?;
+        let checked = symbolon_store::backup::check(&store)?;
         super::require_epoch_key(&config.data, &store)?;
         // Only an intact store may make the caller remove old backups.
         if let Some(room) = &room {
@@ -264,6 +261,11 @@ impl Destination<'_> {
                     });
                 }
                 let file = target.filter(|path| path.is_file());
+                if file.iter().any(|file| file.metadata().is_ok_and(|file| file.len() > 0)) {
+                    return Err(BackupCommandError::BadDestination {
+                        place: "a file that has other content, as with >>",
+                    });
+                }
                 file.iter().try_for_each(|file| require_outside_data(config, file))?;
                 return file.map(|file| Room::at(&file, config)).transpose();
             }

@@ -142,7 +142,9 @@ fn copy_replaced_fragments(data: &Path, backup: &Path) -> Result<u64, BackupComm
         match require_same_node(&directory, backup) {
             Ok(()) => match copy_fragments(&directory, backup) {
                 // The backup has just been verified, so the old store is the damaged one.
-                Err(BackupCommandError::Store(error @ BackupError::Store(StoreFault::Corrupt { .. }))) => {
+                Err(BackupCommandError::Store(
+                    error @ BackupError::Store(StoreFault::Corrupt { .. } | StoreFault::Incomplete),
+                )) => {
                     warn_of_damage(&error, &directory);
                 }
                 result => count += result?,
@@ -193,9 +195,7 @@ fn copy_fragments(old_data: &Path, backup: &Path) -> Result<u64, BackupCommandEr
     if let Some(damage) = copied.damage {
         warn_of_damage(&damage, old_data);
     }
-    if let Err(error) =
-        backup::require_readable_logs(&old_store).and_then(|()| backup::require_whole_manifest(&old_store))
-    {
+    if let Err(error) = backup::require_reachable_records(&old_store) {
         warn_of_damage(&error, old_data);
     }
     Ok(copied.count)
@@ -257,10 +257,23 @@ fn verify(config: &Config, backup: &Path) -> Result<Option<u64>, BackupCommandEr
     require_own_keys(config, backup)?;
     let store = backup.join(STORE_DIR);
     match backup::check(&store) {
-        Err(BackupError::NoStore { .. }) => return Err(BackupCommandError::Truncated),
+        Err(BackupError::NoStore { .. } | BackupError::Store(StoreFault::Incomplete)) => {
+            return Err(BackupCommandError::Truncated);
+        }
+        // Its own advice is meant for a node's live data.
+        Err(BackupError::Store(StoreFault::Corrupt { .. })) => {
+            return Err(BackupCommandError::Damaged {
+                name: STORE_DIR.to_owned(),
+            });
+        }
         checked => checked?,
     };
     require_epoch_key(backup, &store)?;
+    if manifest.is_none() {
+        eprintln!(
+            "warning: this backup has no manifest, so it may be an incomplete copy, unless an earlier build has made it"
+        );
+    }
     Ok(manifest.map(|manifest| manifest.taken_ms))
 }
 

@@ -13,14 +13,7 @@ use symbolon_consensus::StoreFault;
 
 use crate::engine::Space;
 use crate::limits::BLOCK_CACHE_BYTES;
-use crate::rocks::{DATABASE_DIRECTORY, FROZEN_DIRECTORY, family_descriptors};
-
-/// The file on which RocksDB holds a lock while a database is open for writing.
-const LOCK_FILE: &str = "LOCK";
-/// The file that names the database's manifest. RocksDB starts a new manifest whenever it opens a database for writing.
-const CURRENT_FILE: &str = "CURRENT";
-/// The size of the blocks of a manifest. Each one begins with a record.
-const MANIFEST_BLOCK_BYTES: usize = 32 * 1024;
+use crate::rocks::{CURRENT_FILE, DATABASE_DIRECTORY, FROZEN_DIRECTORY, LOCK_FILE, completeness, family_descriptors};
 
 /// An error from listing or checking the files of a store.
 #[derive(Debug, thiserror::Error)]
@@ -52,15 +45,6 @@ pub enum BackupError {
     )]
     NoWriteAheadLog {
         /// The path of the database.
-        path: PathBuf,
-    },
-    /// The store may have lost track of its newest files.
-    #[error(
-        "{path} is cut short, so the data may be incomplete. After a crash or a full disk, start the node, which repairs \
-         it; if a copy or the disk has damaged it, restore the node with --replace"
-    )]
-    TornManifest {
-        /// The path of the database's manifest.
         path: PathBuf,
     },
     /// A file could not be read or written.
@@ -169,38 +153,20 @@ pub fn require_write_ahead_log(store: &Path) -> Result<(), BackupError> {
     }
 }
 
-/// Fails if the manifest of the store in the directory `store` ends within a record, and only the newest write-ahead log is
-/// left. RocksDB would take that for a crash, although an interrupted flush leaves the earlier log too.
+/// Fails if the store in the directory `store` has records that [`copy_local_records`] would miss without noticing.
 ///
 /// # Errors
-/// [`BackupError::TornManifest`] or [`BackupError::File`].
-pub fn require_whole_manifest(store: &Path) -> Result<(), BackupError> {
-    let database = store.join(DATABASE_DIRECTORY);
-    let path = database.join(String::from_utf8_lossy(&manifest_name(&database)?).trim_end());
-    let manifest = std::fs::read(&path).map_err(file_error(&path))?;
-    let mut rest = manifest.chunks(MANIFEST_BLOCK_BYTES).next_back().unwrap_or_default();
-    // A record has a checksum of four bytes, its length, its type, and its content.
-    while let [_, _, _, _, low, high, _, content @ ..] = rest
-        && let Some(next) = content.get(usize::from(u16::from_le_bytes([*low, *high]))..)
-    {
-        rest = next;
-    }
-    match rest.iter().all(|padding| *padding == 0) || write_ahead_logs(store)?.len() > 1 {
-        true => Ok(()),
-        false => Err(BackupError::TornManifest { path }),
-    }
-}
-
-/// Fails if a write-ahead log of the store in the directory `store` cannot be read. [`copy_local_records`] skips such a file.
-///
-/// # Errors
-/// [`BackupError::File`].
-pub fn require_readable_logs(store: &Path) -> Result<(), BackupError> {
+/// [`BackupError::File`] for an unreadable write-ahead log, or [`StoreFault::Incomplete`].
+pub fn require_reachable_records(store: &Path) -> Result<(), BackupError> {
     for path in write_ahead_logs(store)? {
         let read = std::fs::File::open(&path).and_then(|mut log| std::io::copy(&mut log, &mut std::io::sink()));
         read.map_err(file_error(&path))?;
     }
-    Ok(())
+    match completeness::require_complete(&store.join(DATABASE_DIRECTORY)) {
+        Err(fault @ StoreFault::Incomplete) => Err(fault.into()),
+        // Copying notices other damage if it concerns those records.
+        _ => Ok(()),
+    }
 }
 
 fn write_ahead_logs(store: &Path) -> Result<Vec<PathBuf>, BackupError> {
@@ -251,6 +217,7 @@ fn check_database(database: &Path) -> Result<CheckSummary, BackupError> {
     options.set_wal_recovery_mode(rocksdb::DBRecoveryMode::TolerateCorruptedTailRecords);
     let db = DB::open_cf_descriptors_read_only(&options, database, family_descriptors(BLOCK_CACHE_BYTES), false)
         .map_err(&read_error)?;
+    completeness::check(&db)?;
     let mut summary = CheckSummary::default();
     for space in Space::ALL {
         let family = db

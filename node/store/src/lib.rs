@@ -36,7 +36,7 @@ pub use engine::MemoryUsage;
 pub use local::{LocalOp, LocalRecords};
 pub use memory::MemoryDisk;
 pub use options::Options;
-pub use rocks::free_bytes;
 pub use rocks::open::wait_until_all_closed;
+pub use rocks::{free_bytes, require_inodes};
 pub use store::{ReserveLoan, Store, StoreView};
 pub use symbolon_consensus::{Durability, StoreFault};

@@ -212,6 +212,14 @@ impl LocalRecords {
     /// [`StoreFault`]. No part of a failed batch is kept.
     pub fn write_now_as(&self, kind: WriteKind, batch: Vec<LocalOp>) -> Result<(), StoreFault> {
         self.store.check_free_space(kind)?;
+        self.write_now_from_reserve(batch)
+    }
+
+    /// Does what [`Self::write_from_reserve`] does, without waiting for a disk sync.
+    ///
+    /// # Errors
+    /// [`StoreFault`]. No part of a failed batch is kept.
+    pub fn write_now_from_reserve(&self, batch: Vec<LocalOp>) -> Result<(), StoreFault> {
         let (keys, ops) = self.prepare_batch(batch)?;
         let result = self.store.engine.write(ops);
         self.store.local_cache.invalidate(&keys);

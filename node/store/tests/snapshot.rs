@@ -82,7 +82,7 @@ async fn write_and_snapshot(cluster: &PartialCluster, records: usize) {
             .unwrap()
             .unwrap();
         let purged = member.status().purged;
-        member.adopt_mark().await.unwrap();
+        member.adopt_mark(marked.index).await.unwrap();
         eventually("the log is purged", || member.status().purged > purged).await;
         assert_eq!(member.status().snapshot, Some(marked.index));
     }
@@ -285,7 +285,7 @@ async fn large_entries_are_purged_behind_a_mark_although_they_are_few() {
             .await
             .unwrap()
             .unwrap();
-        member.adopt_mark().await.unwrap();
+        member.adopt_mark(marked).await.unwrap();
     }
     // At least everything more than a mebibyte before the first mark.
     eventually("the log is purged", || {
@@ -655,7 +655,7 @@ async fn only_the_kept_states_stay_on_disk() {
                 .wait_for(|meta| meta.as_ref().is_some_and(|meta| meta.index >= marked.index))
                 .await
                 .unwrap();
-            member.adopt_mark().await.unwrap();
+            member.adopt_mark(marked.index).await.unwrap();
             eventually("adopted", || member.status().snapshot == Some(marked.index)).await;
         }
     }

@@ -3,6 +3,7 @@
 //! Every write goes into one write-ahead log and is visible immediately, but only the sync queue ([`queue`]) makes it
 //! durable. Applied batches are written without a sync, because after a crash they are applied again from the Raft log.
 
+pub(crate) mod completeness;
 mod directory;
 pub(crate) mod fault;
 mod frozen;
@@ -34,6 +35,10 @@ use queue::SyncQueue;
 
 /// The name of the RocksDB directory inside the store's directory.
 pub(crate) const DATABASE_DIRECTORY: &str = "db";
+/// The file on which RocksDB holds a lock while a database is open for writing.
+pub(crate) const LOCK_FILE: &str = "LOCK";
+/// The file that names the database's manifest. RocksDB starts a new manifest whenever it opens a database for writing.
+pub(crate) const CURRENT_FILE: &str = "CURRENT";
 
 pub(crate) struct RocksEngine {
     // This field is dropped first, so that its thread exits before the database closes.
@@ -50,6 +55,11 @@ impl RocksEngine {
         let database = path.join(DATABASE_DIRECTORY);
         // RocksDB syncs the contents of its directory, but not the directory's own entry in its parent.
         create_dir_durably(&database)?;
+        completeness::require_complete(&database).map_err(|fault| match crate::backup::is_in_use(path) {
+            // Its files have changed during the check.
+            Ok(true) => StoreFault::Locked,
+            _ => fault,
+        })?;
         let db = DB::open_cf_descriptors(
             &database_options(),
             &database,
@@ -63,7 +73,7 @@ impl RocksEngine {
             db,
             path: path.to_owned(),
             frozen_databases,
-            first_log_number: log_numbers(&database)?.into_iter().max().unwrap_or_default(),
+            first_log_number: file_numbers(&database, ".log")?.into_iter().max().unwrap_or_default(),
         })
     }
 
@@ -71,12 +81,28 @@ impl RocksEngine {
     fn has_whole_log(&self) -> Result<bool, StoreFault> {
         let oldest = self.db.property_int_value(properties::MIN_LOG_NUMBER_TO_KEEP);
         let oldest = oldest.map_err(rocksdb_error("querying the log"))?.unwrap_or_default();
-        Ok(log_numbers(self.db.path())?.contains(&oldest.max(self.first_log_number)))
+        Ok(file_numbers(self.db.path(), ".log")?.contains(&oldest.max(self.first_log_number)))
     }
 }
 
-/// Returns the numbers of the files of a database's write-ahead log.
-fn log_numbers(database: &Path) -> Result<Vec<u64>, StoreFault> {
+impl Drop for RocksEngine {
+    fn drop(&mut self) {
+        // If the log was deleted, its records exist only in memory.
+        let flush = |space| {
+            self.db
+                .flush_cf(family(&self.db, space)?)
+                .map_err(rocksdb_error("flushing"))
+        };
+        if matches!(self.has_whole_log(), Ok(false))
+            && let Err(fault) = Space::ALL.into_iter().try_for_each(flush)
+        {
+            tracing::error!(%fault, "the write-ahead log was deleted, and its records could not be saved");
+        }
+    }
+}
+
+/// Returns the numbers of a database's tables (`.sst`), or of the files of its write-ahead log (`.log`).
+fn file_numbers(database: &Path, suffix: &str) -> Result<Vec<u64>, StoreFault> {
     let mut numbers = Vec::new();
     for entry in database
         .read_dir()
@@ -87,7 +113,7 @@ fn log_numbers(database: &Path) -> Result<Vec<u64>, StoreFault> {
             .file_name();
         numbers.extend(
             name.to_str()
-                .and_then(|name| name.strip_suffix(".log")?.parse::<u64>().ok()),
+                .and_then(|name| name.strip_suffix(suffix)?.parse::<u64>().ok()),
         );
     }
     Ok(numbers)
@@ -317,6 +343,24 @@ pub fn free_bytes(path: &Path) -> Result<u64, StoreFault> {
     Ok(stat.blocks_available().saturating_mul(stat.fragment_size()))
 }
 
+/// Fails unless `count` more files leave a store on the disk of `path` enough inodes. A failed flush would stop it.
+///
+/// # Errors
+/// [`StoreFault::Io`].
+pub fn require_inodes(path: &Path, count: u64) -> Result<(), StoreFault> {
+    const RESERVED_INODES: u64 = 100;
+    let error = |detail: &str| StoreFault::Io {
+        operation: "checking for free inodes",
+        detail: detail.into(),
+    };
+    let disk = nix::sys::statvfs::statvfs(path).map_err(|errno| error(errno.desc()))?;
+    // Some file systems have no fixed number.
+    match disk.files() == 0 || disk.files_available() >= count + RESERVED_INODES {
+        true => Ok(()),
+        false => Err(error("too few are left (df -i); remove files from the node's disk")),
+    }
+}
+
 impl Engine for RocksEngine {
     fn snapshot(&self) -> Box<dyn Read + '_> {
         Box::new(DbSnapshot {
@@ -346,6 +390,8 @@ impl Engine for RocksEngine {
     }
 
     fn copy(&self, to: &Path, log_bytes_max: u64) -> Result<(), StoreFault> {
+        // Each link takes an inode on some file systems, and the frozen states have links too.
+        require_inodes(&self.path, 3 * file_numbers(self.db.path(), ".sst")?.len() as u64)?;
         let log_bytes_max = if self.has_whole_log()? { log_bytes_max } else { 0 };
         self.frozen_databases.copy_with(to, || {
             Checkpoint::new(&self.db)
@@ -392,6 +438,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn more_files_than_a_disk_has_inodes_are_refused() {
+        let disk = Path::new("/dev/shm");
+        require_inodes(disk, 0).unwrap();
+        let count = nix::sys::statvfs::statvfs(disk).unwrap().files();
+        assert_eq!(require_inodes(disk, count).is_err(), count > 0);
+    }
+
+    #[test]
     fn a_store_that_may_not_compact_keeps_its_tables() {
         let store = tempfile::tempdir().unwrap();
         let engine = RocksEngine::open(store.path(), false).unwrap();
@@ -412,7 +466,11 @@ mod tests {
         engine.db.put_cf(state, "flushed", "value").unwrap();
         engine.db.flush_cf(state).unwrap();
         engine.db.put_cf(local, "only in the older file", "value").unwrap();
-        let older = log_numbers(engine.db.path()).unwrap().into_iter().max().unwrap();
+        let older = file_numbers(engine.db.path(), ".log")
+            .unwrap()
+            .into_iter()
+            .max()
+            .unwrap();
         engine.db.put_cf(state, "flushed too", "value").unwrap();
         engine.db.flush_cf(state).unwrap();
         assert!(engine.has_whole_log().unwrap());
