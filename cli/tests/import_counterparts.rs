@@ -453,3 +453,70 @@ async fn a_destroyed_secret_that_the_listing_lacks_is_a_conflict() {
     crate::import_order::apply(&old, "unlisted", forbid);
     new.expect_output(8, IMPORT, "revoked the original of prod/db");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn imported_keys_never_stop_a_rule_set_from_hiding_erased_people() {
+    let (old, new) = old_and_new().await;
+    for world in [&old, &new] {
+        std::fs::write(world.path("patients.csv"), "id,ward\n1001,north\n1002,south\n").unwrap();
+    }
+    old.expect_exit(
+        0,
+        "symbolon data add clinic patients.csv --rule id=person --rule ward=keep --yes",
+    );
+    new.expect_exit(0, IMPORT);
+    let (store, hide) = (
+        "symbolon data add clinic --replace --store --yes",
+        "symbolon data hide clinic patients.csv",
+    );
+    new.expect_exit(0, &format!("{store}; {hide}; symbolon data erase clinic 1002 --yes"));
+    old.ok(&["data", "rekey", "clinic"]);
+    new.ok(&["metadata", "set", "data/clinic/keys", "import-replace=2"]);
+    expect_conflicts(&new, IMPORT, &["--replace --store"]);
+    assert!(!new.expect_exit(0, hide).contains("south"));
+    old.expect_exit(0, store);
+    assert!(!new.expect_exit(0, &format!("{IMPORT}; {hide}")).contains("south"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_destroyed_key_of_a_rule_set_does_not_return_with_another_setting() {
+    let (old, new) = old_and_new().await;
+    std::fs::write(old.path("patients.csv"), "id\n1002\n").unwrap();
+    old.expect_exit(0, "symbolon data add clinic patients.csv --rule id=person --yes");
+    new.expect_exit(
+        0,
+        &format!(
+            "{IMPORT}; symbolon data rekey clinic; symbolon destroy data/clinic/keys --versions 1 --yes; \
+             symbolon metadata set data/clinic/keys import-replace=2"
+        ),
+    );
+    old.expect_exit(0, "symbolon data add clinic --replace --store --yes");
+    expect_conflicts(&new, IMPORT, &["data/clinic/keys"]);
+    old.ok(&["data", "rekey", "clinic"]);
+    new.expect_exit(0, IMPORT);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn moving_back_names_the_restrictions_of_unchanged_values() {
+    let (old, new) = old_and_new().await;
+    old.add_old_context(&new, &new.cluster.paths().identity("op-1"));
+    let paths = ["prod/hosts", "prod/cas", "prod/leaked"];
+    for path in paths.iter().chain(&paths) {
+        old.put(path, b"value");
+    }
+    old.expect_exit(
+        0,
+        "symbolon metadata set prod/hosts hosts=a.example; symbolon metadata set prod/leaked leaked=1",
+    );
+    new.expect_exit(0, IMPORT);
+    old.expect_exit(0, IMPORT);
+    new.expect_exit(
+        0,
+        "symbolon metadata set prod/hosts --remove hosts; symbolon metadata set prod/cas --cas-required true; \
+         symbolon metadata set prod/leaked leaked=1",
+    );
+    expect_conflicts(&old, IMPORT, &paths);
+}

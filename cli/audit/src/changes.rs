@@ -33,12 +33,14 @@ pub struct Change {
     versions: Versions,
 }
 
-/// The versions of a secret that a change has affected. Its entry names only the first, the last and their number.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+/// The versions of a secret that a change has affected. Its entry may name only the first, the last and their number.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Versions {
     first: u64,
     last: u64,
     count: u64,
+    /// The first and the last version of each consecutive run, or nothing if they are unknown.
+    runs: Vec<(u64, u64)>,
 }
 
 impl Versions {
@@ -50,28 +52,42 @@ impl Versions {
         };
         let several = leaf.policies.iter().find_map(parse);
         let (first, count) = several.unwrap_or((last, u64::from(last > 0)));
-        Self { first, last, count }
+        let parse_run = |run: &str| {
+            let (first, last) = run.split_once('-').unwrap_or((run, run));
+            Some((first.parse().ok()?, last.parse().ok()?))
+        };
+        let runs = leaf
+            .purpose
+            .strip_prefix("versions ")
+            .and_then(|runs| runs.split(',').map(parse_run).collect());
+        Self {
+            first,
+            last,
+            count,
+            runs: runs.unwrap_or_default(),
+        }
     }
 
     /// Returns the range in which all affected versions lie.
     #[must_use]
-    pub fn range(self) -> RangeInclusive<u64> {
+    pub fn range(&self) -> RangeInclusive<u64> {
         self.first..=self.last
     }
 
     /// Returns whether `version` may have been affected.
     #[must_use]
-    pub fn may_include(self, version: u64) -> bool {
-        self.includes(version) || self.count > 2 && self.range().contains(&version)
+    pub fn may_include(&self, version: u64) -> bool {
+        self.includes(version) || self.runs.is_empty() && self.count > 2 && self.range().contains(&version)
     }
 
     /// Returns whether `version` was certainly affected.
     #[must_use]
-    pub fn includes(self, version: u64) -> bool {
+    pub fn includes(&self, version: u64) -> bool {
         let is_contiguous = self.last.checked_sub(self.first) == self.count.checked_sub(1);
+        let is_listed = self.runs.iter().any(|(first, last)| (first..=last).contains(&&version));
         self.count > 0
             && self.range().contains(&version)
-            && (is_contiguous || version == self.first || version == self.last)
+            && (is_contiguous || is_listed || version == self.first || version == self.last)
     }
 }
 
@@ -116,11 +132,11 @@ pub enum Effect<'a> {
     /// This version of a secret was written.
     Written(u64),
     /// Versions of a secret were deleted.
-    Deleted(Versions),
+    Deleted(&'a Versions),
     /// Versions of a secret were undeleted.
-    Undeleted(Versions),
+    Undeleted(&'a Versions),
     /// Versions of a secret were destroyed.
-    Destroyed(Versions),
+    Destroyed(&'a Versions),
     /// Any other change, or one whose description cannot be parsed.
     Other,
 }
@@ -135,6 +151,28 @@ pub fn may_change_policy_file(details: &str, file: &str) -> bool {
 }
 
 impl Change {
+    /// Returns the id of the agent that has used its invitation in this change, and the hash of its new key.
+    #[must_use]
+    pub fn joined_agent(&self) -> Option<(Bytes, Bytes)> {
+        let (id, key) = self
+            .details
+            .strip_prefix("id ")
+            .filter(|_| self.action == "joinAgent")?
+            .split_once("; key ")?;
+        Some((hex::decode(id).ok()?.into(), hex::decode(key).ok()?.into()))
+    }
+
+    /// Describes the versions of a secret that this change has affected, if there are any.
+    #[must_use]
+    pub fn describe_versions(&self) -> Option<String> {
+        let Versions { first, last, count, .. } = self.versions;
+        match count {
+            0 => None,
+            1 => Some(format!("version {last}")),
+            _ => Some(format!("{count} versions from {first} to {last}")),
+        }
+    }
+
     /// Returns the URL of the issuer that this change has added or changed.
     #[must_use]
     pub fn issuer_url(&self) -> Option<&str> {
@@ -198,9 +236,9 @@ impl Change {
                 Effect::CertificateRevoked(hex::decode(serial).ok()?)
             }
             "write" => Effect::Written(self.versions.last),
-            "delete" => Effect::Deleted(self.versions),
-            "undelete" => Effect::Undeleted(self.versions),
-            "destroy" => Effect::Destroyed(self.versions),
+            "delete" => Effect::Deleted(&self.versions),
+            "undelete" => Effect::Undeleted(&self.versions),
+            "destroy" => Effect::Destroyed(&self.versions),
             _ => Effect::Other,
         })
     }

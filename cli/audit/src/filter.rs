@@ -6,7 +6,7 @@ use symbolon_settings::errors::usage;
 use symbolon_wire::v1::AuditLeaf;
 
 /// The actions that appear in audit logs but are not policy actions.
-const OTHER_ACTIONS: [&str; 29] = [
+const OTHER_ACTIONS: [&str; 30] = [
     "installSnapshot",
     "changeNodes",
     "refuse",
@@ -20,6 +20,7 @@ const OTHER_ACTIONS: [&str; 29] = [
     "removeAgent",
     "blockIds",
     "inviteAgent",
+    "joinAgent",
     "setIssuer",
     "removeIssuer",
     "dealSigningKey",

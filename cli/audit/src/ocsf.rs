@@ -181,7 +181,7 @@ fn activity(action: &str) -> Choice {
         "registerAgent" | "inviteAgent" | "issue" | "approve" | "dealSigningKey" | "dealCaKey" => (1, "Create"),
         "list" => (2, "Read"),
         _ if action.starts_with("read") => (2, "Read"),
-        "undelete" | "applyPolicies" | "suspendAgent" => (3, "Update"),
+        "undelete" | "applyPolicies" | "suspendAgent" | "joinAgent" => (3, "Update"),
         _ if ["write", "change", "set"].iter().any(|verb| action.starts_with(verb)) => (3, "Update"),
         "delete" | "destroy" | "withdraw" | "revokeCertificate" => (4, "Delete"),
         _ if action.starts_with("remove") => (4, "Delete"),

@@ -9,6 +9,8 @@ use symbolon_cli_common::marks::RULE_SET_KEY;
 use symbolon_cli_common::output::{printable, say};
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, PutOptions};
+use symbolon_crypto::Hash;
+use symbolon_crypto::enc::sha256;
 use symbolon_crypto::secret::Secret;
 use symbolon_proxy::rules::AllowRule;
 use symbolon_tokenizer::json::Scalar;
@@ -238,6 +240,29 @@ impl StoredKeys {
 
     pub(crate) fn into_keys(self) -> Keys {
         Keys::new(self.people, self.identifiers, self.stores_people, self.key_version)
+    }
+}
+
+/// What can differ between two versions of a rule set's secret `keys`.
+#[derive(Clone, Copy)]
+pub struct KeySummary {
+    /// The hash of the key for people's tokens, by which erasures name them.
+    pub people: Hash,
+    /// The hash of the key that `data rekey` replaces.
+    pub identifiers: Hash,
+    /// Whether the rule set stores its people, and so hides the erased ones.
+    pub stores_people: bool,
+}
+
+impl KeySummary {
+    /// Returns `None` if `value` does not hold the keys of a rule set.
+    #[must_use]
+    pub fn of(value: &[u8]) -> Option<Self> {
+        StoredKeys::parse(value, 0).map(|keys| Self {
+            people: sha256(keys.people.expose()),
+            identifiers: sha256(keys.identifiers.expose()),
+            stores_people: keys.stores_people,
+        })
     }
 }
 

@@ -21,6 +21,7 @@ use crate::metadata::{self, renumber_leak_marks};
 use crate::origin::{self, KnownCopy};
 use crate::outside_copies::report_moved_copy;
 use crate::restrictions::{self, defines_rule_set, is_personal};
+use crate::rule_set_keys::{KeyChange, report_own_rule_set};
 use crate::selection::{Candidate, Selection};
 use crate::source_cluster::{Source, SourceSecret};
 use crate::versions::{describe_harm, describe_revival};
@@ -62,6 +63,10 @@ pub(super) async fn compare(
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
     for (secret, stored) in secrets.into_iter().zip(stored) {
         let copy = stored.as_ref().map(Option::as_ref);
+        let is_crowded = matches!(copy, Ok(Some(copy)) if copy.custom.len() + 2 > METADATA_ENTRIES_MAX);
+        differences
+            .crowded_paths
+            .extend(is_crowded.then(|| secret.target.to_string()));
         let lacks_rule_set =
             !matches!(copy, Ok(None)) && restrictions::lacks_rule_set(&secret.metadata, copy.unwrap_or_default());
         differences.is_comparing_rules = defines_rule_set(secret.target.as_str()) || lacks_rule_set;
@@ -107,7 +112,12 @@ pub(super) async fn compare(
     // The keys come first among the secrets of a rule set.
     for ((mut item, mut change), candidate) in items.into_iter().zip(changes).zip(candidates) {
         differences.is_comparing_rules = paths_with_rules.contains(&item.path);
-        skipped_rule_sets.extend(report_own_rule_set((&item, &change), &candidate, differences));
+        let keys = KeyChange::of(client.filter(|_| change.writes_value()), &item, &candidate).await;
+        skipped_rule_sets.extend(report_own_rule_set(
+            (&item, &change),
+            (&candidate, keys.as_ref()),
+            differences,
+        ));
         if skipped_rule_sets
             .iter()
             .any(|folder| item.path.as_str().starts_with(folder))
@@ -127,6 +137,7 @@ pub(super) async fn compare(
             }
             None => None,
         };
+        let conflict = conflict.or_else(|| keys?.describe_harm(&item.path, &candidate.source_path));
         if is_held_back || conflict.is_some() {
             conflict.into_iter().for_each(|text| differences.conflict(text));
             if let (Some(stored), Some(metadata)) = (&candidate.stored, &mut item.metadata)
@@ -214,31 +225,6 @@ fn report_hidden(secret: &SourceSecret, differences: &mut Differences) {
     }
 }
 
-/// Returns the folder of a rule set if `item` would replace keys that were created in this cluster. People would get other
-/// tokens then, so those who were erased would return.
-fn report_own_rule_set(
-    (item, change): (&ImportItem, &Change),
-    candidate: &Candidate,
-    differences: &mut Differences,
-) -> Option<String> {
-    let (path, stored) = (item.path.as_str(), candidate.stored.as_ref()?);
-    let name = rule_set_of_keys(path).filter(|_| matches!(change, Change::Changed { .. }))?;
-    if !candidate.origin.source_versions.is_empty()
-        || origin::marked_version(stored, origin::REPLACE_KEY) == stored.latest
-    {
-        return None;
-    }
-    differences.has_outdated_rules = true;
-    differences.conflict(format!(
-        "the rule set {name} is skipped, because it has other keys in this cluster, so erase people in both clusters. \
-         Replacing the keys would change all tokens here, and bring erased people back; if they are only an older copy: \
-         symbolon metadata set {path} {}={}",
-        origin::REPLACE_KEY,
-        stored.latest
-    ));
-    Some(format!("data/{name}/"))
-}
-
 /// Corrects `change`, which so far compares only the latest values, and completes the metadata of `item`. Returns false
 /// if the secret is skipped.
 fn decide_write(
@@ -261,7 +247,9 @@ fn decide_write(
             (metadata.max_versions, metadata.cas_required) = (Some(settings.max_versions), Some(settings.cas_required));
             item.replaces_settings = true;
         }
-        (Some(stored), _) => metadata::compare_settings(&item.path, candidate.source_settings, stored, differences),
+        (Some(stored), _) => {
+            metadata::compare_settings(item.path.as_str(), candidate.source_settings, stored, differences)
+        }
         (None, _) => {}
     }
     if let Some(stored) = candidate.stored.as_ref().filter(|_| writes_value)

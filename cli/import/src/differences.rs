@@ -14,6 +14,8 @@ use crate::permissions::AgentChange;
 /// The differences between two clusters that writing new data does not remove.
 #[derive(Clone, Default)]
 pub(super) struct Differences {
+    /// The secrets whose metadata may have no room for the entries that settle a conflict.
+    pub(super) crowded_paths: BTreeSet<String>,
     /// The revocations of the other cluster that apply to what was imported before.
     pub(super) revocations: Vec<Revocation>,
     /// The changes of imported agents that may grant access too.
@@ -62,7 +64,15 @@ impl Differences {
 
     pub(super) fn conflict(&mut self, text: impl Into<String>) {
         self.has_outdated_rules |= self.is_comparing_rules;
-        self.conflicts.push(text.into());
+        let mut text = text.into();
+        if self
+            .crowded_paths
+            .iter()
+            .any(|path| text.contains(&format!("metadata set {path} import-")))
+        {
+            text += "; its metadata is full, so first remove two of your own entries in both clusters";
+        }
+        self.conflicts.push(text);
     }
 
     /// Adds a conflict that keeps the import from giving anybody access to the secret at `path`.

@@ -37,6 +37,7 @@ mod record_file;
 mod removed_ids;
 mod restrictions;
 mod rollback;
+mod rule_set_keys;
 mod selection;
 mod source;
 mod source_cluster;

@@ -29,12 +29,24 @@ pub(super) fn comparable_entries(metadata: &v1::MetadataReply) -> Entries<'_> {
         .collect()
 }
 
-/// Returns whether `stored` has all entries of `source`. Marks of leaks name different versions, so only their keys count.
-pub(super) fn is_included(source: &v1::MetadataReply, stored: &v1::MetadataReply) -> bool {
+/// Returns whether `stored` has all entries of `source`, which was imported from it. Marks of leaks name different versions,
+/// which `originals` translates.
+pub(super) fn is_included(
+    source: &v1::MetadataReply,
+    stored: &v1::MetadataReply,
+    originals: &BTreeMap<u64, u64>,
+) -> bool {
     let has_key = |metadata: &v1::MetadataReply, key: &str| metadata.custom.iter().any(|entry| entry.key == key);
-    let has_marks = [LEAKED_KEY, LEAKED_BEFORE_KEY]
-        .iter()
-        .all(|key| !has_key(source, key) || has_key(stored, key));
+    // `offset` is the distance from a mark to the last leaked version.
+    let has_mark = |key, offset| {
+        let last_leaked = |secret| origin::marked_version(secret, key).saturating_sub(offset);
+        let original = originals
+            .range(..=last_leaked(source))
+            .next_back()
+            .map_or(0, |(_, original)| *original);
+        !has_key(source, key) || has_key(stored, key) && last_leaked(stored) >= original
+    };
+    let has_marks = has_mark(LEAKED_KEY, 0) && has_mark(LEAKED_BEFORE_KEY, 1);
     let ours = comparable_entries(stored);
     has_marks
         && comparable_entries(source)
@@ -262,7 +274,7 @@ pub(super) fn is_applied(change: &MetadataChange, stored: &v1::MetadataReply) ->
 
 /// Names the settings that differ, which an import does not overwrite.
 pub(super) fn compare_settings(
-    path: &Path,
+    path: &str,
     theirs: v1::SecretSettings,
     stored: &v1::MetadataReply,
     differences: &mut Differences,

@@ -13,7 +13,7 @@ use symbolon_policy::{PolicySet, Source};
 use crate::comparison::Comparison;
 use crate::differences::Differences;
 use crate::last_import::{Changed, LastImport};
-use crate::permits::{PermitHistory, is_same_grant, permits_in};
+use crate::permits::{PermitHistory, forbids_in, is_same_grant, permits_in};
 
 /// The number of recent versions of a cluster's policies that are compared. A file that has changed more often since
 /// its import counts as changed in both clusters.
@@ -304,6 +304,15 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
             && last_import
                 .source_revision(&subject)
                 .is_some_and(|version| !old.has_had_since(name, our_texts.last().copied().flatten(), version));
+        // Without a record, as when moving back, the other cluster may have gone back to a text that this one has had.
+        let forbids = |cluster: &PolicyHistory| {
+            cluster
+                .current
+                .get(name)
+                .map(|text| forbids_in(text))
+                .unwrap_or_default()
+        };
+        let may_have_returned = changed == Changed::Unknown && !forbids(old).is_subset(&forbids(new));
         let is_only_here = their_texts.is_empty() && (!old.is_unknown || is_own);
 
         let conflict = format!(
@@ -321,7 +330,7 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
             merged.extend(old.current.get(name).map(|text| (name.clone(), text.clone())));
         } else if is_only_here {
             differences.note(format!("the policy file {name} exists only in this cluster"));
-        } else if has_had_theirs && !may_be_imported && changed != Changed::Both {
+        } else if has_had_theirs && !may_be_imported && changed != Changed::Both && !may_have_returned {
             differences.note(format!(
                 "the policy file {name} was changed or removed in this cluster, and stays so"
             ));
@@ -385,6 +394,7 @@ fn report_withdrawn_permits(
 mod tests {
     use super::*;
 
+    const FORBID: &str = "forbid(principal, action, resource);";
     const PERMIT: &str = "permit(principal, action, resource);";
 
     /// Builds the history of one file from its texts, oldest first. An empty text means that the file is absent.
@@ -417,6 +427,7 @@ mod tests {
             (&[""], &["own"], "own", false),
             (&["1"], &["1", "own"], "own", false),
             (&["1"], &["1", ""], "", false),
+            (&[FORBID], &[FORBID, ""], "", true),
             (&["1", "2"], &["1", "own"], "own", true),
             (&["1", ""], &["1", "own"], "own", true),
             (&["1", "2"], &["1", ""], "", true),

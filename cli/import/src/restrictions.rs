@@ -167,7 +167,12 @@ pub(super) fn report_missing_restrictions(
             "a value of {path} would be used here without the rule set that the other cluster names: {step}"
         ));
     }
-    if has_withdrawn_hosts(&ours, &theirs, origin) {
+    let reverse_origin = stored.map(|stored| Origin::of(Some(source), stored));
+    if reverse_origin
+        .iter()
+        .chain([origin])
+        .any(|origin| has_withdrawn_hosts(&ours, &theirs, origin))
+    {
         let text = format!("{path} has {HOSTS_KEY} that the other cluster may have withdrawn");
         differences.restriction_conflict(path, text + "; make them the same in both: symbolon metadata set");
     }

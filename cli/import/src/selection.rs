@@ -178,7 +178,7 @@ impl Selection {
             if merged.has_conflict {
                 differences.note(format!("{path} gets no new value while its metadata is in conflict"));
             }
-            metadata::compare_settings(&secret.target, source_settings, stored, differences);
+            metadata::compare_settings(path, source_settings, stored, differences);
             // A secret that was never imported is this cluster's own, and so is its metadata.
             let is_needed = match self.is_held_back {
                 _ if origin.source_versions.is_empty() && origin.forgotten_copy.is_none() => false,

@@ -5,6 +5,7 @@ use symbolon_cli_common::bulk_write::ImportItem;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::marks::ImportedVersion;
 use symbolon_client::{Client, Code, Opened, v1};
+use symbolon_data::KeySummary;
 use symbolon_data::erase::values_folder_of_key;
 use symbolon_recovery::revocation::Revocation;
 use symbolon_recovery::secrets::{holds_rules, is_rotation_record, rule_set_of_keys};
@@ -88,22 +89,34 @@ pub(super) fn is_copy_of(
     path: &str,
     differences: &mut Differences,
 ) -> bool {
-    let Some(original) = Origin::of(Some(source), stored).source_versions.remove(&version) else {
+    let origin = Origin::of(Some(source), stored);
+    let Some(&original) = origin.source_versions.get(&version) else {
         return false;
     };
-    if stored
+    let (theirs, ours) = (
+        metadata::comparable_entries(source),
+        metadata::comparable_entries(stored),
+    );
+    let is_changed_there = theirs != ours && origin.entries_hash != Some(metadata::hash(&theirs));
+    metadata::compare_settings(path, source.settings.unwrap_or_default(), stored, differences);
+    let is_outdated = stored
         .versions
         .last()
-        .is_none_or(|latest| latest.version != original || latest.deleted)
-    {
+        .is_none_or(|latest| latest.version != original || latest.deleted);
+    if is_outdated {
         differences.conflict(format!(
             "{path} is skipped, because the other cluster only has an outdated copy from this one; check that you have not \
              swapped the two contexts"
         ));
-    } else if !metadata::is_included(source, stored) && !is_rotation_record(path) {
-        differences.conflict(format!(
+    }
+    if is_rotation_record(path) {
+        // Its entries are derived from its value.
+    } else if is_changed_there || !is_outdated && !metadata::is_included(source, stored, &origin.source_versions) {
+        differences.restriction_conflict(path, format!(
             "{path} was imported from this cluster, and has other metadata there; make it the same: symbolon metadata set"
         ));
+    } else if theirs != ours && !is_outdated {
+        differences.note(format!("{path} has metadata that only this cluster has"));
     }
     true
 }
@@ -188,6 +201,10 @@ pub(super) async fn describe_revival(
         !copy.destroyed
             && (is_replaced_rule || Some(copy.version) == origin.last_revoked && origin.has_handled(copy.version))
     };
+    let has_same_key = |value: &[u8]| {
+        let both = KeySummary::of(value).zip(KeySummary::of(&item.value));
+        both.is_some_and(|(earlier, latest)| earlier.identifiers == latest.identifiers)
+    };
     for copy in stored.versions.iter().rev().filter(|copy| copy.deleted) {
         let Some(&original) = origin
             .source_versions
@@ -211,6 +228,13 @@ pub(super) async fn describe_revival(
                 return Ok(Some(format!(
                     "{} is skipped, because the other cluster has stored the value again that was deleted or destroyed here as \
                  version {}; replace it there, or if it is still good, store it here",
+                    item.path, copy.version
+                )));
+            }
+            Ok(original) if has_same_key(original.value.expose()) && !is_deleted_by_import(copy) => {
+                return Ok(Some(format!(
+                    "{} is skipped, because it has the key that was deleted or destroyed here as version {}; replace it there: \
+                     symbolon data rekey",
                     item.path, copy.version
                 )));
             }
@@ -293,6 +317,13 @@ pub(super) fn describe_harm(
     if let Some(own) = own_latest
         .filter(|own| !own.deleted && follows_import && own.version != origin::marked_version(stored, REPLACE_KEY))
     {
+        if rule_set_of_keys(path.as_str()).is_some() {
+            return Some(format!(
+                "{path} has a new value in each cluster, and this one keeps its own, which hides erased people only if it has \
+                 --store. To take the other's: symbolon metadata set {path} {REPLACE_KEY}={}",
+                own.version
+            ));
+        }
         return Some(format!(
             "{path} has a new value in each cluster, and this one keeps its own. Store the right one in both; or to take \
              the other's: symbolon metadata set {path} {REPLACE_KEY}={}",

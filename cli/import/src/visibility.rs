@@ -54,7 +54,7 @@ pub(super) async fn warn_of_hidden_secrets(old: &Client, folder: &str) -> Result
         let mut folders = ancestors.chain([folder]);
         rule.covers_every_resource || folders.any(|folder| rule.resource.ends_with(&format!(" in Folder::{folder:?}")))
     };
-    if !permits.any(|rule| !rule.conditional && covers_folder(rule)) {
+    if !permits.any(|rule| rule.always_applies || !rule.conditional && covers_folder(rule)) {
         say(&format!(
             "warning: no policy of the other cluster lets you list everything that is to be imported; {ADVICE}"
         ));

@@ -66,7 +66,7 @@ pub fn last_loss_ms(answers: &[Answer]) -> Option<u64> {
 }
 
 /// Returns the time of the last loss that operators have confirmed, according to most of the nodes that answer.
-pub(crate) fn confirmed_ms(answers: &[Answer]) -> Option<u64> {
+pub fn confirmed_ms(answers: &[Answer]) -> Option<u64> {
     let mut times: Vec<u64> = statuses(answers)
         .map(|(_, status)| status.restore_confirmed_ms)
         .collect();

@@ -5,9 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_audit::changes::{AgentChange, Change, Effect};
 use symbolon_cli_common::times::format_timestamp;
-use symbolon_client::{Client, Error};
-use symbolon_crypto::enc::sha256;
-use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use crate::lost_changes::LostChanges;
@@ -19,24 +16,26 @@ const REUSED_NAME_ADVICE: &str =
 
 /// What a series of changes has done to the agent that had a name when the series began.
 #[derive(Default)]
-struct History<'a> {
-    is_removed: bool,
+pub(crate) struct History<'a> {
+    pub(crate) is_removed: bool,
     /// The suspensions since the last resumption.
-    suspensions: Vec<v1::Suspension>,
+    pub(crate) suspensions: Vec<v1::Suspension>,
+    /// The suspensions before that resumption.
+    lifted: Vec<v1::Suspension>,
     /// All changes of the registration, combined.
-    change: AgentChange,
+    pub(crate) change: AgentChange,
     rekey_count: usize,
     /// Each expiry that was set, in Unix milliseconds.
     expiries: Vec<u64>,
     /// The last registration of another agent under this name.
-    registration: Option<&'a Change>,
+    pub(crate) registration: Option<&'a Change>,
     /// What was done to that agent afterwards.
     successor_changes: Vec<&'a Change>,
     /// Whether such another agent was removed, suspended or given new keys.
     is_successor_revoked: bool,
 }
 
-fn histories(changes: &[Change]) -> BTreeMap<&str, History<'_>> {
+pub(crate) fn histories(changes: &[Change]) -> BTreeMap<&str, History<'_>> {
     let mut histories: BTreeMap<&str, History<'_>> = BTreeMap::new();
     for change in changes.iter().filter(|change| is_about_agent(change)) {
         let history = histories.entry(&change.subject).or_default();
@@ -52,7 +51,7 @@ fn histories(changes: &[Change]) -> BTreeMap<&str, History<'_>> {
             Effect::AgentSuspended(suspension) => history.suspensions.push(suspension),
             Effect::AgentChanged(update) => {
                 if update.is_resumed {
-                    history.suspensions.clear();
+                    history.lifted.append(&mut history.suspensions);
                 }
                 history.rekey_count += usize::from(update.has_new_keys);
                 history.expiries.extend(update.expires_ms);
@@ -86,8 +85,14 @@ pub(crate) struct Context {
     pub(crate) now_ms: u64,
 }
 
-/// Adds the steps for agents. `agents` are the cluster's current principals.
-pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Context, plan: &mut Plan) {
+/// Adds the steps for agents. `agents` are the cluster's current principals, and `to_reinvite` names those that must not be
+/// resumed, because another machine may have their key.
+pub(crate) fn plan(
+    changes: &LostChanges,
+    (agents, to_reinvite): (&[v1::Principal], &BTreeSet<&str>),
+    context: Context,
+    plan: &mut Plan,
+) {
     let agents: BTreeMap<&str, &v1::Principal> = agents.iter().map(|agent| (agent.name.as_str(), agent)).collect();
     let later_histories = histories(&changes.later);
     let unchanged = History::default();
@@ -106,7 +111,7 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
             Some(_) if lost.is_removed && lost.registration.is_none() && removed_since.contains(name) => {
                 plan.advise(name, REUSED_NAME_ADVICE)
             }
-            Some(agent) => plan_agent(agent, lost, later, context, plan),
+            Some(agent) => plan_agent(agent, (lost, later), (context, to_reinvite.contains(name)), plan),
             None => {}
         }
         // The name is free only after those steps.
@@ -143,78 +148,6 @@ pub(crate) fn plan(changes: &LostChanges, agents: &[v1::Principal], context: Con
     for change in changes.lost.iter().filter(changes_description).filter(still_exists) {
         plan.report(change, "policies may depend on its owner and purpose, so repeat only those, unless they were changed since: symbolon agent change");
     }
-
-    // Joining is not logged, so the key of an invitation that was used may work again.
-    let is_reopened = |agent: &&&v1::Principal| {
-        let later = later_histories.get(agent.name.as_str());
-        agent.invited_until_ms != 0
-            && later
-                .and_then(|later| later.registration)
-                .is_none_or(|registration| changes.lost.iter().any(|lost| lost.is_same_request(registration)))
-    };
-    for agent in agents.values().filter(is_reopened) {
-        let lost = lost_histories.get(agent.name.as_str()).unwrap_or(&unchanged);
-        if lost.is_removed {
-            continue;
-        }
-        let state = match agent.invited_until_ms > context.now_ms {
-            true => "its invitation is open, even if it was used since the backup",
-            false => "its invitation has expired, so it has no access if it joined after the backup",
-        };
-        let mut advice = format!(
-            "{state}; unless you know that it was not used, remove the agent, and invite it again. It gets another id, so before it joins, repeat each symbolon allow"
-        );
-        let mut restored = active_suspensions(agent);
-        restored.retain(|_| !lost.change.is_resumed);
-        advice.extend(
-            restored
-                .iter()
-                .chain(&lost.suspensions)
-                .map(|suspension| format!(", and {}", describe_suspension(suspension))),
-        );
-        let groups = lost.change.groups.as_ref().unwrap_or(&agent.groups).join(", ");
-        let until = format_timestamp(lost.change.expires_ms.unwrap_or(agent.expires_ms));
-        plan.advise(
-            &agent.name,
-            format!("{advice}. Give it its former --kind, --owner and --purpose (symbolon agent list), the groups [{groups}], and no time beyond {until}"),
-        );
-    }
-}
-
-/// Suspends the agents that had a key in the lost history which this cluster has never known. Joining is not logged, so only
-/// that shows that another machine has used the same invitation.
-pub(crate) async fn plan_reused_invitations(
-    client: &Client,
-    changes: &LostChanges,
-    (agents, context): (&[v1::Principal], Context),
-    plan: &mut Plan,
-) -> Result<(), Error> {
-    let (lost, later) = (histories(&changes.lost), histories(&changes.later));
-    let has_chosen_keys = |history: &History<'_>| history.change.has_new_keys || history.registration.is_some();
-    let is_explained = |name: &str| {
-        lost.get(name).is_some_and(|lost| lost.change.has_new_keys)
-            || later
-                .get(name)
-                .is_some_and(|later| has_chosen_keys(later) || later.change.is_resumed)
-    };
-    for agent in agents
-        .iter()
-        .filter(|agent| agent.invited_until_ms == 0 && agent.kind != PrincipalKind::Operator as u32)
-    {
-        if let Some(used) = changes.used_keys.get(&agent.id)
-            && agent.keys.iter().all(|key| sha256(key)[..] != *used)
-            && !is_explained(&agent.name)
-            && client.revoked(std::slice::from_ref(used)).await?.is_empty()
-        {
-            plan.revocations
-                .extend(Revocation::suspend(agent, &v1::Suspension::default(), context.now_ms));
-            plan.advise(
-                &agent.name,
-                "it had another key, so a second machine may have used its invitation; remove it, and invite it again",
-            );
-        }
-    }
-    Ok(())
 }
 
 /// Says what became of an agent whose registration is lost, or whose name was registered again since.
@@ -255,7 +188,12 @@ fn advise_on_registration(name: &str, (lost, later): (&History<'_>, &History<'_>
     plan.report(registration, &advice);
 }
 
-fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, context: Context, plan: &mut Plan) {
+fn plan_agent(
+    agent: &v1::Principal,
+    (lost, later): (&History<'_>, &History<'_>),
+    (context, needs_invitation): (Context, bool),
+    plan: &mut Plan,
+) {
     let name = &agent.name;
     let suspend = |suspension: &v1::Suspension| Revocation::suspend(agent, suspension, context.now_ms);
     let full_suspension = suspend(&v1::Suspension::default());
@@ -293,7 +231,10 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
     let is_new = |expires_ms| !lost.expiries.contains(&expires_ms);
     let (expiry, is_expiry_set_since) = (lost.change.expires_ms, later.change.expires_ms.is_some_and(is_new));
     let mut needs_full_suspension = false;
-    let resumption = describe_resumption(agent, (lost, later), context.now_ms);
+    let resumption = match needs_invitation {
+        true => "but invite it again instead of resuming it".to_owned(),
+        false => describe_resumption(agent, (lost, later), context.now_ms),
+    };
     match expiry.filter(is_earlier) {
         Some(expires_ms) if is_expiry_set_since => {
             let time = format_timestamp(expires_ms);
@@ -380,7 +321,12 @@ fn plan_agent(agent: &v1::Principal, lost: &History<'_>, later: &History<'_>, co
             until_ms: active.until_ms / 1000 * 1000,
             ..active.clone()
         };
-        let mut wanted = lost.suspensions.iter().chain(&later.suspensions);
+        // A run with an earlier export may have repeated one that was lifted afterwards.
+        let new_suspensions = later
+            .suspensions
+            .iter()
+            .filter(|since| later.change.is_resumed || !lost.lifted.contains(since));
+        let mut wanted = lost.suspensions.iter().chain(new_suspensions);
         active.lasts(context.now_ms) && !wanted.any(|wanted| wanted.includes(&active))
     };
     if lost.change.is_resumed && !needs_full_suspension && active_suspensions(agent).iter().any(was_lifted) {
@@ -396,7 +342,12 @@ fn describe_resumption(agent: &v1::Principal, (lost, later): (&History<'_>, &His
     let name = &agent.name;
     let mut wanted = active_suspensions(agent);
     wanted.retain(|_| !lost.change.is_resumed);
-    wanted.extend(later.suspensions.iter().cloned());
+    let (repeated, new): (Vec<_>, Vec<_>) = later
+        .suspensions
+        .iter()
+        .cloned()
+        .partition(|since| !later.change.is_resumed && lost.lifted.contains(since));
+    wanted.extend(new);
     // The logs do not show whether an operator or an earlier run of this command has suspended it.
     let is_suspended_since = later.suspensions.contains(&v1::Suspension::default());
     wanted.retain(|suspension| *suspension != v1::Suspension::default() || !is_suspended_since);
@@ -408,7 +359,7 @@ fn describe_resumption(agent: &v1::Principal, (lost, later): (&History<'_>, &His
     let suspensions: BTreeSet<String> = wanted.iter().map(describe_suspension).collect();
     let repeat = |suspension: &String| format!("; that lifts all suspensions, so again {suspension}");
     let repeats: String = suspensions.iter().map(repeat).collect();
-    let condition = match is_suspended_since {
+    let condition = match is_suspended_since || !repeated.is_empty() {
         true => ", unless an operator has suspended it for another reason",
         false => "",
     };
@@ -483,7 +434,7 @@ mod tests {
                 },
                 Plan::default(),
             );
-            plan(&changes, &agents, context, &mut steps);
+            plan(&changes, (&agents, &BTreeSet::new()), context, &mut steps);
             assert_eq!((steps.revocations.len(), steps.manual_steps.len()), (expected_count, 1));
         }
     }

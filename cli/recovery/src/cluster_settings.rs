@@ -100,7 +100,7 @@ pub(crate) async fn plan(
                 "an approval for this agent may be active again; its approver must withdraw it (symbolon approve \
                  --withdraw, which also lifts that approver's refusals, so repeat those), or suspend the agent until it ends",
             ),
-            _ if BOOKKEEPING_ACTIONS.contains(&change.action.as_str()) => {}
+            _ if BOOKKEEPING_ACTIONS.contains(&change.action.as_str()) || change.joined_agent().is_some() => {}
             _ if change.action == "blockIds" => plan.report(
                 change,
                 "what the old cluster had revoked can be registered here, until you repeat the import",

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use symbolon_audit::changes::{Change, Tally, skipped_indices};
 use symbolon_audit::gap::describe_loss;
-use symbolon_audit::scan::{ScanCounts, ScanRange, find_exports, scan_export};
+use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanCounts, ScanRange, find_exports, scan, scan_export};
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{format_count, printable, say};
 use symbolon_cli_common::times::format_timestamp;
@@ -26,6 +26,8 @@ pub(crate) struct Exports {
     pub(crate) changes: Tally,
     /// The same changes, for each exported log.
     pub(crate) changes_by_log: Vec<BTreeSet<Change>>,
+    /// The last change that was not wanted.
+    last_ignored: Option<Change>,
     /// The indices that each log has skipped with snapshots.
     skipped: Vec<Vec<RangeInclusive<u64>>>,
     /// The recorded gaps of each log, with its directory.
@@ -39,6 +41,31 @@ pub(crate) struct Exports {
 }
 
 impl Exports {
+    /// Warns unless one of the cluster's logs has the last change before `--since`.
+    pub(crate) async fn warn_of_late_start(&self, client: &Client) {
+        let Some(change) = &self.last_ignored else { return };
+        let range = ScanRange {
+            since_ms: change.log_time_ms.saturating_sub(CLOCK_SKEW_MAX_MS),
+            until_ms: change.log_time_ms.saturating_add(CLOCK_SKEW_MAX_MS),
+        };
+        let mut has_survived = false;
+        for node in client.roster().indices() {
+            // The comparison names a log that cannot be read.
+            let _ = scan(client, node, range, &Archives::default(), |entry| {
+                has_survived |= Change::of(&entry.leaf).as_ref() == Some(change);
+                Ok(())
+            })
+            .await;
+        }
+        if !has_survived {
+            say(&format!(
+                "warning: the cluster's logs also lack a change from {}, so --since may be too late; run this again with \
+                 an earlier time",
+                format_timestamp(change.log_time_ms)
+            ));
+        }
+    }
+
     /// Warns if no log has some of the changes after `surviving_index`.
     pub(crate) fn warn_of_skipped_changes(&self, surviving_index: u64) {
         let is_skipped_by_all = |index: &&u64| {
@@ -133,7 +160,7 @@ pub(crate) fn read(
     let (mut tally, mut gaps, mut changes_by_log) = (Tally::default(), Vec::new(), Vec::new());
     let (mut ends, mut ends_before_loss) = (Vec::new(), Vec::new());
     let mut first_damage: Option<Error> = None;
-    let mut has_secret_change = false;
+    let (mut has_secret_change, mut last_ignored) = (false, None);
     let mut skipped = Vec::new();
     let (mut unseal_generation, mut earliest_end_ms) = (0, u64::MAX);
     for directory in directories {
@@ -154,8 +181,9 @@ pub(crate) fn read(
                 skipped_here.extend(skipped_indices(&entry.leaf));
                 end_ms = end_ms.max(entry.leaf.log_time_ms);
                 local_end_ms = entry.leaf.local_time_ms;
-                has_secret_change = has_secret_change
-                    || Change::of(&entry.leaf).is_some_and(|change| is_about_secret(&change) && !is_wanted(&change));
+                let ignored = Change::of(&entry.leaf).filter(|change| !is_wanted(change));
+                has_secret_change |= ignored.as_ref().is_some_and(is_about_secret);
+                last_ignored = ignored.max(last_ignored.take());
                 unseal_generation = unseal_generation.max(unseal_generation_in(&entry.leaf).unwrap_or_default());
                 tally.add(&entry, &is_wanted);
                 changes.extend(Change::of(&entry.leaf).filter(&is_wanted));
@@ -206,6 +234,7 @@ pub(crate) fn read(
     ));
     Ok(Exports {
         changes: tally,
+        last_ignored,
         changes_by_log,
         skipped,
         gaps,

@@ -5,6 +5,7 @@
 mod agents;
 mod cluster_settings;
 mod exports;
+mod invitations;
 pub mod issuer_ids;
 mod lost_changes;
 mod plan;
@@ -25,8 +26,8 @@ use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{format_timestamp, now_ms, parse_past};
 use symbolon_client::{Client, Code};
-use symbolon_monitor::nodes::{Answer, contradicted_log_warning, median};
-use symbolon_monitor::restore::{ClusterRestore, STEP_AFTER_CONFIRMATION};
+use symbolon_monitor::nodes::{Answer, contradicted_log_warning};
+use symbolon_monitor::restore::{ClusterRestore, STEP_AFTER_CONFIRMATION, confirmed_ms};
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{self, command_body::Payload};
 
@@ -131,7 +132,8 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
     if (recover.frozen.is_some() || recover.since.is_some()) && !changes.lost.iter().all(secrets::is_about_secret) {
         let reminder = "saved commands that the lost history has used work again. Delete their files, and once a gap is \
                         recorded or the node is replaced, invalidate them: symbolon recover --done. A rollback of all \
-                        disks leaves no gap, so they then work until they expire";
+                        disks leaves no gap, so first stop one node, back it up, restore it with --replace, start it, and \
+                        record its gap";
         plan.reminders.push(reminder.to_owned());
     }
     print_plan(&plan, settings)?;
@@ -196,8 +198,11 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
     };
     let mut plan = Plan::default();
     let principals = while_waiting("fetching agents", client.principals()).await?.principals;
-    agents::plan(changes, &principals, context, &mut plan);
-    agents::plan_reused_invitations(client, changes, (&principals, context), &mut plan).await?;
+    let mut for_invitations = Plan::default();
+    let to_reinvite = invitations::plan(client, changes, (&principals, context.now_ms), &mut for_invitations).await?;
+    agents::plan(changes, (&principals, &to_reinvite), context, &mut plan);
+    // A change names the agent's current revision, so suspensions come afterwards.
+    plan.append(for_invitations);
     cluster_settings::plan(client, changes, (operators, may_change), &mut plan).await?;
     secrets::plan(client, changes, &mut plan).await?;
     for indices in &changes.skipped {
@@ -266,7 +271,7 @@ async fn confirm_restore(
     answers: &[Answer],
     yes: bool,
 ) -> Result<(), Error> {
-    let confirmed_ms = median(answers, |status| status.restore_confirmed_ms).unwrap_or_default();
+    let confirmed_ms = confirmed_ms(answers).unwrap_or_default();
     let unconfirmed = restore.filter(|restore| !restore.is_confirmed);
     let awaits_gap = |(_, answer): &&Answer| {
         answer.as_ref().is_ok_and(|status| {

@@ -70,6 +70,8 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
     if let Loss::Restore { surviving_index, .. } = loss {
         exports.warn_of_skipped_changes(surviving_index);
         exports.add_changes_of_other_histories(client).await?;
+    } else {
+        exports.warn_of_late_start(client).await;
     }
     let mut exported: Vec<_> = exports.changes.into_changes().collect();
     // One node can understate what has survived, so the cluster's logs must cover the same changes.

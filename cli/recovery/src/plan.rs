@@ -22,6 +22,18 @@ pub(crate) struct ManualStep {
 }
 
 impl Plan {
+    /// Adds everything in `other`, except for the revocations that are already planned.
+    pub(crate) fn append(&mut self, mut other: Self) {
+        other.revocations.retain(|new| {
+            self.revocations
+                .iter()
+                .all(|planned| (&planned.subject, &planned.action) != (&new.subject, &new.action))
+        });
+        self.revocations.extend(other.revocations);
+        self.manual_steps.extend(other.manual_steps);
+        self.reminders.extend(other.reminders);
+    }
+
     pub(crate) fn advise(&mut self, subject: &str, advice: impl Into<String>) {
         self.manual_steps.push(ManualStep {
             subject: subject.to_owned(),
@@ -39,8 +51,9 @@ impl Plan {
 
 /// Describes a change in the words of its audit entry.
 pub(crate) fn describe(change: &Change) -> String {
-    match change.details.as_str() {
-        "" => change.action.clone(),
-        details => format!("{} ({details})", change.action),
+    let details = Some(change.details.clone()).filter(|details| !details.is_empty());
+    match details.or_else(|| change.describe_versions()) {
+        None => change.action.clone(),
+        Some(details) => format!("{} ({details})", change.action),
     }
 }

@@ -57,9 +57,16 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         if !undeleted.is_empty() {
             let versions: Vec<String> = undeleted.iter().map(u64::to_string).collect();
             let command = format!("symbolon undelete {path} --versions {}", versions.join(","));
-            plan.advise(
-                path,
-                format!("versions had been undeleted; unless --max-versions has destroyed them since: {command}"),
+            let condition = match undeleted.iter().any(|version| may_be_revoked(*version, later)) {
+                true => "if only an earlier run of this command has deleted them since",
+                false => "unless --max-versions has destroyed them since",
+            };
+            plan.advise(path, format!("versions had been undeleted; {condition}: {command}"));
+        }
+        for change in lost.iter().filter(|change| is_vague_undeletion(change)) {
+            plan.report(
+                change,
+                "the logs do not name the versions in between, so take those from your own records",
             );
         }
         let is_value_lost = newest_write(&lost).is_some_and(|(_, is_readable)| is_readable);
@@ -69,20 +76,8 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             && may_have_rules(client, rule_set, changes).await
         {
             if !lost.iter().any(|change| change.effect() == Effect::Written(1)) {
-                let people_folder = format!("data/{rule_set}/people/");
-                let store_step = match changes
-                    .lost
-                    .iter()
-                    .any(|change| change.subject.starts_with(&people_folder))
-                {
-                    true => format!(
-                        "symbolon data add {rule_set} --replace --store, without which erased people may be shown; "
-                    ),
-                    false => String::new(),
-                };
-                let advice = format!(
-                    "its newest version is lost: {store_step}symbolon data rekey {rule_set}, and then run this again"
-                );
+                let advice =
+                    format!("its newest version is lost: symbolon data rekey {rule_set}, and then run this again");
                 plan.advise(path, advice);
                 continue;
             }
@@ -204,6 +199,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             }
         }
     }
+    advise_on_lost_storing(client, changes, plan).await;
     advise_on_removed_rotations(&by_path(&changes.lost), plan);
     let is_lost_write = |change: &&Change| matches!(change.effect(), Effect::Written(1));
     for change in changes.lost.iter().filter(is_lost_write) {
@@ -229,6 +225,32 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         plan.advise("data", advice);
     }
     Ok(())
+}
+
+/// Names the rule sets that may have lost `--store`.
+async fn advise_on_lost_storing(client: &Client, changes: &LostChanges, plan: &mut Plan) {
+    let subjects = changes.lost.iter().map(|change| change.subject.as_str());
+    let people = subjects.filter(|path| values_folder_of_key(path).is_some());
+    for rule_set in people
+        .filter_map(|path| path.split('/').nth(1))
+        .collect::<BTreeSet<_>>()
+    {
+        let path = &format!("data/{rule_set}/keys");
+        let stores_people = match client.get(path, None, "check for a lost setting").await {
+            Ok(keys) => symbolon_data::KeySummary::of(keys.value.expose()).map(|keys| keys.stores_people),
+            Err(error) if error.code == Code::NotFound => None,
+            Err(error) => (error.are_fragments_lost() || changes.lost.iter().any(|change| change.subject == *path))
+                .then_some(false),
+        };
+        if stores_people == Some(false) {
+            // This copies the current key into a new version, where it would outlast its destruction.
+            let advice = format!(
+                "it had stored its people, and may show the erased ones now. Only after any rekey: symbolon data add \
+                 {rule_set} --replace --store"
+            );
+            plan.advise(path, advice);
+        }
+    }
 }
 
 /// Returns the secrets that may have kept another number of versions at a lost write than they do now.
@@ -388,7 +410,15 @@ pub fn rule_set_of_keys(path: &str) -> Option<&str> {
     (!name.contains('/')).then_some(name)
 }
 
-/// Returns the versions whose last change, lost or later, is a lost undeletion.
+fn is_vague_undeletion(change: &Change) -> bool {
+    let Effect::Undeleted(versions) = change.effect() else {
+        return false;
+    };
+    let second = versions.range().start().saturating_add(1);
+    versions.may_include(second) && !versions.includes(second)
+}
+
+/// Returns the versions whose last change, lost or later, is a lost undeletion, or may only repeat the deletion before it.
 fn undeleted_versions(lost: &[&Change], later: &[&Change]) -> BTreeSet<u64> {
     let mut undeleted = BTreeSet::new();
     for (position, change) in lost.iter().chain(later).enumerate() {
@@ -397,6 +427,10 @@ fn undeleted_versions(lost: &[&Change], later: &[&Change]) -> BTreeSet<u64> {
                 // No command changes more versions than a secret can have.
                 let candidates = versions.range().take(VERSIONS_MAX as usize);
                 undeleted.extend(candidates.filter(|version| versions.includes(*version)));
+            }
+            Effect::Deleted(versions) if position >= lost.len() => {
+                let was_deleted = |version| lost.iter().any(|change| may_be_revoked(version, &[change]));
+                undeleted.retain(|version| !versions.may_include(*version) || was_deleted(*version));
             }
             Effect::Undeleted(versions) | Effect::Deleted(versions) | Effect::Destroyed(versions) => {
                 undeleted.retain(|version| !versions.may_include(*version));

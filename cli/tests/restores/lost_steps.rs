@@ -9,7 +9,8 @@ use crate::on_a_cluster::World;
 
 async fn restore_all(world: &mut World) {
     NODES.into_iter().for_each(|node| world.restore(node));
-    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    // Nodes may have to install a snapshot, and apply thousands of entries.
+    world.cluster.start_all(4 * READY_TIMEOUT).await.unwrap();
     world.wait_for_warning("symbolon recover --from").await;
 }
 
@@ -394,7 +395,8 @@ async fn a_cluster_starts_from_a_snapshot_that_only_the_older_nodes_have_signed(
     world.write_until_purged(2, &["prod/later"]).await;
     world.cluster.start(1).unwrap();
     world.wait_until_serving(&[1]).await;
-    world.wait_until_anchored(1).await;
+    // No periodic task gets the time to store the signatures.
+    world.cluster.stop(1).await.unwrap();
     world.back_up(1);
     restore_all(&mut world).await;
     assert_eq!(world.ok(&["get", "prod/key"]), "value");
@@ -533,4 +535,146 @@ async fn lost_names_version_numbers_limits_and_logs_are_named() {
     ] {
         assert!(output.contains(step), "{step} is not in\n{output}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn recover_knows_each_version_and_what_a_later_export_has_lifted() {
+    let mut world = World::with_a_bot().await;
+    for path in ["prod/destroyed", "prod/undeleted"] {
+        (0..5).for_each(|_| world.put(path, b"value"));
+    }
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.expect_exit(
+        0,
+        "symbolon destroy prod/destroyed --versions 1,3,5 --yes; symbolon delete prod/undeleted --all; \
+         symbolon agent suspend billing-bot prod/finance",
+    );
+    world.export_after("suspendAgent", "earlier").await;
+    world.expect_exit(
+        0,
+        "symbolon undelete prod/undeleted --versions 1,3,5; symbolon agent resume billing-bot",
+    );
+    world.export_after("changeAgent", "last").await;
+    restore_all(&mut world).await;
+
+    world.expect_exit(0, "symbolon recover --from earlier --yes");
+    let stored = world
+        .cluster
+        .operator()
+        .await
+        .unwrap()
+        .metadata("prod/destroyed")
+        .await
+        .unwrap();
+    for version in stored.versions {
+        assert_eq!(
+            [version.destroyed, version.deleted],
+            [version.version % 2 == 1; 2],
+            "{version:?}"
+        );
+    }
+    world.wait_until_logged("delete").await;
+    let output = world.expect_exit(0, "symbolon recover --from last --yes");
+    for step in ["undelete prod/undeleted --versions 1,3,5", "symbolon agent resume"] {
+        assert!(
+            output.contains(step) && !output.contains("so again"),
+            "{step}: {output}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_invitation_whose_use_was_lost_admits_no_second_machine() {
+    let mut world = World::with_a_bot().await;
+    world.put("prod/key", b"value");
+    let on = |machine: &str| format!("mkdir -p {machine}; env -i PATH=\"$PATH\" HOME=$PWD/{machine} symbolon");
+    for name in ["early", "late"] {
+        world.expect_exit(
+            0,
+            &format!(
+                "symbolon agent invite spiffe://acme/{name} --group bots --owner me --purpose test --expires 1d \
+                 --field invitation >{name}"
+            ),
+        );
+    }
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.expect_exit(
+        0,
+        &format!(
+            "{} join <early; {} join <late; symbolon agent suspend billing-bot",
+            on("a"),
+            on("b")
+        ),
+    );
+    world.export_after("suspendAgent", "export").await;
+    restore_all(&mut world).await;
+
+    world.expect_exit(
+        0,
+        &format!("{} join <early; symbolon recover --from export --yes", on("c")),
+    );
+    world.expect_output(3, &format!("{} get prod/key --reveal", on("c")), "suspended");
+    world.expect_exit(3, &format!("{} join <late", on("d")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_used_command_can_be_invalidated_after_a_rollback_of_all_disks() {
+    let mut world = World::with_a_bot().await;
+    world.ok(&["agent", "suspend", "billing-bot"]);
+    for node in NODES {
+        world.copy_disk(node).await;
+    }
+    world.expect_exit(
+        0,
+        "symbolon agent resume billing-bot --save resumption; symbolon command submit resumption",
+    );
+    NODES.into_iter().for_each(|node| world.put_old_disk_back(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+
+    world.cluster.stop(3).await.unwrap();
+    world.back_up(3);
+    world.restore_and_start(3).await;
+    world.expect_exit(0, "symbolon audit gap record 3");
+    world.wait_until_logged("recordGap").await;
+    world.expect_output(
+        0,
+        "symbolon recover --done; ! symbolon command submit resumption",
+        "may have been used already",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn recover_notices_a_late_start_and_a_rule_set_that_no_longer_stores_people() {
+    let mut world = World::with_a_bot().await;
+    std::fs::write(world.path("patients.csv"), "id\n1002\n").unwrap();
+    world.expect_exit(0, "symbolon data add clinic patients.csv --rule id=person --yes");
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    let store = "symbolon data add clinic --replace --store";
+    world.expect_exit(
+        0,
+        &format!("{store} --yes; symbolon data hide clinic patients.csv; symbolon agent suspend billing-bot"),
+    );
+    world.export_after("suspendAgent", "export").await;
+    // `--since` allows for this much difference between clocks.
+    let skew = tokio::time::sleep(std::time::Duration::from_millis(
+        symbolon_audit::scan::CLOCK_SKEW_MAX_MS + 2_000,
+    ));
+    restore_all(&mut world).await;
+
+    let recover = "symbolon recover --from export --dry-run";
+    world.expect_output(0, &format!("symbolon data rekey clinic; {recover}"), store);
+    assert!(
+        !world
+            .expect_exit(0, &format!("{store} --yes; {recover}"))
+            .contains(store)
+    );
+    skew.await;
+    world.expect_output(0, &format!("{recover} --since 1s"), "may be too late");
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use symbolon_crypto::Hash;
 use symbolon_policy::PolicySet;
 use symbolon_state::rosters::Successor;
-use symbolon_state::{Fault, View, issuers, query};
+use symbolon_state::{Fault, View, issuers, levels, query};
 use symbolon_wire::audit_gaps::RECORD_GAP_ACTION;
 use symbolon_wire::certificates::CERTS_FOLDER;
 use symbolon_wire::command::ParsedCommand;
@@ -177,7 +177,7 @@ pub(crate) struct ChangeStamp {
 }
 
 /// Builds the audit entry for a change that the cluster accepted: one by `operators`, an approval, a suspension by
-/// policy, or the revocation of a certificate. Returns `None` for other commands.
+/// policy, a join, or the revocation of a certificate. Returns `None` for other commands.
 pub(crate) fn change_entry(
     command: &ParsedCommand,
     (operators, policies): (&Operators, &PolicySet),
@@ -210,6 +210,17 @@ pub(crate) fn change_entry(
                 registration.owner
             );
             ("inviteAgent", registration.name, details)
+        }
+        Payload::Join(join) => {
+            let agent = name(&id(command.principal))?;
+            let key_hash = hex::encode(symbolon_crypto::enc::sha256(&join.key));
+            return Ok(
+                (query::feature_level(view)? >= levels::DETAILED_AUDIT).then(|| v1::AuditLeaf {
+                    resource: agent.clone(),
+                    purpose: format!("id {}; key {key_hash}", hex::encode(command.principal.bytes())),
+                    ..single_signer_entry(command, "joinAgent", agent, stamp)
+                }),
+            );
         }
         Payload::Remove(removal) => ("removeAgent", name(&removal.id)?, String::new()),
         Payload::Rekey(rekey) => ("changeAgent", name(&rekey.id)?, "new keys".to_owned()),
@@ -321,7 +332,6 @@ pub(crate) fn change_entry(
         | Payload::Undelete(_)
         | Payload::Destroy(_)
         | Payload::Metadata(_)
-        | Payload::Join(_)
         | Payload::Certify(_)
         | Payload::Session(_) => return Ok(None),
     };

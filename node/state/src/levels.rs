@@ -107,6 +107,10 @@ pub const DATED_COMMANDS: u32 = 17;
 /// The feature level at whose beginning each node corrects its index of principals' names.
 pub const REPAIRED_NAMES: u32 = 17;
 
+/// The feature level from which audit logs record joins, and each version that a change has affected. Readers compare the
+/// logs, so all nodes must begin at the same entry.
+pub const DETAILED_AUDIT: u32 = 18;
+
 /// The feature level of a simulated future build, for tests of rolling upgrades. From this level on, a secret without
 /// its own limit keeps only its newest [`NEXT_VERSIONS_KEPT`] versions, and each write destroys the version that falls
 /// outside them.

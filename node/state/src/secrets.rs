@@ -336,6 +336,9 @@ pub(crate) fn audit_entry(
         action: action.name().to_owned(),
         resource: path.clone(),
         version,
+        purpose: describe_scattered(versions)
+            .filter(|_| machine.level >= crate::levels::DETAILED_AUDIT)
+            .unwrap_or_default(),
         allowed: code == 0,
         outcome: Code::from_number(code).map_or("allowed", Code::title).to_owned(),
         code,
@@ -343,6 +346,24 @@ pub(crate) fn audit_entry(
         request_hash: Bytes::copy_from_slice(&command.body_hash()),
         ..v1::AuditLeaf::default()
     })))
+}
+
+/// Describes versions that are not consecutive, such as `versions 1-3,5`, if that fits into an audit entry.
+fn describe_scattered(versions: &[u64]) -> Option<String> {
+    const TEXT_BYTES_MAX: usize = 1024;
+    let mut versions = versions.to_vec();
+    versions.sort_unstable();
+    let describe = |run: &[u64]| match run {
+        [first, .., last] => Some(format!("{first}-{last}")),
+        _ => run.first().map(u64::to_string),
+    };
+    let runs: Vec<String> = versions
+        .chunk_by(|first, next| next - first == 1)
+        .filter_map(describe)
+        .collect();
+    (runs.len() > 1)
+        .then(|| format!("versions {}", runs.join(",")))
+        .filter(|text| text.len() <= TEXT_BYTES_MAX)
 }
 
 /// Checks that the policies allow the action. For a write, `cas` says whether it is a check-and-set.

@@ -25,6 +25,8 @@ pub struct Rule {
     /// Whether the policy also depends on the context of a request, such as the time or the source address. If the
     /// access review is not for a specific resource, this is true for any policy that has a condition.
     pub conditional: bool,
+    /// Whether the policy applies to every resource in every context, in a review that is not for a specific resource.
+    pub always_applies: bool,
     /// The log time from which the policy never applies again, if its condition sets one. It is in Unix milliseconds.
     pub expiry_ms: Option<u64>,
 }
@@ -70,6 +72,7 @@ impl PolicySet {
             resource: describe_resource_scope(&checked.policy),
             covers_every_resource: checked.policy.resource_constraint() == ResourceConstraint::Any,
             conditional,
+            always_applies: false,
             expiry_ms: expiry_ms(&checked.expression),
         };
         if resource.is_some() {
@@ -84,11 +87,16 @@ impl PolicySet {
         let is_for_others =
             |checked: &CheckedPolicy| is_known && excludes_principal(&checked.expression, &is_satisfied);
         if resource.is_none() {
+            let varies = |part: &Expr| matches!(part.expr_kind(), ExprKind::Var(Var::Resource | Var::Context));
             let matching = self.index.candidates_for_any_resource(&request, usize::MAX);
             let matching = matching.iter().filter_map(|number| self.policy_by_number(*number));
             return Ok(matching
                 .filter(|checked| entity_types_match(&checked.policy, &request, false) && !is_for_others(checked))
-                .map(|checked| to_rule(checked, checked.policy.has_non_scope_constraint()))
+                .map(|checked| Rule {
+                    always_applies: !checked.expression.subexpressions().any(varies)
+                        && is_satisfied(&checked.expression) == Ok(true),
+                    ..to_rule(checked, checked.policy.has_non_scope_constraint())
+                })
                 .collect());
         }
 

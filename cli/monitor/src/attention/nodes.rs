@@ -191,6 +191,16 @@ fn not_serving_warnings(answers: &[Answer], statuses: &[NodeStatus<'_>]) -> Vec<
 /// never suggests declaring it lost.
 fn recovery_advice(reason: &str, answers: &[Answer]) -> String {
     let awaited = parse_awaited_nodes(reason);
+    let is_stuck = |status: &symbolon_wire::v1::StatusReply| {
+        status.leader == 0 && status.restore.is_some_and(|restore| !restore.rejoined)
+    };
+    if awaited.is_empty()
+        && answers.iter().any(|(_, answer)| answer.is_err())
+        && answers.iter().flat_map(|(_, answer)| answer).all(is_stuck)
+    {
+        return "\n  it may wait for entries that only a missing node has. If that one was lost during this restore, stop \
+                all nodes, and restore them again with --replace".to_owned();
+    }
     let is_unreachable = |node: &&u16| {
         let entry = answers.iter().find(|(other, _)| other == *node);
         entry.is_some_and(
