@@ -519,4 +519,60 @@ async fn moving_back_names_the_restrictions_of_unchanged_values() {
          symbolon metadata set prod/leaked leaked=1",
     );
     expect_conflicts(&old, IMPORT, &paths);
+
+    // The old cluster withdraws a host that both have added, and the new one has a new value.
+    for world in [&old, &new] {
+        world.ok(&["metadata", "set", "prod/hosts", "hosts=a.example,b.example"]);
+    }
+    old.ok(&["metadata", "set", "prod/hosts", "hosts=a.example"]);
+    new.put("prod/hosts", b"second");
+    expect_conflicts(&old, IMPORT, &["prod/hosts"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn moving_back_keeps_the_restrictions_of_both_and_no_import_skips_a_cluster() {
+    let (first, second) = old_and_new().await;
+    let import = |target: &World, source: &World, code| {
+        // One machine runs all imports.
+        target.add_old_context(source, &source.cluster.paths().identity("op-1"));
+        let line = format!(
+            "mkdir -p {0:?}; ln -sfn {0:?} .config/symbolon/imports; {IMPORT}",
+            first.path("records")
+        );
+        target.expect_exit(code, &line)
+    };
+    for path in ["prod/labelled", "prod/destroyed"] {
+        first.put(path, b"value");
+    }
+    first.ok(&["metadata", "set", "prod/labelled", "level=open"]);
+    import(&second, &first, 0);
+    [&first, &second]
+        .into_iter()
+        .for_each(|world| world.add_bots(&["twin"]));
+    import(&second, &first, 0);
+    first.expect_exit(
+        0,
+        "symbolon metadata set prod/labelled level=closed; symbolon delete prod/destroyed --all",
+    );
+    second.put("prod/labelled", b"second");
+    second.expect_exit(
+        0,
+        "symbolon destroy prod/destroyed --versions 1 --yes; symbolon agent remove twin",
+    );
+    let output = import(&first, &second, 8);
+    assert!(
+        output.contains("destroy prod/destroyed") && output.contains("--accept twin"),
+        "{output}"
+    );
+    first.expect_exit(
+        0,
+        "symbolon destroy prod/destroyed --versions 1 --yes; symbolon agent remove twin",
+    );
+    import(&first, &second, 0);
+    first.expect_output(0, "symbolon metadata get prod/labelled", "closed");
+
+    let third = World::with(Default::default()).await;
+    import(&third, &second, 0);
+    assert!(import(&third, &first, 8).contains("third cluster"));
 }

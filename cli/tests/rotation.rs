@@ -258,6 +258,9 @@ async fn adding_an_imported_database_again_locks_the_old_cluster_out_only_on_req
         &format!("{add}; symbolon rotation add {PATH} --database main --every 30d"),
     );
     new.expect_exit(0, crate::import_guards::IMPORT);
+    old.expect_exit(0, &add);
+    new.expect_output(0, &format!("! {add}"), "may have been replaced");
+    new.expect_exit(0, crate::import_guards::IMPORT);
     for (options, still_works) in [("", true), ("--new-password", false)] {
         new.expect_exit(0, &format!("{add} {options}"));
         assert_eq!(old.run(&["rotation", "run", PATH]).status.success(), still_works);

@@ -131,10 +131,14 @@ pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), 
             })?;
     }
     let options = PutOptions {
-        cas: existing.map(|secret| secret.version),
+        cas: existing.as_ref().map(|secret| secret.version),
         ..PutOptions::default()
     };
-    client.put(&rules_path, rules.to_toml().as_bytes(), options).await?;
+    let text = rules.to_toml();
+    // An import would take a new version for a change of the rules.
+    if !starts_storing || existing.is_none_or(|secret| secret.value.expose() != text.as_bytes()) {
+        client.put(&rules_path, text.as_bytes(), options).await?;
+    }
     let change = MetadataChange {
         set: [(RULE_SET_KEY.to_owned(), rule_set.to_string())].into(),
         ..MetadataChange::default()

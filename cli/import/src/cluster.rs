@@ -108,11 +108,16 @@ pub(super) async fn compare(
         .into_iter()
         .map(|item| (item, Change::Metadata))
         .collect();
-    let mut renumbered_count = 0;
+    let (mut renumbered_count, mut keys_with_store) = (0, Vec::new());
     // The keys come first among the secrets of a rule set.
     for ((mut item, mut change), candidate) in items.into_iter().zip(changes).zip(candidates) {
         differences.is_comparing_rules = paths_with_rules.contains(&item.path);
         let keys = KeyChange::of(client.filter(|_| change.writes_value()), &item, &candidate).await;
+        keys_with_store.extend(
+            keys.as_ref()
+                .filter(|keys| keys.starts_storing)
+                .map(|_| item.path.clone()),
+        );
         skipped_rule_sets.extend(report_own_rule_set(
             (&item, &change),
             (&candidate, keys.as_ref()),
@@ -139,6 +144,12 @@ pub(super) async fn compare(
         };
         let conflict = conflict.or_else(|| keys?.describe_harm(&item.path, &candidate.source_path));
         if is_held_back || conflict.is_some() {
+            let new_rule_set = rule_set_of_keys(item.path.as_str()).filter(|_| candidate.stored.is_none());
+            skipped_rule_sets.extend(
+                new_rule_set
+                    .filter(|_| conflict.is_some())
+                    .map(|name| format!("data/{name}/")),
+            );
             conflict.into_iter().for_each(|text| differences.conflict(text));
             if let (Some(stored), Some(metadata)) = (&candidate.stored, &mut item.metadata)
                 && !candidate.origin.source_versions.is_empty()
@@ -155,6 +166,20 @@ pub(super) async fn compare(
         }
     }
     differences.is_comparing_rules = false;
+    keys_with_store.retain(|path| {
+        !writes
+            .iter()
+            .any(|(item, change)| item.path == *path && change.writes_value())
+    });
+    for name in keys_with_store
+        .iter()
+        .filter_map(|path| rule_set_of_keys(path.as_str()))
+    {
+        differences.conflict(format!(
+            "the rule set {name} shows erased people here until it gets the other cluster's keys; if the other \
+             conflicts take time: symbolon data add {name} --replace --store"
+        ));
+    }
     report_unreplaced(revoked_paths, &writes, differences);
     if renumbered_count > 0 {
         say(&format!(

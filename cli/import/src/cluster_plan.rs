@@ -43,6 +43,15 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
                 "import the folder with --secrets-only, and apply policies for its new paths: symbolon policy apply",
             ));
     }
+    if RecordFile::is_only_indirect(&old, client, old_settings) {
+        let risk = "earlier imports went through a third cluster, so this one could bring back what was revoked there";
+        if !import.secrets_only {
+            return Err(Error::new(Code::Conflict, risk).next(
+                "import through that cluster; if it is gone, repeat the changes of access by hand, and pass --secrets-only",
+            ));
+        }
+        say(&format!("warning: {risk}; check each new value"));
+    }
     let statuses = while_waiting("querying every node", old.status()).await;
     let restored_ms = require_finished_restore(&statuses)?;
     let record_file = |extension| RecordFile::of(&old, client, old_settings, extension);

@@ -5,11 +5,13 @@
 use symbolon_cli_common::bulk_write::ImportItem;
 use symbolon_client::{Client, Code, Opened, v1};
 use symbolon_recovery::revocation::describe_versions;
+use symbolon_recovery::secrets::rule_set_of_keys;
 
 use crate::differences::Differences;
 use crate::origin::{self, KEEP_KEY, Origin};
 use crate::possible_copies::{confirmation, last_checked, note_revocations};
 use crate::restrictions::is_personal;
+use crate::rule_set_keys::has_same_key;
 use crate::source_cluster::SourceSecret;
 use crate::versions::{exceeds_limit, is_abandoned, is_displaced, is_revoked_only_here};
 
@@ -88,9 +90,13 @@ pub(super) async fn add_to_origin(
 
     let uncompared = uncompared_versions(&secret.metadata, stored, origin);
     if let Some((versions, last)) = describe_versions(&uncompared).zip(uncompared.last()) {
+        let condition = match rule_set_of_keys(path) {
+            Some(_) => "if it has the same key, as after --store, then once a newer version has replaced it",
+            None => "if it is the same",
+        };
         let text = format!(
-            "the other cluster has revoked a value of {path} that cannot be compared with this one's own {versions}; if it \
-             is the same: symbolon destroy {path} --versions N; if not: {}",
+            "the other cluster has revoked a value of {path} that cannot be compared with this one's own {versions}; \
+             {condition}: symbolon destroy {path} --versions N; if not: {}",
             confirmation(path, *last, &secret.metadata, origin)
         );
         differences.restriction_conflict(path, text);
@@ -181,7 +187,13 @@ async fn compare(
                 copy.value.is_some()
                     || copy.is_deleted && origin.has_handled(copy.version) && Some(number) <= origin.last_compared
             };
+            let shares_key = |other: &Option<Opened>| {
+                other
+                    .as_ref()
+                    .is_some_and(|other| has_same_key(other.value.expose(), own.value.expose()))
+            };
             !is_equal(&secret.latest) && !copies.iter().all(is_compared)
+                || !shares_key(&secret.latest) && copies.iter().any(|copy| shares_key(&copy.value))
         }
     };
     origin.last_uncompared = origin.last_uncompared.max(is_uncertain.then_some(number));

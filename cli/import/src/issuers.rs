@@ -251,7 +251,7 @@ fn report_removed_counterpart(issuer: &v1::SetIssuer, comparison: &mut Compariso
 async fn was_namesake_removed(name: &str, comparison: &Comparison<'_>) -> bool {
     if !comparison.may_add
         || comparison.accepted.iter().any(|accepted| accepted == name)
-        || !comparison.last_import.exists
+        || !(comparison.last_import.exists || comparison.last_import.is_first_move_back)
     {
         return false;
     }

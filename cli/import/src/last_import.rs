@@ -102,6 +102,8 @@ struct Record {
 pub(super) struct LastImport {
     /// Whether an earlier import has left a record.
     pub(super) exists: bool,
+    /// Whether only imports in the other direction have.
+    pub(super) is_first_move_back: bool,
     /// When this import began, by this cluster's clocks.
     now_ms: u64,
     file: RecordFile,
@@ -123,8 +125,17 @@ impl LastImport {
     pub(super) fn read(old: &Client, new: &Client, settings: &Settings, now_ms: u64) -> Result<Self, Error> {
         let file = RecordFile::of(old, new, settings, "json");
         let mut record: Record = file.read()?;
+        let exists = !(record.shared.is_empty() && record.planned.is_empty());
+        let reverse: Record = if exists {
+            Record::default()
+        } else {
+            RecordFile::of(new, old, settings, "json").read()?
+        };
+        // The agents of the same name are recorded with both of their ids.
+        record.counterparts.extend(reverse.counterparts);
         Ok(Self {
-            exists: !(record.shared.is_empty() && record.planned.is_empty()),
+            exists,
+            is_first_move_back: !reverse.shared.is_empty(),
             unfinished: std::mem::take(&mut record.planned),
             now_ms,
             record,

@@ -48,6 +48,10 @@ pub(super) fn compare(agent: &v1::Principal, namesake: Option<&v1::Principal>, c
                 .groups
                 .iter()
                 .for_each(|group| last_import.note_counterpart(membership(group)));
+            // Moving back needs these.
+            for group in &agent.groups {
+                last_import.note_counterpart(format!("{subject} in {group}"));
+            }
             last_import.note_counterpart(subject);
             last_import.note_counterpart(other_subject);
             (!suspensions.is_empty())

@@ -312,7 +312,8 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
                 .map(|text| forbids_in(text))
                 .unwrap_or_default()
         };
-        let may_have_returned = changed == Changed::Unknown && !forbids(old).is_subset(&forbids(new));
+        let has_had_ours = our_texts.last().is_some_and(|text| their_texts.contains(text));
+        let may_have_returned = changed == Changed::Unknown && (has_had_ours || !forbids(old).is_subset(&forbids(new)));
         let is_only_here = their_texts.is_empty() && (!old.is_unknown || is_own);
 
         let conflict = format!(

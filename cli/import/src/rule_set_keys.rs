@@ -18,16 +18,25 @@ pub(super) struct KeyChange {
     keeps_tokens: bool,
     may_stop_storing: bool,
     undoes_rekey: bool,
+    /// Whether erasures take effect only with the new keys.
+    pub(super) starts_storing: bool,
+}
+
+/// Returns whether both values are the keys of a rule set, with no rekey between them.
+pub(super) fn has_same_key(first: &[u8], second: &[u8]) -> bool {
+    KeySummary::of(first)
+        .zip(KeySummary::of(second))
+        .is_some_and(|(first, second)| first.identifiers == second.identifiers)
 }
 
 impl KeyChange {
-    /// Returns `None` unless `item` has keys for an existing rule set.
+    /// Returns `None` unless `item` has the keys of a rule set.
     pub(super) async fn of(client: Option<&Client>, item: &ImportItem, candidate: &Candidate) -> Option<Self> {
-        let (client, stored, path) = (client?, candidate.stored.as_ref()?, item.path.as_str());
+        let (client, path) = (client?, item.path.as_str());
         let (name, new) = (rule_set_of_keys(path)?, KeySummary::of(&item.value)?);
         // The comparison of values has reported an error that concerns all versions.
         let mut versions = Vec::new();
-        for version in &stored.versions {
+        for version in candidate.stored.iter().flat_map(|stored| &stored.versions) {
             let keys = match version.deleted {
                 true => None,
                 false => client.get(path, Some(version.version), READ_PURPOSE).await.ok(),
@@ -37,9 +46,14 @@ impl KeyChange {
         let current = versions.pop().flatten();
         let may_have_people = async || {
             let people = client.secrets_below(&format!("data/{name}/people")).await;
-            people.map_or_else(|error| error.code != Code::NotFound, |people| !people.is_empty())
+            people.map_or_else(
+                |error| error.code != Code::NotFound && candidate.stored.is_some(),
+                |people| !people.is_empty(),
+            )
         };
         Some(Self {
+            starts_storing: new.stores_people
+                && current.is_some_and(|current| !current.stores_people && current.people == new.people),
             keeps_tokens: current.is_some_and(|current| current.people == new.people),
             may_stop_storing: match current {
                 _ if new.stores_people => false,

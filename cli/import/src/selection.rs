@@ -161,6 +161,15 @@ impl Selection {
                 origin.entries_hash = Some(metadata::hash(&metadata::comparable_entries(stored)));
             }
             Some(stored) => return report_other_origin(path, stored, differences),
+            // When moving back, the other cluster has recorded what both had.
+            None if origin.entries_hash.is_none() => {
+                let reverse = stored.as_ref().map(|stored| Origin::of(Some(&secret.metadata), stored));
+                if let Some(reverse) = reverse.filter(|reverse| reverse.entries_hash.is_some()) {
+                    origin.entries_hash = reverse.entries_hash;
+                    origin.own_revision = reverse.revision.or(Some(0));
+                    origin.revision = reverse.own_revision.or(Some(0));
+                }
+            }
             None => {}
         }
         self.revoked_paths

@@ -5,7 +5,6 @@ use symbolon_cli_common::bulk_write::ImportItem;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::marks::ImportedVersion;
 use symbolon_client::{Client, Code, Opened, v1};
-use symbolon_data::KeySummary;
 use symbolon_data::erase::values_folder_of_key;
 use symbolon_recovery::revocation::Revocation;
 use symbolon_recovery::secrets::{holds_rules, is_rotation_record, rule_set_of_keys};
@@ -16,6 +15,8 @@ use crate::differences::Differences;
 use crate::metadata;
 use crate::origin::{self, CHECKED_KEY, DIFFERS_KEY, Origin, REPLACE_KEY};
 use crate::possible_copies::{report_missing_expiry, report_possible_copies};
+use crate::restrictions::has_more_hosts;
+use crate::rule_set_keys::has_same_key;
 use crate::source_cluster::{READ_PURPOSE, SourceSecret};
 
 /// Deletes or destroys the imported versions whose originals were deleted or destroyed. Returns whether the latest
@@ -57,7 +58,32 @@ pub(super) fn carry_revocations(
     differences.revocations.extend(Revocation::delete(path, to_delete));
     report_possible_copies(path, (&secret.metadata, stored), origin, differences);
     report_missing_expiry(secret, stored, origin, differences);
+    report_deleted_originals(secret, stored, differences);
     is_latest_revoked
+}
+
+/// When moving back, names the versions that are only deleted here, although the other cluster has destroyed their copies.
+fn report_deleted_originals(secret: &SourceSecret, stored: &v1::MetadataReply, differences: &mut Differences) {
+    let originals = Origin::of(Some(&secret.metadata), stored).source_versions;
+    let destroyed = secret
+        .metadata
+        .versions
+        .iter()
+        .filter(|copy| copy.destroyed && !exceeds_limit(copy.version, &secret.metadata));
+    for original in destroyed.filter_map(|copy| originals.get(&copy.version)) {
+        if *original > origin::marked_version(stored, origin::KEEP_KEY)
+            && stored
+                .versions
+                .iter()
+                .any(|version| version.version == *original && version.deleted && !version.destroyed)
+        {
+            differences.conflict(format!(
+                "the other cluster has destroyed its copy of a version that is only deleted here: symbolon destroy {} \
+                 --versions {original}",
+                secret.target
+            ));
+        }
+    }
 }
 
 /// Returns whether the latest version is a readable copy of a value that the other cluster has replaced, and that cluster
@@ -97,7 +123,11 @@ pub(super) fn is_copy_of(
         metadata::comparable_entries(source),
         metadata::comparable_entries(stored),
     );
-    let is_changed_there = theirs != ours && origin.entries_hash != Some(metadata::hash(&theirs));
+    let may_have_changed_back = origin
+        .own_revision
+        .is_some_and(|revision| source.metadata_version >= revision + 2);
+    let is_changed_there = theirs != ours && origin.entries_hash != Some(metadata::hash(&theirs))
+        || may_have_changed_back && has_more_hosts(&ours, &theirs);
     metadata::compare_settings(path, source.settings.unwrap_or_default(), stored, differences);
     let is_outdated = stored
         .versions
@@ -201,10 +231,6 @@ pub(super) async fn describe_revival(
         !copy.destroyed
             && (is_replaced_rule || Some(copy.version) == origin.last_revoked && origin.has_handled(copy.version))
     };
-    let has_same_key = |value: &[u8]| {
-        let both = KeySummary::of(value).zip(KeySummary::of(&item.value));
-        both.is_some_and(|(earlier, latest)| earlier.identifiers == latest.identifiers)
-    };
     for copy in stored.versions.iter().rev().filter(|copy| copy.deleted) {
         let Some(&original) = origin
             .source_versions
@@ -231,7 +257,7 @@ pub(super) async fn describe_revival(
                     item.path, copy.version
                 )));
             }
-            Ok(original) if has_same_key(original.value.expose()) && !is_deleted_by_import(copy) => {
+            Ok(original) if has_same_key(original.value.expose(), &item.value) && !is_deleted_by_import(copy) => {
                 return Ok(Some(format!(
                     "{} is skipped, because it has the key that was deleted or destroyed here as version {}; replace it there: \
                      symbolon data rekey",
@@ -305,10 +331,13 @@ pub(super) fn describe_harm(
     if let Some(revoked) = stored.versions.iter().rfind(may_be_revoked_copy) {
         return Some(describe_possible_revival(path, revoked.version));
     }
+    // Each version of these is an edit of the previous one, so it lacks what a restore has lost.
+    let holds_restrictions = holds_rules(path.as_str()) || path.as_str().starts_with("leases/");
+    let is_lost = |original: &u64| holds_restrictions && !(1..=source_version).contains(original);
     let own_latest = stored
         .versions
         .last()
-        .filter(|latest| !origin.source_versions.contains_key(&latest.version));
+        .filter(|latest| origin.source_versions.get(&latest.version).is_none_or(is_lost));
     let follows_import = !origin.source_versions.is_empty()
         || origin
             .forgotten_copy
@@ -317,16 +346,18 @@ pub(super) fn describe_harm(
     if let Some(own) = own_latest
         .filter(|own| !own.deleted && follows_import && own.version != origin::marked_version(stored, REPLACE_KEY))
     {
-        if rule_set_of_keys(path.as_str()).is_some() {
-            return Some(format!(
-                "{path} has a new value in each cluster, and this one keeps its own, which hides erased people only if it has \
-                 --store. To take the other's: symbolon metadata set {path} {REPLACE_KEY}={}",
-                own.version
-            ));
-        }
+        // Copying keys by hand could undo a rekey or `--store`.
+        let choice = match rule_set_of_keys(path.as_str()) {
+            Some(_) => "To",
+            None => "Store the right one in both; or to",
+        };
+        let caveat = match holds_restrictions || is_rotation_record(path.as_str()) {
+            true => ", which undoes each rule, pause or limit that only this cluster has",
+            false => "",
+        };
         return Some(format!(
-            "{path} has a new value in each cluster, and this one keeps its own. Store the right one in both; or to take \
-             the other's: symbolon metadata set {path} {REPLACE_KEY}={}",
+            "{path} has a new value in each cluster, and this one keeps its own. {choice} take \
+             the other's{caveat}: symbolon metadata set {path} {REPLACE_KEY}={}",
             own.version
         ));
     }

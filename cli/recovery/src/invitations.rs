@@ -85,11 +85,18 @@ fn describe_reinvitation(agent: &v1::Principal, lost: &History<'_>, later: &Hist
         format!(", and {}{condition}", describe_suspension(suspension))
     };
     let suspensions: BTreeSet<String> = restored.iter().chain(&lost.suspensions).map(describe).collect();
+    let caveat =
+        match later.change.groups.is_some() || later.change.has_unknown_groups || lost.change.has_unknown_groups {
+            true => " with your later changes of them",
+            false => "",
+        };
+    let expiry = lost.change.expires_ms.into_iter().chain(later.change.expires_ms).min();
     format!(
         "remove the agent, and invite it again. It gets another id, so before it joins, repeat each symbolon allow{}. Give it \
-         its former --kind, --owner and --purpose (symbolon agent list), the groups [{}], and no time beyond {}",
+         its former --kind, --owner and --purpose (symbolon agent list), the groups [{}]{caveat}, and no time beyond {}. \
+         If it was imported into another cluster, the next import removes it there too",
         suspensions.into_iter().collect::<String>(),
         lost.change.groups.as_ref().unwrap_or(&agent.groups).join(", "),
-        format_timestamp(lost.change.expires_ms.unwrap_or(agent.expires_ms))
+        format_timestamp(expiry.unwrap_or(agent.expires_ms))
     )
 }

@@ -76,8 +76,10 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             && may_have_rules(client, rule_set, changes).await
         {
             if !lost.iter().any(|change| change.effect() == Effect::Written(1)) {
-                let advice =
-                    format!("its newest version is lost: symbolon data rekey {rule_set}, and then run this again");
+                let advice = format!(
+                    "its newest version is lost. If that was only an import or --store, repeat that. Otherwise, although new \
+                     copies then no longer join with earlier ones: symbolon data rekey {rule_set}. In either case, then run this again"
+                );
                 plan.advise(path, advice);
                 continue;
             }
@@ -89,7 +91,8 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             );
             plan.advise(path, advice);
             if written_versions(&lost).contains(&1) && !later.iter().any(is_write) {
-                let advice = "it was added after the backups. If it has run, the restored password no longer works, and may \
+                let advice = "it was added after the backups. If another cluster runs it, only import it again. If it has run \
+                              here, the restored password no longer works, and may \
                               have leaked: have a new one set, store it, add the rotation, and run it with --leaked";
                 plan.advise(path, advice);
             }
@@ -325,7 +328,8 @@ pub(crate) fn written_versions(changes: &[&Change]) -> Vec<u64> {
 /// Entries show no values, so a later write may have repeated an earlier lost one, or changed another setting.
 fn advise_on_lost_value(path: &str, (lost, later): (&[&Change], &[&Change]), plan: &mut Plan) {
     if path.starts_with("rotation/databases/") {
-        let advice = "if this database was added after the backups, nothing revokes its leases from that time. Have its \
+        let advice = "if only another cluster's gateways have used it, just import it again. Otherwise, \
+                      if this database was added after the backups, nothing revokes its leases from that time. Have its \
                       administrator lock the managing account of that time (symbolon_…) and those that begin with its name, \
                       and close their sessions. Spare the new one that adding the database again creates";
         plan.advise(path, advice);

@@ -146,7 +146,8 @@ impl AccountError {
     }
 
     /// Returns whether the server rejected the credentials, or has locked the account.
-    pub(crate) fn is_login_failure(&self) -> bool {
+    #[must_use]
+    pub fn is_login_failure(&self) -> bool {
         matches!(self.category, ErrorCategory::Login | ErrorCategory::Locked)
     }
 

@@ -481,8 +481,14 @@ pub fn is_withheld_at(
 /// `None` unless the skew is so large that the node refuses to release fragments.
 pub fn describe_clock_skew(clock_ms: u64, clocks_ms: u64) -> Option<String> {
     let skew_ms = clock_ms.abs_diff(clocks_ms);
-    let direction = if clock_ms > clocks_ms { "ahead of" } else { "behind" };
-    (skew_ms > CLOCKS_APART_MS_MAX).then(|| format!("is {} s {direction} those of the other nodes", skew_ms / 1000))
+    // The other clocks are known only from the replicated log.
+    let (direction, doubt) = if clock_ms > clocks_ms {
+        ("ahead of", ", unless its log lags")
+    } else {
+        ("behind", "")
+    };
+    (skew_ms > CLOCKS_APART_MS_MAX)
+        .then(|| format!("is {} s {direction} those of the other nodes{doubt}", skew_ms / 1000))
 }
 
 impl DecisionContext<'_> {

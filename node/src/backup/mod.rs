@@ -59,14 +59,6 @@ pub(crate) enum BackupCommandError {
         /// The newest backup in the directory.
         path: PathBuf,
     },
-    /// A quota would leave the node less than its reserve.
-    #[error("the quota of {} has no room for {} MiB besides the node's reserve; raise it, or use another disk", path.display(), bytes >> 20)]
-    Quota {
-        /// The directory to write to.
-        path: PathBuf,
-        /// How much was to be written.
-        bytes: u64,
-    },
     /// The backup file is truncated.
     #[error(
         "the backup is incomplete, because it ends too early or lacks a file: copy it again, or use another backup. If \

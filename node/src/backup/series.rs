@@ -3,7 +3,7 @@
 use super::create::{PARTIAL_EXTENSION, format_time, require_local, require_outside_data, write_tar_backup};
 use super::marks::Mark;
 use super::times::Event;
-use super::{BackupCommandError, OPEN_STORE_BYTES, Room, STORE_DIR, file_error, is_stream};
+use super::{BackupCommandError, Room, STORE_DIR, file_error, is_stream};
 use crate::config::Config;
 use crate::{clocks, live_copy, token};
 use std::fs::{File, TryLockError};
@@ -57,17 +57,8 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
             includes_reserve: true,
             ..
         }) if make_room(&removable(&path)?, needed_bytes - free_bytes)? => write(),
-        Err(BackupCommandError::Quota { bytes, .. })
-            if make_room(&removable(&path)?, bytes.saturating_sub(OPEN_STORE_BYTES))? =>
-        {
-            write()
-        }
         // The operator may have lowered `keep`, because the backups no longer fit.
-        Err(BackupCommandError::NoRoom { .. } | BackupCommandError::Quota { .. })
-            if remove_surplus(&removable(&path)?, keep)? =>
-        {
-            write()
-        }
+        Err(BackupCommandError::NoRoom { .. }) if remove_surplus(&removable(&path)?, keep)? => write(),
         result => result,
     }?;
     let pruning = warn_of_later_backups(directory, &prefix, &written)

@@ -2,18 +2,14 @@
 
 use super::{BackupCommandError, file_error};
 use crate::config::Config;
-use nix::errno::Errno;
-use nix::fcntl::{FallocateFlags, OFlag, fallocate, open};
-use nix::sys::stat::Mode;
-use nix::sys::statfs::{
-    BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FUSE_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, statfs,
-};
+use nix::sys::statfs::{EXT4_SUPER_MAGIC, FUSE_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, statfs};
 use nix::sys::statvfs::statvfs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 use symbolon_store::backup::BackupError;
+use symbolon_store::{hidden_limit, require_inodes};
 
 /// A directory to which files are written, and the space that must stay free on its disk.
 #[derive(Clone)]
@@ -24,9 +20,6 @@ pub(crate) struct Room {
 
 /// How much the free space of one disk may change between two consecutive measurements.
 const FREE_SPACE_DRIFT_BYTES: u64 = 8 << 20;
-
-/// The size below which a file is not worth a check of quotas.
-const QUOTA_CHECK_BYTES_MIN: u64 = 1 << 20;
 
 /// How often a drill checks that the node still has room.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
@@ -87,7 +80,7 @@ impl Room {
             while room.shares_disk_with_node()
                 && receiver.recv_timeout(WATCH_INTERVAL) == Err(RecvTimeoutError::Timeout)
             {
-                if let Err(error) = room.require_free_space(FREE_SPACE_DRIFT_BYTES) {
+                if let Err(error) = room.require(FREE_SPACE_DRIFT_BYTES) {
                     eprintln!("error: {error}");
                     crate::temporary::remove_all_and_exit(nix::libc::SIGTERM);
                 }
@@ -98,35 +91,21 @@ impl Room {
 
     /// Fails unless `bytes` more can be written.
     pub(crate) fn require(&self, bytes: u64) -> Result<(), BackupCommandError> {
-        self.require_free_space(bytes)?;
-        if !self.shares_disk_with_node() {
-            return Ok(());
-        }
-        symbolon_store::require_inodes(&self.directory, 1).map_err(BackupError::Store)?;
-        match bytes >= QUOTA_CHECK_BYTES_MIN && self.exceeds_quota(bytes.saturating_add(self.reserve_bytes)) {
-            true => Err(BackupCommandError::Quota {
-                path: self.directory.clone(),
-                bytes,
-            }),
-            false => Ok(()),
-        }
-    }
-
-    /// The free space of a btrfs does not show its quotas. But it allocates all of `bytes` or nothing, without writing them.
-    /// Writing the files reports any other error.
-    fn exceeds_quota(&self, bytes: u64) -> bool {
-        let allocate = || {
-            let file = open(&self.directory, OFlag::O_TMPFILE | OFlag::O_WRONLY, Mode::S_IWUSR)?;
-            fallocate(&file, FallocateFlags::empty(), 0, bytes.try_into().unwrap_or(i64::MAX))
-        };
-        statfs(&self.directory).is_ok_and(|disk| disk.filesystem_type() == BTRFS_SUPER_MAGIC)
-            && allocate() == Err(Errno::EDQUOT)
-    }
-
-    fn require_free_space(&self, bytes: u64) -> Result<(), BackupCommandError> {
         let disk = statvfs(&self.directory).map_err(|errno| file_error(&self.directory)(errno.into()))?;
-        let free_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());
         let needed_bytes = bytes.saturating_add(self.reserve_bytes);
+        let limit = || hidden_limit(&self.directory).unwrap_or(u64::MAX);
+        if limit() < needed_bytes {
+            // A quota counts removed files until then.
+            let directory = std::fs::File::open(&self.directory).map_err(file_error(&self.directory))?;
+            nix::unistd::syncfs(directory).map_err(|errno| file_error(&self.directory)(errno.into()))?;
+        }
+        let free_bytes = disk
+            .blocks_available()
+            .saturating_mul(disk.fragment_size())
+            .min(limit());
+        if self.shares_disk_with_node() {
+            require_inodes(&self.directory, 1).map_err(BackupError::Store)?;
+        }
         // Some network file systems report no size.
         if disk.blocks() == 0 || free_bytes >= needed_bytes {
             return Ok(());

@@ -17,6 +17,7 @@
 mod audit;
 pub mod backup;
 pub mod barrier;
+mod disk;
 mod engine;
 mod frozen_state;
 mod keys;
@@ -32,11 +33,11 @@ mod store;
 mod view;
 
 pub use audit::{Appended, AuditFault, AuditLog, SavedCheckpoint};
+pub use disk::{free_bytes, hidden_limit, require_inodes};
 pub use engine::MemoryUsage;
 pub use local::{LocalOp, LocalRecords};
 pub use memory::MemoryDisk;
 pub use options::Options;
 pub use rocks::open::wait_until_all_closed;
-pub use rocks::{free_bytes, require_inodes};
 pub use store::{ReserveLoan, Store, StoreView};
 pub use symbolon_consensus::{Durability, StoreFault};

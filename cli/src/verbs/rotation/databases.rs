@@ -166,6 +166,17 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         && !add.new_password
         && may_share_password(&cluster, &path).await?
     {
+        // Keeping it sets it again, which must not undo a replacement.
+        if let Err(error) = log_in(&address, &record.user, &record.password).await {
+            let is_outdated = error.is_login_failure();
+            let error = from_account_error(error);
+            return Err(match is_outdated {
+                true => error.because("the managing account's imported password may have been replaced").next(
+                    "if the other cluster still uses this database, repair it there, and import again; otherwise add --new-password",
+                ),
+                false => error,
+            });
+        }
         say(
             "note: the managing account keeps its password, because it was imported and the other cluster may still use it; \
              once that one is gone, add --new-password",

@@ -54,9 +54,9 @@ pub(crate) fn check(db: &DB) -> Result<(), StoreFault> {
     let replaces_log = |table: &u64| *table < manifest && logs.iter().all(|log| log > table);
     let lacks_first_tables = has_logged_records && unlisted_tables.iter().any(replaces_log);
     // A backup has no lock file, and needs no log if all records were in tables.
-    let lacks_all_logs = logs.is_empty() && last_live_table.is_some() && database.join(LOCK_FILE).exists();
-    let lacks_first_log = !has_first_log && (has_logged_records || !unlisted_tables.is_empty());
-    match lacks_first_log || lacks_all_logs || lacks_first_tables {
+    let was_in_use = last_live_table.is_some() && database.join(LOCK_FILE).exists();
+    let lacks_first_log = !has_first_log && (was_in_use || has_logged_records || !unlisted_tables.is_empty());
+    match lacks_first_log || lacks_first_tables {
         true => Err(StoreFault::Incomplete),
         false => Ok(()),
     }

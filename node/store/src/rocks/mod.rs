@@ -21,6 +21,7 @@ use rocksdb::{
 };
 use symbolon_consensus::{CompletionCallback, Durability, StoreFault};
 
+use crate::disk::{free_bytes, hidden_limit, require_inodes};
 use crate::engine::{Engine, MemoryUsage, Op, Pair, Read, RetainedState, Space};
 use crate::limits::{
     BLOCK_CACHE_BYTES, COMPACTION_TRIGGER_FILES, MEMTABLE_BLOCK_BYTES, MEMTABLE_BYTES, MEMTABLE_BYTES_EACH,
@@ -331,36 +332,6 @@ impl Read for RocksEngine {
     }
 }
 
-/// Returns the free space on the disk of `path`, in bytes.
-///
-/// # Errors
-/// [`StoreFault::Io`].
-pub fn free_bytes(path: &Path) -> Result<u64, StoreFault> {
-    let stat = nix::sys::statvfs::statvfs(path).map_err(|errno| StoreFault::Io {
-        operation: "querying free space",
-        detail: errno.desc().into(),
-    })?;
-    Ok(stat.blocks_available().saturating_mul(stat.fragment_size()))
-}
-
-/// Fails unless `count` more files leave a store on the disk of `path` enough inodes. A failed flush would stop it.
-///
-/// # Errors
-/// [`StoreFault::Io`].
-pub fn require_inodes(path: &Path, count: u64) -> Result<(), StoreFault> {
-    const RESERVED_INODES: u64 = 100;
-    let error = |detail: &str| StoreFault::Io {
-        operation: "checking for free inodes",
-        detail: detail.into(),
-    };
-    let disk = nix::sys::statvfs::statvfs(path).map_err(|errno| error(errno.desc()))?;
-    // Some file systems have no fixed number.
-    match disk.files() == 0 || disk.files_available() >= count + RESERVED_INODES {
-        true => Ok(()),
-        false => Err(error("too few are left (df -i); remove files from the node's disk")),
-    }
-}
-
 impl Engine for RocksEngine {
     fn snapshot(&self) -> Box<dyn Read + '_> {
         Box::new(DbSnapshot {
@@ -392,6 +363,14 @@ impl Engine for RocksEngine {
     fn copy(&self, to: &Path, log_bytes_max: u64) -> Result<(), StoreFault> {
         // Each link takes an inode on some file systems, and the frozen states have links too.
         require_inodes(&self.path, 3 * file_numbers(self.db.path(), ".sst")?.len() as u64)?;
+        // A failed flush would stop the store.
+        let reserve_bytes = 2 * MEMTABLE_BYTES as u64;
+        if let Some(free_bytes) = hidden_limit(&self.path).filter(|bytes| *bytes < reserve_bytes) {
+            return Err(StoreFault::DiskFull {
+                free_bytes,
+                reserve_bytes,
+            });
+        }
         let log_bytes_max = if self.has_whole_log()? { log_bytes_max } else { 0 };
         self.frozen_databases.copy_with(to, || {
             Checkpoint::new(&self.db)
@@ -436,14 +415,6 @@ impl Engine for RocksEngine {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn more_files_than_a_disk_has_inodes_are_refused() {
-        let disk = Path::new("/dev/shm");
-        require_inodes(disk, 0).unwrap();
-        let count = nix::sys::statvfs::statvfs(disk).unwrap().files();
-        assert_eq!(require_inodes(disk, count).is_err(), count > 0);
-    }
 
     #[test]
     fn a_store_that_may_not_compact_keeps_its_tables() {
