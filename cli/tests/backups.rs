@@ -504,6 +504,7 @@ async fn neither_messages_nor_a_second_backup_damage_a_backup() {
     let world = World::with(Spec::default()).await;
     world.expect_exit(1, &world.node_line(1, "backup --to - >mixed.tar 2>&1"));
     world.expect_output(1, &world.node_line(1, "backup --to - >>mixed.tar"), "other content");
+    world.expect_exit(0, &world.node_line(1, "backup --to - >quiet.tar 2>/dev/full"));
     let backup = world.node_line(1, "backup --to shared");
     let output = world.expect_exit(0, &format!("{backup} & {backup} & wait"));
     assert_eq!(output.matches("copied node 1").count(), 1, "{output}");

@@ -5,6 +5,7 @@ use symbolon_devcluster::limits::READY_TIMEOUT;
 use crate::import_guards::{IMPORT, old_and_new, suggested_check};
 use crate::import_order::{add_issuer, apply};
 use crate::live::eventually;
+use crate::on_a_cluster::World;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_that_only_this_cluster_has_withdrawn_is_a_conflict() {
@@ -429,4 +430,44 @@ async fn a_restore_of_the_old_cluster_revives_no_expired_agent_or_value() {
         !new.can_read(&old.path("brief"), "prod/other")
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_recurring_grant_that_either_cluster_has_withdrawn_is_a_conflict() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["app"]);
+    old.put("pay/key", b"value");
+    let grant = |world: &World, directory: &str| {
+        world.expect_exit(
+            0,
+            &format!("symbolon allow app --read pay/ --expires 30d --policies {directory}"),
+        )
+    };
+    let withdraw = |world: &World, directory: &str| {
+        world.expect_exit(0, &format!("rm {directory}/app-*; symbolon policy apply {directory}"))
+    };
+    grant(&old, "policies");
+    new.expect_exit(0, IMPORT);
+    withdraw(&old, "policies");
+    new.expect_exit(0, IMPORT);
+
+    // An import holds the grant back, and operators repeat it.
+    grant(&old, "policies");
+    new.expect_exit(8, "symbolon import --from old --yes");
+    grant(&new, "policies");
+    new.expect_exit(0, IMPORT);
+    withdraw(&old, "policies");
+    new.expect_exit(8, IMPORT);
+    withdraw(&new, "policies");
+    new.expect_exit(0, &format!("{IMPORT}; cp -r policies elsewhere"));
+
+    grant(&old, "policies");
+    grant(&new, "elsewhere");
+    new.expect_exit(0, IMPORT);
+    withdraw(&new, "elsewhere");
+    for _ in 0..2 {
+        new.expect_output(8, IMPORT, "has a permit that this cluster has changed or removed");
+    }
+    assert!(!new.can_read(&old.path("app"), "pay/key"));
 }

@@ -148,7 +148,7 @@ pub fn main() -> ExitCode {
             if let Some(code) = failure.downcast_ref::<ServiceError>().and_then(ServiceError::exit_code) {
                 return code;
             }
-            eprintln!("error: {failure}");
+            say!("error: {failure}");
             let is_final = failure.downcast_ref::<RunError>().is_some_and(RunError::is_final)
                 || matches!(failure.downcast_ref(), Some(backup::BackupCommandError::Pruning(_)));
             if is_final {
@@ -224,7 +224,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             let address_warning =
                 rosters.and_then(|rosters| crate::run::address_mismatch_warning(&config, rosters.newest()));
             for warning in config.startup_warnings().into_iter().chain(address_warning) {
-                eprintln!("warning: {warning}");
+                say!("warning: {warning}");
             }
         }
         Command::Setup(setup) => std::io::stdout().write_all(&crate::setup::setup(&setup)?)?,
@@ -245,7 +245,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             prepare_for_backup_files();
             let config = Config::read(&config)?;
             match (to, into) {
-                (Some(to), _) if to == Path::new("-") => eprint!("{}", backup::backup(&config, &to)?),
+                (Some(to), _) if to == Path::new("-") => say!("{}", backup::backup(&config, &to)?.trim_end()),
                 (Some(to), _) => print_stdout(&backup::backup(&config, &to)?)?,
                 (None, into) => print_stdout(&backup::backup_into(&config, &into.unwrap_or_default(), keep)?)?,
             }
@@ -274,7 +274,7 @@ fn prepare_for_backup_files() {
     use nix::sys::stat::{Mode, umask};
     umask(Mode::S_IRWXG | Mode::S_IRWXO);
     if let Err(error) = getrlimit(RLIMIT_NOFILE).and_then(|(_, maximum)| setrlimit(RLIMIT_NOFILE, maximum, maximum)) {
-        eprintln!("warning: cannot raise the limit on open files: {error}");
+        say!("warning: cannot raise the limit on open files: {error}");
     }
 }
 
@@ -312,12 +312,10 @@ fn drill(path: &Path, from: &Path, scratch: Option<&Path>) -> Result<(), Box<dyn
     let newest = backup::newest_in(&config, from)?;
     if let Some(newest) = &newest {
         backup::require_in_use(&config, from, newest)?;
-        eprintln!("testing {}", newest.display());
+        say!("testing {}", newest.display());
     }
     if newest.is_some() && from.join(backup::STORE_DIR).exists() {
-        eprintln!(
-            "warning: this directory is itself a backup too, which restore takes unless you name the tested file"
-        );
+        say!("warning: this directory is itself a backup too, which restore takes unless you name the tested file");
     }
     let source = Source::open(newest.as_deref().unwrap_or(from))?;
     let scratch = scratch
@@ -401,7 +399,7 @@ fn sign_genesis(path: &Path, roster: &Path) -> Result<(), Box<dyn std::error::Er
     match is_piped {
         // The process that ran as the service has already printed this.
         _ if as_service => {}
-        true => eprintln!("node {} signed{suffix}", config.node),
+        true => say!("node {} signed{suffix}", config.node),
         false => print_stdout(&format!("node {} signed {}{suffix}\n", config.node, roster.display()))?,
     }
     Ok(())

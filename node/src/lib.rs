@@ -2,6 +2,13 @@
 //! disk and QUIC transport. It holds no plaintext.
 #![forbid(unsafe_code)]
 
+/// Prints a line to standard error. If its disk is full, the command continues, whereas `eprintln!` would panic.
+macro_rules! say {
+    ($($argument:tt)*) => {
+        drop(std::io::Write::write_all(&mut std::io::stderr(), (format!($($argument)*) + "\n").as_bytes()))
+    };
+}
+
 mod backup;
 pub mod cli;
 mod clocks;

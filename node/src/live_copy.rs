@@ -152,7 +152,10 @@ async fn serve_copy(
         return stream.write_all(error.to_string().as_bytes()).await;
     }
     // All nodes are backed up at the same time, so they would all stop serving at once.
-    let was_in_reserve = member.store.is_in_reserve().map_err(io::Error::other)?;
+    let was_in_reserve = match member.store.is_in_reserve() {
+        Ok(is_in_reserve) => is_in_reserve,
+        Err(fault) => return stream.write_all(fault.to_string().as_bytes()).await,
+    };
     let loan = (!was_in_reserve).then(|| member.store.lend_reserve());
     let store = Arc::clone(&member.store);
     let copy = data.join(COPY_DIR);
@@ -239,7 +242,7 @@ pub(crate) fn request_copy(config: &Config) -> io::Result<Option<DatabaseCopy>> 
         if error.kind() != io::ErrorKind::WouldBlock {
             return Err(error);
         }
-        eprintln!("waiting for the node, which serves one backup at a time");
+        say!("waiting for the node, which serves one backup at a time");
         connection.set_read_timeout(None)?;
         connection.read_to_string(&mut reply)?;
     }

@@ -177,7 +177,7 @@ fn spawn_error(reason: std::io::Error) -> ServiceError {
 
 fn check_exit_status(status: ExitStatus) -> Result<(), ServiceError> {
     if status.code().is_none() {
-        eprintln!("error: the command was ended before it could finish ({status})");
+        say!("error: the command was ended before it could finish ({status})");
     }
     match status.code() {
         Some(0) => Ok(()),
@@ -296,7 +296,7 @@ fn remove_abandoned_credentials() {
             && File::open(&path).is_ok_and(|directory| directory.try_lock().is_ok())
             && let Err(reason) = std::fs::remove_dir_all(&path)
         {
-            eprintln!("warning: could not remove {}: {reason}", path.display());
+            say!("warning: could not remove {}: {reason}", path.display());
         }
     }
 }
@@ -304,7 +304,7 @@ fn remove_abandoned_credentials() {
 impl Drop for CredentialsDirectory {
     fn drop(&mut self) {
         if let Err(reason) = std::fs::remove_dir_all(&self.path) {
-            eprintln!("warning: could not remove {}: {reason}", self.path.display());
+            say!("warning: could not remove {}: {reason}", self.path.display());
         }
     }
 }

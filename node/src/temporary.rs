@@ -91,7 +91,7 @@ pub(crate) fn remove_all_and_exit(signal: i32) {
         let discarded = path.with_added_extension(DISCARDED_EXTENSION);
         match std::fs::rename(path, &discarded).and_then(|()| remove(&discarded)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                eprintln!("warning: could not remove {}: {error}", discarded.display());
+                say!("warning: could not remove {}: {error}", discarded.display());
             }
             _ => {}
         }

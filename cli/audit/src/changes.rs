@@ -320,20 +320,45 @@ pub fn parse_time(text: &str) -> Option<u64> {
 
 /// The changes in several logs, each with the nodes whose logs have it.
 #[derive(Debug, Default)]
-pub struct Tally(BTreeMap<Change, BTreeSet<u16>>);
+pub struct Tally {
+    holders: BTreeMap<Change, BTreeSet<u16>>,
+    /// When they were applied.
+    pub clock_times: ClockTimes,
+}
+
+/// The earliest time that a node's clock has given to each change. Unlike log time, it can order two histories.
+#[derive(Debug, Default)]
+pub struct ClockTimes(BTreeMap<(u64, u64), u64>);
+
+impl ClockTimes {
+    /// Returns the time of `change` in Unix milliseconds, or 0.
+    #[must_use]
+    pub fn of(&self, change: &Change) -> u64 {
+        self.0
+            .get(&(change.log_time_ms, change.log_index))
+            .copied()
+            .unwrap_or_default()
+    }
+}
 
 impl Tally {
     /// Counts an entry if it records a change for which `is_wanted` holds. A log counts once, however often it repeats
     /// a change.
     pub fn add(&mut self, entry: &Entry, is_wanted: impl Fn(&Change) -> bool) {
         if let Some(change) = Change::of(&entry.leaf).filter(is_wanted) {
-            self.0.entry(change).or_default().insert(entry.node);
+            let time_ms = self
+                .clock_times
+                .0
+                .entry((change.log_time_ms, change.log_index))
+                .or_insert(u64::MAX);
+            *time_ms = entry.leaf.local_time_ms.min(*time_ms);
+            self.holders.entry(change).or_default().insert(entry.node);
         }
     }
 
     /// Returns all changes, oldest first, each with the nodes whose logs have it.
     pub fn into_changes(self) -> impl DoubleEndedIterator<Item = (Change, BTreeSet<u16>)> {
-        self.0.into_iter()
+        self.holders.into_iter()
     }
 }
 

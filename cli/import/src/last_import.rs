@@ -112,6 +112,8 @@ pub(super) struct LastImport {
     unfinished: BTreeMap<String, String>,
     /// The revisions that are dealt with once this import has finished.
     planned_revisions: BTreeMap<String, u64>,
+    /// The same for this cluster.
+    planned_own_revisions: BTreeMap<String, u64>,
     /// Whether the other cluster was restored after an import, and no import has compared the clusters since.
     is_first_after_restore: bool,
 }
@@ -263,6 +265,11 @@ impl LastImport {
         self.planned_revisions.insert(subject.to_owned(), revision);
     }
 
+    /// Notes the revision that `subject` has in this cluster if this import finishes.
+    pub(super) fn plan_own_revision(&mut self, subject: &str, revision: u64) {
+        self.planned_own_revisions.insert(subject.to_owned(), revision);
+    }
+
     /// Returns the subjects that an import has recorded and that begin with `prefix`.
     pub(super) fn subjects<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a String> {
         let subjects = self.record.shared.keys().chain(self.unfinished.keys());
@@ -357,6 +364,9 @@ impl LastImport {
     /// Notes that this import will not write the subjects that begin with `prefix` after all.
     pub(super) fn cancel(&mut self, prefix: &str) {
         self.record.planned.retain(|subject, _| !subject.starts_with(prefix));
+        for revisions in [&mut self.planned_revisions, &mut self.planned_own_revisions] {
+            revisions.retain(|subject, _| !subject.starts_with(prefix));
+        }
     }
 
     /// Stores the record with its plan. Call this before writing.
@@ -368,6 +378,9 @@ impl LastImport {
     pub(super) fn finish(mut self) {
         for (subject, hash) in std::mem::take(&mut self.record.planned) {
             self.note_shared(&subject, hash);
+        }
+        for (subject, revision) in std::mem::take(&mut self.planned_own_revisions) {
+            self.note_own_revision(&subject, revision);
         }
         self.record.planned_parts.clear();
         self.record.revisions.append(&mut self.planned_revisions);

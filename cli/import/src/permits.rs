@@ -6,10 +6,9 @@ use symbolon_client::v1;
 
 use crate::agents::SAME_RENEWAL_MS;
 
-/// Returns the policies of a file that have this `effect`, without their annotations, comments and spacing. The result only
-/// serves to recognize copies, so it need not be valid Cedar.
-fn policies_in(text: &str, effect: &str) -> BTreeSet<String> {
-    let start = format!("{effect}(principal");
+/// Returns what follows `start` in each policy of a file that has it, without comments and spacing. The result only serves to
+/// recognize copies, so it need not be valid Cedar.
+fn policies_in(text: &str, start: &str) -> BTreeSet<String> {
     let (mut policies, mut statement) = (BTreeSet::new(), String::new());
     let mut is_in_string = false;
     for line in text.lines() {
@@ -21,7 +20,7 @@ fn policies_in(text: &str, effect: &str) -> BTreeSet<String> {
                 _ if is_in_string => statement.push(character),
                 '/' if characters.peek() == Some(&'/') => break,
                 ';' => {
-                    policies.extend(statement.split_once(&start).map(|(_, rest)| rest.to_owned()));
+                    policies.extend(statement.split_once(start).map(|(_, rest)| rest.to_owned()));
                     statement.clear();
                 }
                 _ if character.is_whitespace() => {}
@@ -34,11 +33,20 @@ fn policies_in(text: &str, effect: &str) -> BTreeSet<String> {
 
 /// Returns what follows `forbid(principal` in each forbid of a policy file, without comments and spacing.
 pub fn forbids_in(text: &str) -> BTreeSet<String> {
-    policies_in(text, "forbid")
+    policies_in(text, "forbid(principal")
+}
+
+/// Returns the forbids of a policy file, and its policies that add risk or raise alerts.
+pub(super) fn restrictions_in(text: &str) -> BTreeSet<String> {
+    ["@points", "@alert"]
+        .into_iter()
+        .flat_map(|annotation| policies_in(text, annotation))
+        .chain(forbids_in(text))
+        .collect()
 }
 
 pub(super) fn permits_in(text: &str) -> BTreeSet<String> {
-    let mut permits = policies_in(text, "permit");
+    let mut permits = policies_in(text, "permit(principal");
     // The same `symbolon allow` gives another expiry in each cluster.
     let undated: Vec<String> = permits.iter().filter_map(|permit| without_expiry(permit)).collect();
     permits.extend(undated);
@@ -103,13 +111,18 @@ impl PermitHistory {
     }
 
     /// Returns whether this cluster has withdrawn `permit`, which `other` has in the file `name`. It does not count if
-    /// `other` has withdrawn it too, and has granted it again in a file that had it here.
-    pub(super) fn has_withdrawn(&self, permit: &str, other: &Self, name: &str) -> bool {
+    /// `other` has withdrawn it too, and has granted it again in a file that had it here, unless this cluster has added it
+    /// in its `new_version_count` versions since the two last agreed on that file.
+    pub(super) fn has_withdrawn(&self, permit: &str, (other, name): (&Self, &str), new_version_count: u64) -> bool {
         let (Some(ours), Some(theirs)) = (self.permits.get(permit), other.permits.get(permit)) else {
             return false;
         };
         let is_granted_again = theirs.ages.last() >= Some(&theirs.ages.len()) && ours.file_names.contains(name);
-        !ours.ages.contains(&0) && !is_granted_again
+        let is_recent = ours
+            .ages
+            .iter()
+            .any(|age| (*age as u64) < new_version_count && !ours.ages.contains(&(age + 1)));
+        !ours.ages.contains(&0) && (is_recent || !is_granted_again)
     }
 }
 
@@ -139,7 +152,7 @@ mod tests {
         assert!(
             permits_in(&second)
                 .iter()
-                .any(|permit| withdrawn.has_withdrawn(permit, &other, ""))
+                .any(|permit| withdrawn.has_withdrawn(permit, (&other, ""), 0))
         );
     }
 
@@ -150,7 +163,7 @@ mod tests {
             PERMIT.replace(' ', "\n")
         );
         let (permit, withdrawn) = (permits_in(PERMIT).pop_first().unwrap(), history(&["", PERMIT]));
-        let is_copy = |texts: &[&str], name| withdrawn.has_withdrawn(&permit, &history(texts), name);
+        let is_copy = |texts: &[&str], name| withdrawn.has_withdrawn(&permit, (&history(texts), name), 0);
         assert!(is_copy(&[&edited, PERMIT, ""], ""));
         assert!(is_copy(&[PERMIT, "", PERMIT], "renamed"));
         assert!(!is_copy(&[PERMIT, "", PERMIT], ""));

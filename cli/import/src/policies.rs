@@ -13,7 +13,7 @@ use symbolon_policy::{PolicySet, Source};
 use crate::comparison::Comparison;
 use crate::differences::Differences;
 use crate::last_import::{Changed, LastImport};
-use crate::permits::{PermitHistory, forbids_in, is_same_grant, permits_in};
+use crate::permits::{PermitHistory, is_same_grant, permits_in, restrictions_in};
 
 /// The number of recent versions of a cluster's policies that are compared. A file that has changed more often since
 /// its import counts as changed in both clusters.
@@ -127,7 +127,10 @@ pub(super) async fn compare(
         for (subject, value) in theirs.keys().map(|name| recorded(name, &theirs)) {
             note_versions(&mut comparison.last_import, &subject, versions);
             match previous {
-                0 => comparison.last_import.plan(&subject, &value),
+                0 => {
+                    comparison.last_import.plan(&subject, &value);
+                    comparison.last_import.plan_own_revision(&subject, 1);
+                }
                 _ => drop(comparison.last_import.compare(&subject, &value, &value)),
             }
         }
@@ -189,7 +192,8 @@ fn report_invalid(merged: &Files, differences: &mut Differences) {
     let sources = merged.clone().into_iter().map(|(name, text)| Source { name, text });
     if let Err(error) = PolicySet::compile(&sources.collect::<Vec<_>>()) {
         differences.permission_conflict(format!(
-            "the policies of the two clusters cannot be combined, so change those of this one: {error}"
+            "the policies of the two clusters cannot be combined, so change those of this one. A file's name includes \
+             its directory, so apply both from directories of the same name: {error}"
         ));
     }
 }
@@ -305,15 +309,11 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
                 .source_revision(&subject)
                 .is_some_and(|version| !old.has_had_since(name, our_texts.last().copied().flatten(), version));
         // Without a record, as when moving back, the other cluster may have gone back to a text that this one has had.
-        let forbids = |cluster: &PolicyHistory| {
-            cluster
-                .current
-                .get(name)
-                .map(|text| forbids_in(text))
-                .unwrap_or_default()
-        };
+        let restrictions =
+            |cluster: &PolicyHistory| restrictions_in(cluster.current.get(name).map_or("", String::as_str));
         let has_had_ours = our_texts.last().is_some_and(|text| their_texts.contains(text));
-        let may_have_returned = changed == Changed::Unknown && (has_had_ours || !forbids(old).is_subset(&forbids(new)));
+        let may_have_returned =
+            changed == Changed::Unknown && (has_had_ours || !restrictions(old).is_subset(&restrictions(new)));
         let is_only_here = their_texts.is_empty() && (!old.is_unknown || is_own);
 
         let conflict = format!(
@@ -325,8 +325,21 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
         } else if changed == Changed::MaybeRestored || is_undone {
             differences.permission_conflict(conflict);
         } else if changed == Changed::There || may_be_imported && !has_had_theirs && !is_own && !is_own_change {
+            if let Some(copy) =
+                copy_in_other_directory(name, [&old.current, &new.current]).filter(|copy| old.texts_of(copy).is_empty())
+            {
+                differences.note(format!(
+                    "the policy file {name} is here as {copy}, so change it in both clusters"
+                ));
+                continue;
+            }
             last_import.plan(&subject, &theirs);
-            note_versions(last_import, &subject, [old.version, new.version]);
+            // An interrupted import may have written the file, or not.
+            if last_import.source_revision(&subject).is_none() {
+                note_versions(last_import, &subject, [old.version, new.version]);
+            }
+            last_import.plan_revision(&subject, old.version);
+            last_import.plan_own_revision(&subject, new.version + 1);
             merged.remove(name);
             merged.extend(old.current.get(name).map(|text| (name.clone(), text.clone())));
         } else if is_only_here {
@@ -357,9 +370,17 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
             && permits_only_operators(&[(name.clone(), text.clone())].into())
     };
     for (name, text) in merged.iter().filter(|(name, text)| !is_first_policy(name, text)) {
-        report_withdrawn_permits([old, new], (name, text), differences);
+        report_withdrawn_permits([old, new], (name, text), last_import, differences);
     }
     merged
+}
+
+/// Returns the name of a file with which operators have repeated the `symbolon allow` in `name` from another directory.
+fn copy_in_other_directory<'a>(name: &str, [theirs, ours]: [&'a Files; 2]) -> Option<&'a String> {
+    let text = theirs.get(name).filter(|_| !ours.contains_key(name))?;
+    let is_copy =
+        |(other, other_text): &(&String, &String)| !theirs.contains_key(*other) && is_same_grant(text, other_text);
+    ours.iter().find(is_copy).map(|(name, _)| name)
 }
 
 /// Returns whether an import has given `new` exactly the files of `old`, and nobody has changed them in `new` since.
@@ -375,14 +396,20 @@ fn is_unchanged_copy([old, new]: [&PolicyHistory; 2], last_import: &LastImport) 
 fn report_withdrawn_permits(
     [old, new]: [&PolicyHistory; 2],
     (name, text): (&str, &str),
+    last_import: &LastImport,
     differences: &mut Differences,
 ) {
     let permits = permits_in(text);
-    for (one, other, cluster) in [(old, new, "the other cluster"), (new, old, "this cluster")] {
-        if permits
-            .iter()
-            .any(|permit| one.permits.has_withdrawn(permit, &other.permits, name))
-        {
+    let subject = format!("{SUBJECT_PREFIX}{name}");
+    for (one, other, cluster, agreed_version) in [
+        (old, new, "the other cluster", last_import.source_revision(&subject)),
+        (new, old, "this cluster", last_import.own_revision(&subject)),
+    ] {
+        let new_version_count = agreed_version.map_or(0, |version| one.version.saturating_sub(version));
+        if permits.iter().any(|permit| {
+            one.permits
+                .has_withdrawn(permit, (&other.permits, name), new_version_count)
+        }) {
             differences.permission_conflict(format!(
                 "the policy file {name} has a permit that {cluster} has changed or removed; make it the same in both: \
                  symbolon policy apply"
@@ -395,6 +422,7 @@ fn report_withdrawn_permits(
 mod tests {
     use super::*;
 
+    const RISK_RULE: &str = r#"@points("80") permit(principal, action, resource);"#;
     const FORBID: &str = "forbid(principal, action, resource);";
     const PERMIT: &str = "permit(principal, action, resource);";
 
@@ -428,6 +456,7 @@ mod tests {
             (&[""], &["own"], "own", false),
             (&["1"], &["1", "own"], "own", false),
             (&["1"], &["1", ""], "", false),
+            (&[RISK_RULE], &[RISK_RULE, ""], "", true),
             (&[FORBID], &[FORBID, ""], "", true),
             (&["1", "2"], &["1", "own"], "own", true),
             (&["1", ""], &["1", "own"], "own", true),

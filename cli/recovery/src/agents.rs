@@ -271,6 +271,11 @@ fn plan_agent(
         }
         None => {}
     }
+    if lost.change.has_new_keys && later.change.has_new_keys && !context.may_change {
+        plan.reminders.push(format!(
+            "{name} has got new keys in both histories; check that the lost change had not replaced its current one"
+        ));
+    }
     if lost.rekey_count > 1 {
         let advice = format!(
             "its keys were replaced {} times, so it must have the last of them or a new one",
@@ -364,6 +369,15 @@ fn describe_resumption(agent: &v1::Principal, (lost, later): (&History<'_>, &His
         false => "",
     };
     format!("then{condition}: symbolon agent resume {name}{repeats}")
+}
+
+/// Names the groups of `agent` that it did not have after `change`, such as ` (--leave readers)`.
+pub(crate) fn describe_left_groups(agent: &v1::Principal, change: &Change) -> String {
+    let Effect::AgentChanged(AgentChange { groups: Some(kept), .. }) = change.effect() else {
+        return String::new();
+    };
+    let left = agent.groups.iter().filter(|group| !kept.contains(group));
+    left.map(|group| format!(" (--leave {group})")).collect()
 }
 
 /// Even leaving a group can grant access, if a `forbid` names that group, so changes of groups are left to the operators.

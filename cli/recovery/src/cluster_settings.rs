@@ -46,6 +46,8 @@ pub(crate) async fn plan(
             .get(&topic(change))
             .is_some_and(|last| last.action == "removeAudience");
         match change.effect() {
+            // It gets a step of its own.
+            _ if changes.overridden.contains(change) => {}
             Effect::OperatorsSet(_) if sequel.is_superseded => plan.report(
                 change,
                 "a later list has replaced this one, so repeat it only if it replaced an operator's key",

@@ -218,7 +218,10 @@ pub(crate) fn read(
     let (ends, ends_before_loss) = (longest_logs(ends), longest_logs(ends_before_loss));
     let Some(end_ms) = ends.get(threshold - 1) else {
         if let Some(error) = first_damage {
-            return Err(error.next("add an earlier export with another --from; nothing was changed"));
+            return Err(error.next(
+                "copy the export again, byte for byte; if the original is damaged too, add an earlier one with \
+                 another --from. Nothing was changed",
+            ));
         }
         let found = format_count(ends.len(), "node", "nodes");
         return Err(usage(format!(
@@ -261,7 +264,8 @@ fn unseal_generation_in(leaf: &AuditLeaf) -> Option<u64> {
 pub(crate) fn warn_of_missing_entries(name: &str, counts: &ScanCounts) {
     if counts.unavailable > 0 {
         say(&format!(
-            "warning: {name} has only the hashes of {} entries, so changes among them are unknown",
+            "warning: {name} has only the hashes of {} entries, so changes among them are unknown. If that node \
+             still has its disk, put its archive files back, and export it again before you restore it",
             counts.unavailable
         ));
     }

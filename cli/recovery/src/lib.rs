@@ -7,6 +7,7 @@ mod cluster_settings;
 mod exports;
 mod invitations;
 pub mod issuer_ids;
+mod lineage;
 mod lost_changes;
 mod plan;
 pub mod revocation;
@@ -212,6 +213,19 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
             indices.start()
         );
         plan.advise(&format!("log entries {} to {}", indices.start(), indices.end()), advice);
+    }
+    for change in &changes.of_predecessors {
+        plan.report(
+            change,
+            "the name was registered again since; check that the new agent has a new key, and the same restrictions",
+        );
+    }
+    for change in &changes.overridden {
+        let agent = principals.iter().find(|agent| agent.name == change.subject);
+        let groups = agent
+            .map(|agent| agents::describe_left_groups(agent, change))
+            .unwrap_or_default();
+        plan.report(change, &format!("the steps above follow a later history that lacked it, so also repeat what it took away{groups}, unless you had given that back"));
     }
     for change in &changes.doubtful_grants {
         plan.report(change, "repeat it only if it was meant to undo the revocations above");

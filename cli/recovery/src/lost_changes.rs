@@ -16,6 +16,7 @@ use symbolon_monitor::nodes::frozen_nodes;
 use symbolon_wire::v1::AuditGap;
 
 use crate::exports::{self, WHOLE_LOG, warn_of_missing_entries};
+use crate::lineage::Lineage;
 
 /// How far back from its last change a frozen node's log is compared with the others at first, in milliseconds.
 const FROZEN_HISTORY_MS: u64 = 7 * 24 * 3_600_000;
@@ -31,6 +32,10 @@ pub(crate) struct LostChanges {
     pub(crate) unconfirmed: Vec<Change>,
     /// The lost resumptions and undeletions that may belong to another history than the revocations in `lost`.
     pub(crate) doubtful_grants: Vec<Change>,
+    /// The lost changes whose subject another lost history, which lacked them, has changed afterwards.
+    pub(crate) overridden: Vec<Change>,
+    /// What an earlier restore has lost about agents whose names were registered again before the last one.
+    pub(crate) of_predecessors: Vec<Change>,
     /// The changes that the cluster has applied since the loss.
     pub(crate) later: Vec<Change>,
     /// The indices of the changes that a frozen node has not logged, and that may be lost too.
@@ -136,17 +141,11 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
             "pass the last export from before the loss; if there is none, repeat the revocations from your own records",
         ));
     }
-    // A change that both have has survived, or is from a newer export. A restored cluster reuses indices, and its log time
-    // lags at first, so a survivor must come before the first lost change within one log.
-    let is_survivor = |change: &&Change| {
-        changes.lost.first().is_none_or(|first| {
-            let has_both = |log: &BTreeSet<Change>| log.contains(first) && log.contains(*change);
-            *change < first && exports.changes_by_log.iter().any(has_both)
-        })
-    };
-    for survivor in shared.iter().filter(is_survivor) {
+    let lineage = Lineage(&exports.changes_by_log);
+    for survivor in lineage.find_survivors(&shared, &mut changes) {
         live.remove(survivor);
     }
+    lineage.note_overridden(&mut changes);
     changes.later = live.into_iter().collect();
     Ok(changes)
 }
@@ -297,12 +296,14 @@ pub(crate) async fn from_frozen_node(
         Ok(())
     })?;
     warn_of_missing_entries(&export.display().to_string(), &counts);
+    let exported_times = std::mem::take(&mut exported.clock_times);
     let mut exported: BTreeSet<Change> = exported.into_changes().map(|(change, _)| change).collect();
     let end_ms = exported.last().map_or(0, |change| change.log_time_ms);
     let threshold = usize::from(client.roster().threshold);
     let mut start_ms = since_ms.unwrap_or(end_ms.saturating_sub(FROZEN_HISTORY_MS));
-    let (mut holders, mut gaps) = loop {
-        let (live, gaps) = read_logs(client, start_ms, |change| change.log_time_ms >= start_ms).await?;
+    let (mut holders, mut gaps, live_times) = loop {
+        let (mut live, gaps) = read_logs(client, start_ms, |change| change.log_time_ms >= start_ms).await?;
+        let live_times = std::mem::take(&mut live.clock_times);
         let holders: BTreeMap<Change, BTreeSet<u16>> = live.into_changes().collect();
         let first = exported.iter().find(|change| change.log_time_ms >= start_ms);
         let is_shared = first
@@ -312,7 +313,7 @@ pub(crate) async fn from_frozen_node(
             say("warning: the histories may have parted before --since; leave it out to compare them further back");
         }
         if since_ms.is_some() || is_shared || first == exported.first() {
-            break (holders, gaps);
+            break (holders, gaps, live_times);
         }
         // The histories may have parted earlier.
         start_ms = start_ms.saturating_sub(end_ms - start_ms);
@@ -368,6 +369,12 @@ pub(crate) async fn from_frozen_node(
         is_in_a_gap: gaps.values().any(|omissions| omissions.has_gap_at(&change)),
         is_skipped: skipped.iter().any(|indices| indices.contains(&change.log_index)),
         holder_count: holders.len(),
+        clock_ms: if holders.len() >= threshold {
+            &live_times
+        } else {
+            &exported_times
+        }
+        .of(&change),
         change,
     });
     let compared: Vec<_> = compared.collect();
@@ -409,6 +416,8 @@ struct ComparedChange {
     is_skipped: bool,
     /// The number of the cluster's logs that have it.
     holder_count: usize,
+    /// When it was applied, by the nodes' clocks.
+    clock_ms: u64,
     /// Whether each of the other logs that lacks it has a gap at that time, or has skipped it.
     is_only_missing_in_gaps: bool,
     /// Whether any other log has a gap at that time.
@@ -429,6 +438,10 @@ fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
     let common: BTreeSet<Change> = common.map(|compared| compared.change.clone()).collect();
     let mut changes = LostChanges::default();
     let mut only_in_cluster = Vec::new();
+    let clock_times: BTreeMap<Change, u64> = compared
+        .iter()
+        .map(|compared| (compared.change.clone(), compared.clock_ms))
+        .collect();
     for (position, compared) in compared.into_iter().enumerate() {
         // A node that catches up from a snapshot logs none of its changes. But a false leader can also append its own
         // history to the true one, so a later change that all have does not prove that an earlier one has survived.
@@ -460,17 +473,33 @@ fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
     };
     let lost_versions: BTreeSet<_> = changes.lost.iter().filter_map(written).collect();
     only_in_cluster.retain(|change| {
-        let has_later_index = changes
-            .lost
-            .first()
-            .is_some_and(|first| change.log_index >= first.log_index);
-        has_later_index || written(change).is_some_and(|version| lost_versions.contains(&version))
+        let follows_loss = changes.lost.first().is_some_and(|first| {
+            change.log_index >= first.log_index
+                || !common.contains(change) && clock_times.get(change) > clock_times.get(first)
+        });
+        let changes_groups = matches!(change.effect(), Effect::AgentChanged(update) if update.groups.is_some());
+        follows_loss
+            || changes_groups && !common.contains(change)
+            || written(change).is_some_and(|version| lost_versions.contains(&version))
     });
     changes.later.splice(..0, only_in_cluster);
+
+    // The serving history may be the older one, whose changes were no answer to the lost ones.
+    let last_lost: BTreeMap<&str, &Change> = changes
+        .lost
+        .iter()
+        .map(|change| (change.subject.as_str(), change))
+        .collect();
+    changes.later.retain(|change| {
+        let cancels =
+            lifts_revocation(change) || matches!(change.effect(), Effect::AgentChanged(update) if update.has_new_keys);
+        let is_older = |lost: &&Change| clock_times.get(change) < clock_times.get(*lost);
+        !(cancels && last_lost.get(change.subject.as_str()).is_some_and(is_older))
+    });
     changes
 }
 
-fn lifts_revocation(change: &Change) -> bool {
+pub(crate) fn lifts_revocation(change: &Change) -> bool {
     let resumption = AgentChange {
         is_resumed: true,
         ..AgentChange::default()
@@ -557,6 +586,20 @@ mod tests {
     }
 
     #[test]
+    fn the_clocks_decide_whether_a_change_answers_a_lost_one() {
+        for order in [[("undelete", 2), ("delete", 0)], [("delete", 0), ("undelete", 2)]] {
+            for (undeletion_ms, expected_count) in [(4, 0), (6, 1)] {
+                let mut changes = compared(&order, false);
+                for change in &mut changes {
+                    change.is_exported = change.holder_count == 0;
+                    change.clock_ms = if change.is_exported { 5 } else { undeletion_ms };
+                }
+                assert_eq!(sort_out(changes, 2).later.len(), expected_count, "{order:?}");
+            }
+        }
+    }
+
+    #[test]
     fn a_version_that_both_histories_have_written_is_later_whatever_its_date() {
         let write = |(state_index, version, is_exported): (u64, u64, bool)| {
             let leaf = AuditLeaf {
@@ -574,6 +617,7 @@ mod tests {
                 is_only_missing_in_gaps: false,
                 is_in_a_gap: false,
                 is_skipped: false,
+                clock_ms: 0,
             }
         };
         let changes = sort_out([(1, 1, false), (2, 2, false), (3, 2, true)].map(write).into(), 2);
@@ -596,6 +640,7 @@ mod tests {
                 is_in_a_gap: is_only_missing_in_gaps,
                 is_exported: true,
                 is_skipped: false,
+                clock_ms: 0,
                 holder_count,
                 is_only_missing_in_gaps,
             }

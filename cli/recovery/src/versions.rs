@@ -112,6 +112,18 @@ pub(crate) fn plan_versions(
             "it had been removed, but was written since, perhaps by a gateway; unless that was meant, remove it again";
         plan.advise(path, advice);
     }
+    let removes = |change: &&Change| matches!(change.effect(), Effect::Deleted(_) | Effect::Destroyed(_));
+    if let Some((latest, removal)) = stored.versions.last().zip(lost.iter().copied().rfind(removes))
+        && !latest.deleted
+        && newest_write(lost).is_none()
+        && (latest.log_index >= removal.log_index || !certainty.of_changes)
+        && fate_of(latest, limit, lost, later) == Fate::Kept
+    {
+        plan.reminders.push(format!(
+            "{path} still serves version {}, which the lost history may not have had; if all versions were to go, remove it again",
+            latest.version
+        ));
+    }
     let is_restored = |version: &&v1::VersionInfo| !version.destroyed && !new_versions.contains(&version.version);
     let restored: Vec<u64> = stored
         .versions
@@ -163,6 +175,17 @@ pub(crate) fn plan_versions(
                     "version {number} was undeleted, and its rotation no longer needs it: symbolon delete {path} --versions {number}"
                 );
                 plan.advise(path, advice);
+                continue;
+            }
+            Fate::Wanted
+                if !certainty.of_changes
+                    && !version.deleted
+                    && !new_versions.contains(&number)
+                    && fate_of(version, limit, lost, &[]) >= Fate::Deleted =>
+            {
+                plan.reminders.push(format!(
+                    "version {number} of {path} had been deleted, and stays readable because it was undeleted here"
+                ));
                 continue;
             }
             Fate::Wanted | Fate::Kept => continue,

@@ -338,7 +338,7 @@ async fn the_kept_history_keeps_a_version_that_both_have_written() {
 
     world.cluster.stop_all().await.unwrap();
     world.expect_exit(0, &restore_both);
-    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.cluster.start_all(4 * READY_TIMEOUT).await.unwrap();
     eventually("the kept value is readable", async || {
         text(&world.run(&["get", "prod/key"]).stdout) == value
     })

@@ -7,7 +7,7 @@ use super::NODES;
 use crate::live::eventually;
 use crate::on_a_cluster::World;
 
-async fn restore_all(world: &mut World) {
+pub(super) async fn restore_all(world: &mut World) {
     NODES.into_iter().for_each(|node| world.restore(node));
     // Nodes may have to install a snapshot, and apply thousands of entries.
     world.cluster.start_all(4 * READY_TIMEOUT).await.unwrap();

@@ -4,6 +4,7 @@ use symbolon_devcluster::Spec;
 use symbolon_devcluster::limits::READY_TIMEOUT;
 
 use super::NODES;
+use super::lost_steps::restore_all;
 use crate::live::eventually;
 use crate::on_a_cluster::{World, text};
 
@@ -414,4 +415,32 @@ async fn recover_names_the_suspensions_of_a_rekeyed_agent_and_ignores_an_earlier
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
     world.expect_output(0, "symbolon recover --from first --yes", "an earlier restore has lost");
     assert!(world.can_read(&world.path("reused"), "prod/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn the_exports_of_two_lost_histories_hide_no_revocation() {
+    let mut world = World::with_a_bot().await;
+    world.add_bots(&["member"]);
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.ok(&["agent", "change", "member", "--leave", "bots"]);
+    world.export_after("changeAgent", "first").await;
+    restore_all(&mut world).await;
+
+    world.ok(&["audit", "gap", "record", "1", "2", "3"]);
+    world.put("prod/key", b"leaked");
+    world.wait_until_logged("write").await;
+    world.expect_exit(0, "rm -r backups");
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.expect_exit(
+        0,
+        "symbolon agent change member --join others; symbolon destroy prod/key --all --yes",
+    );
+    world.wait_until_logged("destroy").await;
+    world.ok(&["audit", "export", "--to", "second"]);
+    restore_all(&mut world).await;
+
+    world.expect_output(0, "symbolon recover --from first --from second --yes", "--leave bots");
+    world.expect_exit(7, "symbolon get prod/key --reveal");
 }

@@ -58,7 +58,7 @@ impl Manifest {
             if self.sha256.keys().any(|listed| listed.starts_with(&name)) {
                 self.remove_unlisted(directory, &name)?;
             } else {
-                eprintln!(
+                say!(
                     "warning: {} is left out, because it is not part of this backup",
                     name.display()
                 );
@@ -280,7 +280,8 @@ pub(super) fn unpack(input: impl Read, to: &Path, room: &Room) -> Result<(), Bac
             None => Ok(()),
             Some(Err(error)) => Err(read_error(error)),
             Some(Ok(_)) => Err(BackupCommandError::NotABackup {
-                reason: "more data follows its end; if backups were appended to one file, split it".to_owned(),
+                reason: "more data follows its end; if backups were appended to one file, split it. If a compressor such as \
+                         pixz has added an index, unpack it with that program".to_owned(),
             }),
         },
         Err(BackupCommandError::File { reason, .. })

@@ -135,7 +135,7 @@ fn write_backup(
             room.require(contents.bytes() + margin)?;
         }
         if room.is_none() && Room::at(&config.data, config)?.require(contents.bytes()).is_err() {
-            eprintln!("warning: this backup would stop the node if it ends up on the node's own disk");
+            say!("warning: this backup would stop the node if it ends up on the node's own disk");
         }
         contents.add_manifest(config.node, data_ms)?;
         destination.write(&contents, config)?;
@@ -156,7 +156,7 @@ fn write_backup(
             Event::Backup.record(&config.data, taken_ms)
         });
     if let Err(error) = recorded {
-        eprintln!("warning: the backup is complete, but `symbolon status` will not show it: {error}");
+        say!("warning: the backup is complete, but `symbolon status` will not show it: {error}");
     }
     drop(live_copy);
 
@@ -180,7 +180,7 @@ fn require_usable_keys(config: &Config) -> Result<(), BackupCommandError> {
     let path = KeyFile::path(&config.data);
     if ownership::unprivileged_owner(config).is_some() && path.metadata().is_ok_and(|keys| keys.uid() == 0) {
         let (data, path) = (config.data.display(), path.display());
-        eprintln!("warning: the node may not start again, because root owns its keys: chown --reference={data} {path}");
+        say!("warning: the node may not start again, because root owns its keys: chown --reference={data} {path}");
     }
     let reason = match KeyFile::read(&config.data) {
         Err(error) => error.to_string(),

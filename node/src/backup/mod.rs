@@ -255,7 +255,7 @@ pub(crate) fn remove_abandoned_directories(parent: &Path) -> Result<(), BackupCo
             && let Err(error) = remove_working_directory(&directory)
         {
             // The directory may belong to root.
-            eprintln!("warning: an interrupted command left files behind: {error}");
+            say!("warning: an interrupted command left files behind: {error}");
         }
     }
     Ok(())

@@ -45,7 +45,7 @@ impl Source {
         std::thread::spawn(move || match contents.write(&writer, &path) {
             Err(BackupCommandError::File { reason, .. }) if reason.kind() == io::ErrorKind::BrokenPipe => {}
             // The reader then finds the backup incomplete, and fails.
-            Err(error) => eprintln!("error: {error}"),
+            Err(error) => say!("error: {error}"),
             Ok(()) => {}
         });
         Ok(Self(OwnedFd::from(reader).into()))
@@ -128,7 +128,7 @@ fn copy_old_disk_fragments(directory: &Path, backup: &Path) -> Result<u64, Backu
 /// Warns of damage in the old data in `directory`. That is the usual reason for a restore, and the other nodes can repair
 /// what is missing.
 fn warn_of_damage(error: &dyn std::error::Error, directory: &Path) {
-    eprintln!(
+    say!(
         "warning: not all fragments in {} can be kept: {error}",
         directory.display()
     );
@@ -170,7 +170,7 @@ fn move_aside(data: &Path) -> Result<(), BackupCommandError> {
         return Ok(());
     };
     token::create_data_directory(&directory).map_err(file_error(&directory))?;
-    eprintln!(
+    say!(
         "moving the node's data to {}; delete it once symbolon status has no warning",
         directory.display()
     );
@@ -270,7 +270,7 @@ fn verify(config: &Config, backup: &Path) -> Result<Option<u64>, BackupCommandEr
     };
     require_epoch_key(backup, &store)?;
     if manifest.is_none() {
-        eprintln!(
+        say!(
             "warning: this backup has no manifest, so it may be an incomplete copy, unless an earlier build has made it"
         );
     }
@@ -285,7 +285,7 @@ fn require_own_keys(config: &Config, backup: &Path) -> Result<(), BackupCommandE
         Err(error) if error.is_about_pin() => return Err(BackupCommandError::Pin(error)),
         Ok(Some(Err(error))) | Err(error) => error,
     };
-    eprintln!("warning: the backup's keys were not checked, and the node needs its token to start: {error}");
+    say!("warning: the backup's keys were not checked, and the node needs its token to start: {error}");
     match rosters::are_foreign(config, backup) {
         true => Err(BackupCommandError::OtherCluster),
         false => Ok(()),

@@ -72,7 +72,7 @@ fn warn_of_later_backups(directory: &Path, prefix: &str, path: &Path) -> Result<
         .iter()
         .filter(|other| other.as_path() > path)
     {
-        eprintln!(
+        say!(
             "warning: {} is dated in the future; check the clock, or remove it",
             later.display()
         );
@@ -94,7 +94,7 @@ fn prune(
     let mut remove = |old: &PathBuf| match std::fs::remove_file(old) {
         Ok(()) => summary += &format!("removed {}\n", old.display()),
         Err(error) => {
-            eprintln!("warning: {} cannot be removed", old.display());
+            say!("warning: {} cannot be removed", old.display());
             removal = Err(file_error(old)(error));
         }
     };
@@ -102,7 +102,7 @@ fn prune(
 
     let shortage = Room::at(directory, config)?.shortage_for_growth()?;
     if shortage > 0 {
-        eprintln!("warning: less than a quarter of the node's disk is free; keep the backups on another disk");
+        say!("warning: less than a quarter of the node's disk is free; keep the backups on another disk");
     }
     retained
         .iter()
@@ -203,7 +203,7 @@ fn remove_surplus(earlier: &[PathBuf], keep: NonZeroUsize) -> Result<bool, Backu
 fn remove_first(earlier: &[PathBuf], count: usize) -> Result<bool, BackupCommandError> {
     for path in earlier.iter().take(count) {
         std::fs::remove_file(path).map_err(file_error(path))?;
-        eprintln!("warning: removed {}, because its disk is almost full", path.display());
+        say!("warning: removed {}, because its disk is almost full", path.display());
     }
     Ok(count > 0)
 }
@@ -224,7 +224,7 @@ pub(super) fn lock_directory(directory: &Path) -> Result<File, BackupCommandErro
     let lock = File::open(directory).map_err(file_error(directory))?;
     // Some network file systems cannot lock a directory. There, one of two overlapping backups fails.
     if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
-        eprintln!("waiting for another backup into {}", directory.display());
+        say!("waiting for another backup into {}", directory.display());
         lock.lock().map_err(file_error(directory))?;
     }
     Ok(lock)

@@ -81,7 +81,7 @@ impl Room {
                 && receiver.recv_timeout(WATCH_INTERVAL) == Err(RecvTimeoutError::Timeout)
             {
                 if let Err(error) = room.require(FREE_SPACE_DRIFT_BYTES) {
-                    eprintln!("error: {error}");
+                    say!("error: {error}");
                     crate::temporary::remove_all_and_exit(nix::libc::SIGTERM);
                 }
             }

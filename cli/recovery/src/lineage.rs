@@ -1,0 +1,103 @@
+//! Orders the changes in exports from before and between several restores. A restored cluster reuses indices, and its log
+//! time lags at first, so one change precedes another only within one log.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use symbolon_audit::changes::{Change, Effect};
+use symbolon_cli_common::output::{printable, say};
+
+use crate::lost_changes::{LostChanges, lifts_revocation};
+
+/// The changes of each exported log.
+pub(crate) struct Lineage<'a>(pub(crate) &'a [BTreeSet<Change>]);
+
+fn subject_of(change: &Change) -> &str {
+    match change.effect() {
+        Effect::OperatorsSet(_) => &change.action,
+        _ => &change.subject,
+    }
+}
+
+fn by_subject(changes: &[Change]) -> BTreeMap<&str, Vec<&Change>> {
+    let mut subjects: BTreeMap<&str, Vec<&Change>> = BTreeMap::new();
+    for change in changes {
+        subjects.entry(subject_of(change)).or_default().push(change);
+    }
+    subjects
+}
+
+fn may_replace_keys(change: &Change) -> bool {
+    matches!(change.effect(), Effect::AgentChanged(update) if update.has_new_keys || update.is_cut_off)
+}
+
+impl Lineage<'_> {
+    fn precedes(&self, first: &Change, second: &Change) -> bool {
+        first < second && self.0.iter().any(|log| log.contains(first) && log.contains(second))
+    }
+
+    /// Returns those of the changes that both the exports and the cluster have which came before a loss, and so are no answer
+    /// to it. One that lies between two losses may have reused a name or a version number of the first.
+    pub(crate) fn find_survivors<'a>(&self, shared: &'a [Change], changes: &mut LostChanges) -> Vec<&'a Change> {
+        let lost = by_subject(&changes.lost);
+        let (mut survivors, mut of_predecessors) = (Vec::new(), BTreeSet::new());
+        for change in shared {
+            let related = lost.get(subject_of(change)).into_iter().flatten();
+            let (following, others): (Vec<&Change>, Vec<&Change>) =
+                related.partition(|lost| self.precedes(change, lost));
+            let is_first = changes.lost.first().is_none_or(|first| self.precedes(change, first));
+            let is_answer =
+                following.is_empty() || may_replace_keys(change) && !following.iter().copied().any(may_replace_keys);
+            if is_answer && !is_first {
+                continue;
+            }
+            survivors.push(change);
+            let is_final = |lost: &&Change| {
+                matches!(
+                    lost.effect(),
+                    Effect::Destroyed(_) | Effect::AgentRemoved | Effect::IssuerRemoved(_) | Effect::AudienceRemoved(_)
+                )
+            };
+            match change.effect() {
+                Effect::AgentRegistered if !is_first => of_predecessors.extend(others.into_iter().cloned()),
+                Effect::AgentRegistered | Effect::Written(_) | Effect::Other
+                    if changes.is_certain && others.iter().any(is_final) =>
+                {
+                    changes.is_certain = false;
+                    say(&printable(&format!(
+                        "warning: {} may mean something else since an earlier restore. This command therefore only suspends and \
+                         deletes, and lists the rest; afterwards, run it with only the last export",
+                        change.subject
+                    )));
+                }
+                _ => {}
+            }
+        }
+        changes.of_predecessors = changes
+            .lost
+            .extract_if(.., |change| of_predecessors.contains(change))
+            .collect();
+        survivors
+    }
+
+    /// Finds the [`LostChanges::overridden`] changes.
+    pub(crate) fn note_overridden(&self, changes: &mut LostChanges) {
+        let replaces_state =
+            |change: &Change| ["changeAgent", "setOperators", "setIssuer"].contains(&change.action.as_str());
+        let may_restrict = |change: &Change| {
+            replaces_state(change) && !lifts_revocation(change)
+                || matches!(change.effect(), Effect::AgentSuspended(_) | Effect::Deleted(_))
+        };
+        for related in by_subject(&changes.lost).values() {
+            if let Some(last) = related
+                .iter()
+                .rfind(|change| replaces_state(change) || lifts_revocation(change))
+            {
+                let is_overridden =
+                    |change: &&Change| change < last && !self.precedes(change, last) && may_restrict(change);
+                changes
+                    .overridden
+                    .extend(related.iter().copied().filter(is_overridden).cloned());
+            }
+        }
+    }
+}
