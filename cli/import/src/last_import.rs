@@ -102,7 +102,7 @@ struct Record {
 pub(super) struct LastImport {
     /// Whether an earlier import has left a record.
     pub(super) exists: bool,
-    /// Whether only imports in the other direction have.
+    /// Whether only imports in the other direction have left a record.
     pub(super) is_first_move_back: bool,
     /// When this import began, by this cluster's clocks.
     now_ms: u64,
@@ -133,7 +133,7 @@ impl LastImport {
         } else {
             RecordFile::of(new, old, settings, "json").read()?
         };
-        // The agents of the same name are recorded with both of their ids.
+        // Agents of the same name are recorded under both ids, so this holds in either direction.
         record.counterparts.extend(reverse.counterparts);
         Ok(Self {
             exists,

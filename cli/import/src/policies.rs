@@ -334,7 +334,7 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
                 continue;
             }
             last_import.plan(&subject, &theirs);
-            // An interrupted import may have written the file, or not.
+            // The next import needs versions for a new file even if this one is interrupted.
             if last_import.source_revision(&subject).is_none() {
                 note_versions(last_import, &subject, [old.version, new.version]);
             }
