@@ -161,7 +161,7 @@ impl SnapshotSignatures {
             .and_then(|marks| claim_of(marks.get(&signed.index)?));
         // A signer must not take back its part of a proof.
         if self.pinned_indices.contains(&signed.index)
-            && earlier.is_some()
+            && earlier.as_ref().is_some_and(|earlier| *earlier != claim)
             && earlier == self.agreed_claim(signed.index, roster.threshold)
         {
             return;
