@@ -20,7 +20,7 @@ pub(crate) struct History<'a> {
     pub(crate) is_removed: bool,
     /// The suspensions since the last resumption.
     pub(crate) suspensions: Vec<v1::Suspension>,
-    /// The suspensions before that resumption.
+    /// The suspensions that a resumption has lifted.
     lifted: Vec<v1::Suspension>,
     /// All changes of the registration, combined.
     pub(crate) change: AgentChange,

@@ -246,7 +246,7 @@ async fn advise_on_lost_storing(client: &Client, changes: &LostChanges, plan: &m
                 .then_some(false),
         };
         if stores_people == Some(false) {
-            // This copies the current key into a new version, where it would outlast its destruction.
+            // `--store` copies the current key into a new version, where it would outlast its destruction.
             let advice = format!(
                 "it had stored its people, and may show the erased ones now. Only after any rekey: symbolon data add \
                  {rule_set} --replace --store"

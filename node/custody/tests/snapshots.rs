@@ -127,7 +127,7 @@ fn signatures_over_another_index_chain_or_root_are_not_counted() {
             check_signatures(&world, vec![other_signature.clone(), sign_claim(&world, 2, &claim())]),
             Err(1)
         );
-        // The fields next to the signature do not matter; the signed content does.
+        // The right fields next to the signature are not enough; the signed content must match too.
         other_signature.index = claim().index;
         other_signature.chain = claim().chain.to_vec().into();
         other_signature.state_root = claim().state_root.to_vec().into();

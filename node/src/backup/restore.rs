@@ -260,7 +260,7 @@ fn verify(config: &Config, backup: &Path) -> Result<Option<u64>, BackupCommandEr
         Err(BackupError::NoStore { .. } | BackupError::Store(StoreFault::Incomplete)) => {
             return Err(BackupCommandError::Truncated);
         }
-        // Its own advice is meant for a node's live data.
+        // The store's message would advise restoring the node, although only the backup is damaged.
         Err(BackupError::Store(StoreFault::Corrupt { .. })) => {
             return Err(BackupCommandError::Damaged {
                 name: STORE_DIR.to_owned(),

@@ -166,7 +166,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         && !add.new_password
         && may_share_password(&cluster, &path).await?
     {
-        // Keeping it sets it again, which must not undo a replacement.
+        // The stored password is set on the server again below, so it must still be the current one.
         if let Err(error) = log_in(&address, &record.user, &record.password).await {
             let is_outdated = error.is_login_failure();
             let error = from_account_error(error);
