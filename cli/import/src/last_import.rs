@@ -11,6 +11,7 @@ use symbolon_client::{Client, v1};
 use symbolon_crypto::enc::sha256;
 
 use crate::agent_parts::Part;
+use crate::policy_history::VersionId;
 use crate::record_file::RecordFile;
 
 /// In which cluster a value has changed since the last import.
@@ -95,6 +96,9 @@ struct Record {
     /// The lists of groups that agents of the other cluster have had, by their hashes.
     #[serde(default)]
     group_lists: BTreeMap<String, Vec<String>>,
+    /// The versions of the other cluster's policies and of this one's that an import has seen together, or was to leave.
+    #[serde(default)]
+    policy_versions: BTreeSet<[VersionId; 2]>,
 }
 
 /// The values that were the same in both clusters after the last import.
@@ -126,24 +130,37 @@ impl LastImport {
     /// Reads the record of the imports from `old` into `new`, which is empty before the first one.
     pub(super) fn read(old: &Client, new: &Client, settings: &Settings, now_ms: u64) -> Result<Self, Error> {
         let file = RecordFile::of(old, new, settings, "json");
-        let mut record: Record = file.read()?;
-        let exists = !(record.shared.is_empty() && record.planned.is_empty());
-        let reverse: Record = if exists {
-            Record::default()
-        } else {
-            RecordFile::of(new, old, settings, "json").read()?
-        };
-        // Agents of the same name are recorded under both ids, so this holds in either direction.
-        record.counterparts.extend(reverse.counterparts);
+        let records = Self::from_records(file.read()?, RecordFile::of(new, old, settings, "json").read()?);
         Ok(Self {
-            exists,
-            is_first_move_back: !reverse.shared.is_empty(),
-            unfinished: std::mem::take(&mut record.planned),
             now_ms,
-            record,
             file,
-            ..Self::default()
+            ..records
         })
+    }
+
+    /// `reverse` is the record of the imports in the other direction.
+    fn from_records(mut record: Record, reverse: Record) -> Self {
+        let exists = !(record.shared.is_empty() && record.planned.is_empty());
+        record
+            .policy_versions
+            .extend(reverse.policy_versions.into_iter().map(|[ours, theirs]| [theirs, ours]));
+        if !exists {
+            // Agents of the same name are recorded under both ids, so this holds in either direction.
+            record.counterparts.extend(reverse.counterparts);
+        }
+        Self {
+            exists,
+            is_first_move_back: !exists && !reverse.shared.is_empty(),
+            unfinished: std::mem::take(&mut record.planned),
+            record,
+            ..Self::default()
+        }
+    }
+
+    /// Returns what the next import would read.
+    #[cfg(test)]
+    pub(super) fn reread(&self, reverse: &Self) -> Self {
+        Self::from_records(self.record.clone(), reverse.record.clone())
     }
 
     /// Notes that the other cluster was restored at this time. `was_imported` says whether this is a repeated import.
@@ -241,6 +258,10 @@ impl LastImport {
 
     pub(super) fn has_had_counterpart(&self, subject: &str) -> bool {
         self.record.counterparts.contains(subject)
+    }
+
+    pub(super) fn policy_versions(&mut self) -> &mut BTreeSet<[VersionId; 2]> {
+        &mut self.record.policy_versions
     }
 
     pub(super) fn missing_issuers(&mut self) -> &mut BTreeSet<String> {
@@ -376,6 +397,12 @@ impl LastImport {
 
     /// Stores that everything that was planned is written.
     pub(super) fn finish(mut self) {
+        self.complete_plan();
+        self.save();
+    }
+
+    /// Counts everything that was planned as written.
+    pub(super) fn complete_plan(&mut self) {
         for (subject, hash) in std::mem::take(&mut self.record.planned) {
             self.note_shared(&subject, hash);
         }
@@ -384,7 +411,6 @@ impl LastImport {
         }
         self.record.planned_parts.clear();
         self.record.revisions.append(&mut self.planned_revisions);
-        self.save();
     }
 }
 

@@ -30,6 +30,7 @@ mod permissions;
 mod permits;
 mod plan;
 mod policies;
+mod policy_history;
 mod possible_copies;
 mod protection;
 mod recent_changes;

@@ -1,8 +1,6 @@
-//! Follows single permits through the versions of a cluster's policies, because operators move them between files.
+//! Recognizes single permits and forbids in policy files, because operators move them between files.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use symbolon_client::v1;
+use std::collections::BTreeSet;
 
 use crate::agents::SAME_RENEWAL_MS;
 
@@ -84,46 +82,21 @@ pub(super) fn is_same_grant(first: &str, second: &str) -> bool {
         && first.lines().zip(second.lines()).enumerate().all(is_same_line)
 }
 
-/// The permits that a cluster has had.
-#[derive(Default)]
-pub(super) struct PermitHistory {
-    version_count: usize,
-    permits: BTreeMap<String, Occurrences>,
+/// One policy, in a form that is the same for all its copies.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rule {
+    /// Whether it grants access. Otherwise it is a forbid, adds risk or raises an alert.
+    pub(super) is_permit: bool,
+    text: String,
 }
 
-#[derive(Default)]
-struct Occurrences {
-    /// The ages of the versions that have the permit. The current version has the age 0.
-    ages: BTreeSet<usize>,
-    file_names: BTreeSet<String>,
-}
-
-impl PermitHistory {
-    pub(super) fn add_earlier_version(&mut self, sources: &[v1::PolicySource]) {
-        for file in sources {
-            for permit in permits_in(&file.text) {
-                let occurrences = self.permits.entry(permit).or_default();
-                occurrences.ages.insert(self.version_count);
-                occurrences.file_names.insert(file.name.clone());
-            }
-        }
-        self.version_count += 1;
-    }
-
-    /// Returns whether this cluster has withdrawn `permit`, which `other` has in the file `name`. It does not count if
-    /// `other` has withdrawn it too, and has granted it again in a file that had it here, unless this cluster has added it
-    /// in its `new_version_count` versions since the two last agreed on that file.
-    pub(super) fn has_withdrawn(&self, permit: &str, (other, name): (&Self, &str), new_version_count: u64) -> bool {
-        let (Some(ours), Some(theirs)) = (self.permits.get(permit), other.permits.get(permit)) else {
-            return false;
-        };
-        let is_granted_again = theirs.ages.last() >= Some(&theirs.ages.len()) && ours.file_names.contains(name);
-        let is_recent = ours
-            .ages
-            .iter()
-            .any(|age| (*age as u64) < new_version_count && !ours.ages.contains(&(age + 1)));
-        !ours.ages.contains(&0) && (is_recent || !is_granted_again)
-    }
+pub(super) fn rules_in(text: &str) -> BTreeSet<Rule> {
+    let permits = permits_in(text).into_iter().map(|text| Rule { is_permit: true, text });
+    let restrictions = restrictions_in(text).into_iter().map(|text| Rule {
+        is_permit: false,
+        text: without_expiry(&text).unwrap_or(text),
+    });
+    permits.chain(restrictions).collect()
 }
 
 #[cfg(test)]
@@ -132,28 +105,11 @@ mod tests {
 
     const PERMIT: &str = r#"permit(principal == Agent::"spiffe://a/b;", action, resource);"#;
 
-    /// Takes the newest text first.
-    fn history(texts: &[&str]) -> PermitHistory {
-        let mut history = PermitHistory::default();
-        for text in texts {
-            history.add_earlier_version(&[v1::PolicySource {
-                name: String::new(),
-                text: (*text).to_owned(),
-            }]);
-        }
-        history
-    }
-
     #[test]
     fn a_permit_with_another_expiry_is_a_copy() {
         let [first, second] = [1_000, 1_001]
             .map(|time| format!("permit(principal, action, resource) when {{ context.logTime < {time} }};"));
-        let (withdrawn, other) = (history(&["", &first]), history(&[&second]));
-        assert!(
-            permits_in(&second)
-                .iter()
-                .any(|permit| withdrawn.has_withdrawn(permit, (&other, ""), 0))
-        );
+        assert!(!rules_in(&first).is_disjoint(&rules_in(&second)));
     }
 
     #[test]
@@ -162,11 +118,7 @@ mod tests {
             "// moved; \"\nforbid(principal, action, resource); @id(\"x\") {}",
             PERMIT.replace(' ', "\n")
         );
-        let (permit, withdrawn) = (permits_in(PERMIT).pop_first().unwrap(), history(&["", PERMIT]));
-        let is_copy = |texts: &[&str], name| withdrawn.has_withdrawn(&permit, (&history(texts), name), 0);
-        assert!(is_copy(&[&edited, PERMIT, ""], ""));
-        assert!(is_copy(&[PERMIT, "", PERMIT], "renamed"));
-        assert!(!is_copy(&[PERMIT, "", PERMIT], ""));
-        assert!(!is_copy(&[&PERMIT.replace("a/b", "a/c")], ""));
+        assert!(!rules_in(PERMIT).is_disjoint(&rules_in(&edited)));
+        assert!(rules_in(PERMIT).is_disjoint(&rules_in(&PERMIT.replace("a/b", "a/c"))));
     }
 }

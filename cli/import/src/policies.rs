@@ -1,104 +1,24 @@
 //! Merges the policy files of another cluster into those of this one. Both clusters keep all versions of their policies,
 //! which shows for most files whether this cluster's text is from an import.
 
-use std::collections::{BTreeMap, BTreeSet};
+#[cfg(test)]
+mod model;
+
+use std::collections::BTreeSet;
 
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::say;
-use symbolon_client::{Client, v1};
-use symbolon_crypto::Hash;
-use symbolon_crypto::enc::sha256;
+use symbolon_client::v1;
 use symbolon_policy::{PolicySet, Source};
 
 use crate::comparison::Comparison;
 use crate::differences::Differences;
 use crate::last_import::{Changed, LastImport};
-use crate::permits::{PermitHistory, is_same_grant, permits_in, restrictions_in};
-
-/// The number of recent versions of a cluster's policies that are compared. A file that has changed more often since
-/// its import counts as changed in both clusters.
-const VERSIONS_COMPARED_MAX: usize = 1_000;
+use crate::permits::{Rule, is_same_grant, restrictions_in, rules_in};
+use crate::policy_history::{Files, PolicyHistory, Timeline, VersionId, files, sources};
 
 /// How the subjects of policy files begin in [`LastImport`].
 const SUBJECT_PREFIX: &str = "policies/";
-
-/// The subject under which [`LastImport`] has the last versions at which both clusters had the same files.
-const SAME_FILES_SUBJECT: &str = "same-policies";
-
-/// The texts of policy files, by name.
-type Files = BTreeMap<String, String>;
-
-fn files(sources: &[v1::PolicySource]) -> Files {
-    let entry = |file: &v1::PolicySource| (file.name.clone(), file.text.clone());
-    sources.iter().map(entry).collect()
-}
-
-/// The policy files that a cluster has, and those that it has had.
-#[derive(Default)]
-struct PolicyHistory {
-    current: Files,
-    /// The number of the current version.
-    version: u64,
-    /// The hashes of the files of each version, newest first.
-    versions: Vec<BTreeMap<String, Hash>>,
-    permits: PermitHistory,
-    /// Whether the cluster's build cannot show its earlier policies.
-    is_unknown: bool,
-}
-
-impl PolicyHistory {
-    async fn fetch(client: &Client, current: &v1::PoliciesReply) -> Result<Self, Error> {
-        let mut history = Self {
-            current: files(&current.sources),
-            version: current.version,
-            ..Self::default()
-        };
-        history.add_earlier_version(&current.sources);
-        for version in (1..current.version).rev().take(VERSIONS_COMPARED_MAX) {
-            let Some(sources) = client.policies_at(version).await? else {
-                history.is_unknown = true;
-                break;
-            };
-            history.add_earlier_version(&sources);
-        }
-        Ok(history)
-    }
-
-    fn add_earlier_version(&mut self, sources: &[v1::PolicySource]) {
-        let hash = |file: &v1::PolicySource| (file.name.clone(), sha256(file.text.as_bytes()));
-        self.versions.push(sources.iter().map(hash).collect());
-        self.permits.add_earlier_version(sources);
-    }
-
-    /// Returns the hashes of the texts that a file has had since it was first added, oldest first. `None` is a removal.
-    fn texts_of(&self, name: &str) -> Vec<Option<Hash>> {
-        let texts = self.versions.iter().rev().map(|files| files.get(name).copied());
-        let mut texts: Vec<_> = texts.skip_while(Option::is_none).collect();
-        texts.dedup();
-        texts
-    }
-
-    /// Returns whether a file has changed and changed back since `version`.
-    fn has_changed_back(&self, name: &str, version: u64) -> bool {
-        let recent = self.versions.iter().zip(version..=self.version);
-        let mut texts: Vec<_> = recent.map(|(files, _)| files.get(name)).collect();
-        texts.dedup();
-        texts
-            .split_first()
-            .is_some_and(|(current, earlier)| earlier.contains(current))
-    }
-
-    /// Returns whether a file has had `text` since `version`. `None` means that it was absent.
-    fn has_had_since(&self, name: &str, text: Option<Hash>, version: u64) -> bool {
-        let mut recent = self.versions.iter().zip(version..=self.version);
-        recent.any(|(files, _)| files.get(name).copied() == text)
-    }
-
-    fn shares_a_file_with(&self, other: &Self) -> bool {
-        let own_files: BTreeSet<_> = self.versions.iter().flatten().collect();
-        other.versions.iter().flatten().any(|file| own_files.contains(&file))
-    }
-}
 
 /// Returns the subject and the value under which [`LastImport`] records a file, which may be absent.
 fn recorded(name: &str, files: &Files) -> (String, Vec<u8>) {
@@ -120,25 +40,13 @@ pub(super) async fn compare(
         return Ok(None);
     }
     let previous = new_policies.version;
-    let versions = [old_policies.version, previous];
-    let (theirs, ours) = (files(&old_policies.sources), files(&new_policies.sources));
-    record_absent_files(&mut comparison.last_import, [&theirs, &ours], versions);
-    let merged = if previous == 0 || theirs == ours {
-        for (subject, value) in theirs.keys().map(|name| recorded(name, &theirs)) {
-            note_versions(&mut comparison.last_import, &subject, versions);
-            match previous {
-                0 => {
-                    comparison.last_import.plan(&subject, &value);
-                    comparison.last_import.plan_own_revision(&subject, 1);
-                }
-                _ => drop(comparison.last_import.compare(&subject, &value, &value)),
-            }
-        }
-        theirs
+    let ours = files(&new_policies.sources);
+    let histories = if previous == 0 || files(&old_policies.sources) == ours {
+        [&old_policies, &new_policies].map(PolicyHistory::of_current)
     } else {
-        let histories = fetch_related_histories(comparison, [&old_policies, &new_policies]).await?;
-        merge(&histories, &mut comparison.last_import, &mut comparison.differences)
+        fetch_related_histories(comparison, [&old_policies, &new_policies]).await?
     };
+    let merged = plan_files(&histories, &mut comparison.last_import, &mut comparison.differences);
     if merged == ours && previous != 0 {
         return Ok(None);
     }
@@ -173,18 +81,44 @@ pub(super) async fn compare(
         comparison.last_import.cancel(SUBJECT_PREFIX);
         return Ok(None);
     }
-    if merged == files(&old_policies.sources) {
-        note_versions(
-            &mut comparison.last_import,
-            SAME_FILES_SUBJECT,
-            [old_policies.version, previous + 1],
-        );
-    }
-    let sources = merged.into_iter().map(|(name, text)| v1::PolicySource { name, text });
+    note_write(&histories, &merged, &mut comparison.last_import);
     Ok(Some(v1::SetPolicies {
         previous,
-        sources: sources.collect(),
+        sources: sources(merged),
     }))
+}
+
+/// Returns the files that `new` should have. It needs earlier versions only if both clusters have policies, and these differ.
+fn plan_files(
+    histories @ [old, new]: &[PolicyHistory; 2],
+    last_import: &mut LastImport,
+    differences: &mut Differences,
+) -> Files {
+    let versions = [old.version, new.version];
+    last_import
+        .policy_versions()
+        .insert([old.current_id(), new.current_id()]);
+    record_absent_files(last_import, [&old.current, &new.current], versions);
+    if new.version != 0 && old.current != new.current {
+        return merge(histories, last_import, differences);
+    }
+    for (subject, value) in old.current.keys().map(|name| recorded(name, &old.current)) {
+        note_versions(last_import, &subject, versions);
+        if new.version == 0 {
+            last_import.plan(&subject, &value);
+            last_import.plan_own_revision(&subject, 1);
+        } else {
+            last_import.compare(&subject, &value, &value);
+        }
+    }
+    old.current.clone()
+}
+
+/// Records that `merged` will be the next version of `new`.
+fn note_write([old, new]: &[PolicyHistory; 2], merged: &Files, last_import: &mut LastImport) {
+    last_import
+        .policy_versions()
+        .insert([old.current_id(), VersionId::of(new.version + 1, merged)]);
 }
 
 /// Reports files that are valid in their own clusters, but not together, for example because two policies have one id.
@@ -270,8 +204,13 @@ fn permits_only_operators(files: &Files) -> bool {
 }
 
 /// Returns the files that `new` should have.
-fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differences: &mut Differences) -> Files {
+fn merge(
+    histories @ [old, new]: &[PolicyHistory; 2],
+    last_import: &mut LastImport,
+    differences: &mut Differences,
+) -> Files {
     let has_record = last_import.has_any(SUBJECT_PREFIX);
+    let timeline = Timeline::new(histories, last_import.policy_versions());
     let mut merged = new.current.clone();
     let names: BTreeSet<&String> = old.current.keys().chain(new.current.keys()).collect();
     for name in names {
@@ -285,8 +224,13 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
         if !their_texts.is_empty() {
             changed = last_import.allow_for_restore(&subject, changed);
         }
+        let is_untouched = timeline.is_untouched_copy(name) && !last_import.may_be_lost(&subject);
+        if is_untouched && changed != Changed::Nowhere && !last_import.may_be_restored(&subject) {
+            changed = Changed::There;
+        }
         // Both clusters may have made the same change, and only one has taken it back.
         let is_undone = match changed {
+            Changed::There if is_untouched => false,
             Changed::There => last_import
                 .own_revision(&subject)
                 .is_some_and(|version| new.has_changed_back(name, version)),
@@ -361,17 +305,7 @@ fn merge([old, new]: &[PolicyHistory; 2], last_import: &mut LastImport, differen
             differences.permission_conflict(conflict);
         }
     }
-    if is_unchanged_copy([old, new], last_import) {
-        return merged;
-    }
-    // Both clusters may have begun with the first policy of the installation guide.
-    let is_first_policy = |name: &String, text: &String| {
-        new.versions.last().and_then(|files| files.get(name)) == Some(&sha256(text.as_bytes()))
-            && permits_only_operators(&[(name.clone(), text.clone())].into())
-    };
-    for (name, text) in merged.iter().filter(|(name, text)| !is_first_policy(name, text)) {
-        report_withdrawn_permits([old, new], (name, text), last_import, differences);
-    }
+    report_undone_restrictions(histories, &timeline, &merged, differences);
     merged
 }
 
@@ -383,37 +317,38 @@ fn copy_in_other_directory<'a>(name: &str, [theirs, ours]: [&'a Files; 2]) -> Op
     ours.iter().find(is_copy).map(|(name, _)| name)
 }
 
-/// Returns whether an import has given `new` exactly the files of `old`, and nobody has changed them in `new` since.
-fn is_unchanged_copy([old, new]: [&PolicyHistory; 2], last_import: &LastImport) -> bool {
-    let age = last_import
-        .source_revision(SAME_FILES_SUBJECT)
-        .and_then(|version| old.version.checked_sub(version));
-    let copied = age.and_then(|age| old.versions.get(usize::try_from(age).ok()?));
-    last_import.own_revision(SAME_FILES_SUBJECT) == Some(new.version) && copied == new.versions.first()
-}
-
-/// Reports a merged file with a permit that one cluster has withdrawn, and that the other one has moved or copied there.
-fn report_withdrawn_permits(
-    [old, new]: [&PolicyHistory; 2],
-    (name, text): (&str, &str),
-    last_import: &LastImport,
+/// Reports each permit in `merged` that a cluster has withdrawn, and each forbid that it lacks, whatever their files.
+fn report_undone_restrictions(
+    histories @ [old, new]: &[PolicyHistory; 2],
+    timeline: &Timeline<'_>,
+    merged: &Files,
     differences: &mut Differences,
 ) {
-    let permits = permits_in(text);
-    let subject = format!("{SUBJECT_PREFIX}{name}");
-    for (one, other, cluster, agreed_version) in [
-        (old, new, "the other cluster", last_import.source_revision(&subject)),
-        (new, old, "this cluster", last_import.own_revision(&subject)),
-    ] {
-        let new_version_count = agreed_version.map_or(0, |version| one.version.saturating_sub(version));
-        if permits.iter().any(|permit| {
-            one.permits
-                .has_withdrawn(permit, (&other.permits, name), new_version_count)
-        }) {
-            differences.permission_conflict(format!(
-                "the policy file {name} has a permit that {cluster} has changed or removed; make it the same in both: \
-                 symbolon policy apply"
-            ));
+    let merged_rules: BTreeSet<Rule> = merged.values().flat_map(|text| rules_in(text)).collect();
+    // Both clusters may have begun with the first policy of the installation guide.
+    let is_first_policy = |name: &String, text: &String| {
+        new.began_with(name, text) && permits_only_operators(&[(name.clone(), text.clone())].into())
+    };
+    for (side, cluster) in ["the other cluster", "this cluster"].into_iter().enumerate() {
+        let is_withdrawn = |rule: &Rule| rule.is_permit && timeline.has_standing_restriction(side, rule);
+        for (name, text) in merged.iter().filter(|(name, text)| !is_first_policy(name, text)) {
+            if rules_in(text).iter().any(is_withdrawn) {
+                differences.permission_conflict(format!(
+                    "the policy file {name} has a permit that {cluster} has changed or removed; make it the same in both: \
+                     symbolon policy apply"
+                ));
+            }
+        }
+        let is_dropped = |rule: &Rule| {
+            !rule.is_permit && !merged_rules.contains(rule) && timeline.has_standing_restriction(side, rule)
+        };
+        for (name, text) in histories[side].current.iter().filter(|_| !old.is_unknown) {
+            if rules_in(text).iter().any(is_dropped) {
+                differences.permission_conflict(format!(
+                    "the policy file {name} of {cluster} has a forbid or risk rule that would not apply here; make it the \
+                     same in both: symbolon policy apply"
+                ));
+            }
         }
     }
 }
@@ -428,22 +363,13 @@ mod tests {
 
     /// Builds the history of one file from its texts, oldest first. An empty text means that the file is absent.
     fn history(texts: &[&str]) -> PolicyHistory {
-        let version = |text: &&str| -> Vec<v1::PolicySource> {
-            let file = v1::PolicySource {
-                name: "a.cedar".to_owned(),
-                text: (*text).to_owned(),
-            };
-            Some(file).filter(|_| !text.is_empty()).into_iter().collect()
+        let version = |text: &&str| {
+            (!text.is_empty())
+                .then(|| ("a.cedar".to_owned(), (*text).to_owned()))
+                .into_iter()
+                .collect()
         };
-        let mut history = PolicyHistory {
-            current: files(&version(texts.last().unwrap())),
-            version: texts.len() as u64,
-            ..PolicyHistory::default()
-        };
-        for text in texts.iter().rev() {
-            history.add_earlier_version(&version(text));
-        }
-        history
+        PolicyHistory::of_versions(&texts.iter().map(version).collect::<Vec<Files>>())
     }
 
     #[test]
