@@ -15,8 +15,8 @@ use crate::plan::Plan;
 use crate::revocation::Revocation;
 use crate::{agents, secrets};
 
-/// The actions whose loss needs no step.
-const BOOKKEEPING_ACTIONS: [&str; 3] = ["override", "recordGap", "confirmRestore"];
+/// The actions whose loss needs no step here. [`crate::invitations`] handles joins.
+const BOOKKEEPING_ACTIONS: [&str; 4] = ["override", "recordGap", "confirmRestore", "joinAgent"];
 
 /// Adds the steps for the changes that concern neither agents nor the versions of secrets. `may_change` says whether
 /// this command may remove issuers and audiences.
@@ -102,7 +102,7 @@ pub(crate) async fn plan(
                 "an approval for this agent may be active again; its approver must withdraw it (symbolon approve \
                  --withdraw, which also lifts that approver's refusals, so repeat those), or suspend the agent until it ends",
             ),
-            _ if BOOKKEEPING_ACTIONS.contains(&change.action.as_str()) || change.joined_agent().is_some() => {}
+            _ if BOOKKEEPING_ACTIONS.contains(&change.action.as_str()) => {}
             _ if change.action == "blockIds" => plan.report(
                 change,
                 "what the old cluster had revoked can be registered here, until you repeat the import",

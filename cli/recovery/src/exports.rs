@@ -11,7 +11,7 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{format_count, printable, say};
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{AuditRange, Client};
-use symbolon_monitor::nodes::median;
+use symbolon_monitor::restore::confirmed_ms;
 use symbolon_wire::v1::{AuditGap, AuditLeaf};
 
 use crate::secrets::is_about_secret;
@@ -129,7 +129,7 @@ impl Exports {
             .map(|gap| gap.from_ms)
             .min();
         // A gap that was never recorded also covers the earlier restores, whose losses are settled.
-        let confirmed_ms = median(&client.status().await, |status| status.restore_confirmed_ms);
+        let confirmed_ms = confirmed_ms(&client.status().await);
         self.warn_of_earlier_restore(confirmed_ms.unwrap_or_default(), client.roster().threshold.into());
         let backup_ms = backup_ms.map(|time_ms| time_ms.max(confirmed_ms.unwrap_or_default()));
         for ((directory, gaps), changes) in self.gaps.iter().zip(&mut self.changes_by_log) {

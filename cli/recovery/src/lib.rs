@@ -9,6 +9,8 @@ mod invitations;
 pub mod issuer_ids;
 mod lineage;
 mod lost_changes;
+#[cfg(test)]
+mod model;
 mod plan;
 pub mod revocation;
 pub mod secrets;
@@ -206,6 +208,15 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
     plan.append(for_invitations);
     cluster_settings::plan(client, changes, (operators, may_change), &mut plan).await?;
     secrets::plan(client, changes, &mut plan).await?;
+    report_uncertain_changes(changes, &principals, &mut plan);
+    // A lost grant must not be repeated before the policies that had limited it.
+    plan.manual_steps
+        .sort_by_key(|step| !step.subject.starts_with("policies/"));
+    Ok(plan)
+}
+
+/// Adds a step for each change about which only an operator can decide.
+fn report_uncertain_changes(changes: &LostChanges, principals: &[v1::Principal], plan: &mut Plan) {
     for indices in &changes.skipped {
         let advice = format!(
             "the frozen node got them in a snapshot, so its log lacks their revocations, and any lifting of those above; \
@@ -225,7 +236,7 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
         let groups = agent
             .map(|agent| agents::describe_left_groups(agent, change))
             .unwrap_or_default();
-        plan.report(change, &format!("the steps above follow a later history that lacked it, so also repeat what it took away{groups}, unless you had given that back"));
+        plan.report(change, &format!("the steps above follow another history that lacked it, so also repeat what it took away{groups}, unless you had given that back"));
     }
     for change in &changes.doubtful_grants {
         plan.report(change, "repeat it only if it was meant to undo the revocations above");
@@ -236,10 +247,6 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
             "but too few of the logs have it, so check it before you repeat it",
         );
     }
-    // A lost grant must not be repeated before the policies that had limited it.
-    plan.manual_steps
-        .sort_by_key(|step| !step.subject.starts_with("policies/"));
-    Ok(plan)
 }
 
 fn print_plan(plan: &Plan, settings: &Settings) -> Result<(), Error> {

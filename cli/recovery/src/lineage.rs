@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_audit::changes::{Change, Effect};
-use symbolon_cli_common::output::{printable, say};
 
 use crate::lost_changes::{LostChanges, lifts_revocation};
 
@@ -63,11 +62,11 @@ impl Lineage<'_> {
                     if changes.is_certain && others.iter().any(is_final) =>
                 {
                     changes.is_certain = false;
-                    say(&printable(&format!(
-                        "warning: {} may mean something else since an earlier restore. This command therefore only suspends and \
+                    changes.warnings.push(format!(
+                        "{} may mean something else since an earlier restore. This command therefore only suspends and \
                          deletes, and lists the rest; afterwards, run it with only the last export",
                         change.subject
-                    )));
+                    ));
                 }
                 _ => {}
             }
@@ -87,17 +86,33 @@ impl Lineage<'_> {
             replaces_state(change) && !lifts_revocation(change)
                 || matches!(change.effect(), Effect::AgentSuspended(_) | Effect::Deleted(_))
         };
+        let may_override = |change: &Change| replaces_state(change) || lifts_revocation(change);
+        // The steps for an agent that was removed or replaced leave its other changes out.
+        let replaces_agent =
+            |change: &Change| matches!(change.effect(), Effect::AgentRegistered | Effect::AgentRemoved);
         for related in by_subject(&changes.lost).values() {
-            if let Some(last) = related
-                .iter()
-                .rfind(|change| replaces_state(change) || lifts_revocation(change))
-            {
-                let is_overridden =
-                    |change: &&Change| change < last && !self.precedes(change, last) && may_restrict(change);
-                changes
-                    .overridden
-                    .extend(related.iter().copied().filter(is_overridden).cloned());
-            }
+            let (updates, replacements) = (
+                self.last_of_each_log(related, may_override),
+                self.last_of_each_log(related, replaces_agent),
+            );
+            let is_overridden = |change: &&Change| {
+                let mut others = updates.iter().filter(|update| change < *update).chain(&replacements);
+                may_restrict(change)
+                    && others.any(|other| !self.precedes(change, other) && !self.precedes(other, change))
+            };
+            changes
+                .overridden
+                .extend(related.iter().copied().filter(is_overridden).cloned());
         }
+    }
+
+    fn last_of_each_log<'a>(&self, changes: &[&'a Change], is_wanted: impl Fn(&Change) -> bool) -> Vec<&'a Change> {
+        let last_in = |log: &BTreeSet<Change>| {
+            changes
+                .iter()
+                .copied()
+                .rfind(|change| is_wanted(change) && log.contains(change))
+        };
+        self.0.iter().filter_map(last_in).collect()
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use symbolon_audit::changes::{AgentChange, Change, Effect, Tally, skipped_indices};
 use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanRange, find_exports, scan, scan_export};
 use symbolon_cli_common::failure::{Error, usage};
-use symbolon_cli_common::output::{format_count, say};
+use symbolon_cli_common::output::{format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Client, Code};
@@ -32,7 +32,7 @@ pub(crate) struct LostChanges {
     pub(crate) unconfirmed: Vec<Change>,
     /// The lost resumptions and undeletions that may belong to another history than the revocations in `lost`.
     pub(crate) doubtful_grants: Vec<Change>,
-    /// The lost changes whose subject another lost history, which lacked them, has changed afterwards.
+    /// The lost changes whose subject another lost history, which lacked them, has changed too.
     pub(crate) overridden: Vec<Change>,
     /// What an earlier restore has lost about agents whose names were registered again before the last one.
     pub(crate) of_predecessors: Vec<Change>,
@@ -44,6 +44,18 @@ pub(crate) struct LostChanges {
     pub(crate) unseal_generation: u64,
     /// The hash of the key that a frozen node has last accepted from each principal, by its id.
     pub(crate) used_keys: BTreeMap<Bytes, Bytes>,
+    /// What makes the comparison of exports uncertain or incomplete.
+    pub(crate) warnings: Vec<String>,
+}
+
+impl LostChanges {
+    /// Rules out removals and destructions, and says why.
+    pub(crate) fn doubt(&mut self, reason: &str) {
+        self.is_certain = false;
+        self.warnings.push(format!(
+            "{reason}. This command therefore only suspends and deletes, and lists the rest"
+        ));
+    }
 }
 
 /// Where the search for lost changes begins.
@@ -53,6 +65,15 @@ pub(crate) enum Loss {
     Restore { time_ms: u64, surviving_index: u64 },
     /// The operator knows that nothing before this time was lost.
     Since(u64),
+}
+
+impl Loss {
+    fn may_include(self, change: &Change) -> bool {
+        match self {
+            Self::Restore { surviving_index, .. } => change.log_index > surviving_index,
+            Self::Since(since_ms) => change.log_time_ms.saturating_add(CLOCK_SKEW_MAX_MS) >= since_ms,
+        }
+    }
 }
 
 fn from_time(since_ms: u64) -> ScanRange {
@@ -66,25 +87,56 @@ fn from_time(since_ms: u64) -> ScanRange {
 pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss: Loss) -> Result<LostChanges, Error> {
     let threshold = usize::from(client.roster().threshold);
     let (Loss::Restore { time_ms: since_ms, .. } | Loss::Since(since_ms)) = loss;
-    let is_wanted = |change: &Change| match loss {
-        Loss::Restore { surviving_index, .. } => change.log_index > surviving_index,
-        Loss::Since(since_ms) => change.log_time_ms.saturating_add(CLOCK_SKEW_MAX_MS) >= since_ms,
-    };
     let restored_ms = matches!(loss, Loss::Restore { .. }).then_some(since_ms);
-    let mut exports = exports::read(client, directories, restored_ms, is_wanted)?;
+    let mut exports = exports::read(client, directories, restored_ms, |change| loss.may_include(change))?;
     if let Loss::Restore { surviving_index, .. } = loss {
         exports.warn_of_skipped_changes(surviving_index);
         exports.add_changes_of_other_histories(client).await?;
     } else {
         exports.warn_of_late_start(client).await;
     }
-    let mut exported: Vec<_> = exports.changes.into_changes().collect();
+    let exported: Vec<_> = exports.changes.into_changes().collect();
     // One node can understate what has survived, so the cluster's logs must cover the same changes.
     let since_ms = exported
         .first()
         .map_or(since_ms, |(first, _)| first.log_time_ms.min(since_ms));
     let (live, omissions) = read_logs(client, since_ms, |_| true).await?;
-    let live: BTreeMap<Change, BTreeSet<u16>> = live.into_changes().collect();
+    let lineage = Lineage(&exports.changes_by_log);
+    let changes = compare_histories(
+        (exported, lineage),
+        (live.into_changes().collect(), &omissions),
+        loss,
+        threshold,
+    );
+    for warning in &changes.warnings {
+        say(&printable(&format!("warning: {warning}")));
+    }
+    if let Loss::Restore { time_ms, .. } = loss
+        && changes.lost.is_empty()
+        && exports.earliest_end_ms > time_ms
+    {
+        return Err(usage("these logs were exported after the restore, so they cannot show what it has lost").next(
+            "pass the last export from before the loss; if there is none, repeat the revocations from your own records",
+        ));
+    }
+    Ok(LostChanges {
+        unseal_generation: exports.unseal_generation,
+        ..changes
+    })
+}
+
+/// Compares the `exported` changes, oldest first, with the cluster's. Each comes with the nodes whose logs have it.
+pub(crate) fn compare_histories(
+    (mut exported, lineage): (Vec<(Change, BTreeSet<u16>)>, Lineage<'_>),
+    (live, omissions): (BTreeMap<Change, BTreeSet<u16>>, &BTreeMap<u16, Omissions>),
+    loss: Loss,
+    threshold: usize,
+) -> LostChanges {
+    let is_wanted = |change: &Change| loss.may_include(change);
+    let mut changes = LostChanges {
+        is_certain: true,
+        ..LostChanges::default()
+    };
     // Only the log of the newest backup has all changes that have survived.
     exported.retain(|(change, _)| is_wanted(change) || !live.contains_key(change));
     let is_forked = exported
@@ -95,35 +147,28 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
         nodes.len() >= threshold && live.get(change).is_some_and(|holders| holders.len() < threshold)
     });
     if may_have_survived {
-        say(
-            "warning: some of these changes may have survived, but too few of the cluster's logs show it. This command \
-             therefore only suspends and deletes, and lists the rest",
-        );
+        changes.doubt("some of these changes may have survived, but too few of the cluster's logs show it");
     }
-    let may_have_successor = may_have_reused_name(&exported, (&live, &omissions), threshold);
-    if may_have_successor {
-        say(
-            "warning: a name may have been used again since the loss, but too few of the cluster's logs show it. This command \
-             therefore only suspends and deletes, and lists the rest. If a node is down, start it first",
+    if may_have_reused_name(&exported, (&live, omissions), threshold) {
+        changes.doubt(
+            "a name may have been used again since the loss, but too few of the cluster's logs show it (if a node is \
+            down, start it first)",
         );
     }
     let live = live.into_iter().filter(|(_, nodes)| nodes.len() >= threshold);
     let (mut live, surviving): (BTreeSet<Change>, BTreeSet<Change>) =
         live.map(|(change, _)| change).partition(is_wanted);
     if is_forked {
-        say(
-            "warning: some of these changes followed a restore from older backups, so their names and versions may mean \
-             something else now. This command therefore only suspends and deletes, and lists the rest",
+        changes.doubt(
+            "some of these changes followed a restore from older backups, so their names and versions may mean \
+             something else now",
         );
     } else if let (Loss::Restore { .. }, Some(last)) = (loss, surviving.last()) {
-        leave_out_earlier_loss(&mut exported, last.log_time_ms);
+        changes
+            .warnings
+            .extend(leave_out_earlier_loss(&mut exported, last.log_time_ms));
     }
 
-    let mut changes = LostChanges {
-        is_certain: !is_forked && !may_have_survived && !may_have_successor,
-        unseal_generation: exports.unseal_generation,
-        ..LostChanges::default()
-    };
     let mut shared = Vec::new();
     for (change, nodes) in exported {
         match (live.contains(&change), nodes.len() >= threshold) {
@@ -133,21 +178,12 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
             (false, false) => changes.unconfirmed.push(change),
         }
     }
-    if let Loss::Restore { time_ms, .. } = loss
-        && changes.lost.is_empty()
-        && exports.earliest_end_ms > time_ms
-    {
-        return Err(usage("these logs were exported after the restore, so they cannot show what it has lost").next(
-            "pass the last export from before the loss; if there is none, repeat the revocations from your own records",
-        ));
-    }
-    let lineage = Lineage(&exports.changes_by_log);
     for survivor in lineage.find_survivors(&shared, &mut changes) {
         live.remove(survivor);
     }
     lineage.note_overridden(&mut changes);
     changes.later = live.into_iter().collect();
-    Ok(changes)
+    changes
 }
 
 /// Returns whether the subject of an `exported` change may have been registered again without t of the cluster's logs
@@ -183,22 +219,20 @@ fn may_have_reused_name(
 }
 
 /// Removes the changes that an earlier restore has lost, whose steps were confirmed. They have later indices than the
-/// changes that have survived this restore, but earlier times, and their names may have been reused since.
-fn leave_out_earlier_loss(exported: &mut Vec<(Change, BTreeSet<u16>)>, last_surviving_ms: u64) {
+/// changes that have survived this restore, but earlier times, and their names may have been reused since. Returns
+/// a warning if there are any.
+fn leave_out_earlier_loss(exported: &mut Vec<(Change, BTreeSet<u16>)>, last_surviving_ms: u64) -> Option<String> {
     let first_ms = exported.first().map(|(change, _)| change.log_time_ms);
     exported.retain(|(change, _)| change.log_time_ms >= last_surviving_ms);
-    if let Some(first_ms) = first_ms.filter(|first_ms| *first_ms < last_surviving_ms) {
-        say(&format!(
-            "warning: these logs also have changes that an earlier restore has lost, which are left out; to list them: \
-             --since {} --dry-run",
-            format_timestamp(first_ms)
-        ));
-    }
+    let time = format_timestamp(first_ms.filter(|first_ms| *first_ms < last_surviving_ms)?);
+    Some(format!(
+        "these logs also have changes that an earlier restore has lost, which are left out; to list them: --since {time} --dry-run"
+    ))
 }
 
 /// What one node's log lacks.
 #[derive(Default)]
-struct Omissions {
+pub(crate) struct Omissions {
     gaps: Vec<AuditGap>,
     /// The indices that it has skipped with snapshots.
     skipped: Vec<RangeInclusive<u64>>,

@@ -178,6 +178,14 @@ pub(crate) fn plan_versions(
                 continue;
             }
             Fate::Wanted
+                if !new_versions.contains(&number) && fate_of(version, limit, lost, &[]) == Fate::PossiblyDestroyed =>
+            {
+                plan.reminders.push(format!(
+                    "version {number} of {path} may have been destroyed, and stays because it was undeleted here"
+                ));
+                continue;
+            }
+            Fate::Wanted
                 if !certainty.of_changes
                     && !version.deleted
                     && !new_versions.contains(&number)
