@@ -23,9 +23,10 @@ mod verbs;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory as _, Parser};
 use symbolon_cli_common::failure::{self, Error, local};
 use symbolon_cli_common::settings::{ConfigPaths, Settings, Variables};
+use symbolon_cli_common::suggestions;
 use symbolon_run::child;
 
 use crate::args::Arguments;
@@ -67,7 +68,13 @@ fn run(arguments: Arguments) -> Result<u8, Error> {
     if let Some(code) = verbs::run_offline(&arguments.verb, &arguments.global, &variables)? {
         return Ok(code);
     }
-    let settings = Settings::resolve(arguments.global, &variables, &ConfigPaths::new(&variables)?)?;
+    let settings = Settings::resolve(arguments.global.clone(), &variables, &ConfigPaths::new(&variables)?)?;
+    suggestions::select_cluster(&arguments.global, &variables, || {
+        Arguments::command()
+            .get_subcommands()
+            .map(|verb| verb.get_name().to_owned())
+            .collect()
+    });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| local(format!("the runtime could not start: {error}")))?;
     let result = runtime.block_on(verbs::run(arguments.verb, settings));

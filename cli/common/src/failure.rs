@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal, Write};
 use symbolon_wire::codes::Exit;
 
 use crate::output::printable;
+use crate::suggestions::with_cluster_options;
 
 pub use symbolon_client::Error;
 pub use symbolon_settings::errors::{ensure_not_empty, file, local, usage};
@@ -16,7 +17,10 @@ pub const DONE: u8 = Exit::Ok as u8;
 /// Prints an error to stderr.
 pub fn show(error: &Error) {
     // The text may come from nodes.
-    let lines: Vec<String> = error.to_string().lines().map(printable).collect();
+    let lines: Vec<String> = with_cluster_options(&error.to_string())
+        .lines()
+        .map(printable)
+        .collect();
     let text = lines.join("\n");
     let mut stderr = io::stderr().lock();
     // If stderr is gone, only the exit code can report the error.

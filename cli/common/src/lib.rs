@@ -18,6 +18,7 @@ pub mod progress;
 pub mod references;
 pub mod session;
 pub mod settings;
+pub mod suggestions;
 pub mod systemd;
 pub mod times;
 pub mod values;

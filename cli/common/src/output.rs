@@ -280,8 +280,9 @@ fn write_or_closed(bytes: &[u8]) -> Result<bool, Error> {
     }
 }
 
-/// Prints a message on stderr.
+/// Prints a message on stderr. The commands in it get the options that have selected the cluster.
 pub fn say(text: &str) {
+    let text = crate::suggestions::with_cluster_options(text);
     let mut stderr = io::stderr().lock();
     // While a command has the terminal, a new line needs a carriage return.
     let end = if stderr.is_terminal() { "\r\n" } else { "\n" };

@@ -11,6 +11,7 @@ use symbolon_cli_common::limits::{CLOCK_SKEW_FAIL, CLOCK_SKEW_WARN};
 use symbolon_cli_common::output::{Format, Record, write_all};
 use symbolon_cli_common::session;
 use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::suggestions::with_cluster_options;
 use symbolon_cli_common::times::{ms, now_ms};
 use symbolon_client::Client;
 use symbolon_monitor::attention::nodes::{audit_faults, skewed_clocks};
@@ -436,7 +437,7 @@ fn print_results(results: &CheckResults, settings: &Settings) -> Result<(), Erro
             symbolon_cli_common::output::printable(&result.finding)
         )
     });
-    write_all(&text.collect::<String>())
+    write_all(&with_cluster_options(&text.collect::<String>()))
 }
 
 #[cfg(test)]
