@@ -18,6 +18,33 @@ use symbolon_wire::v1;
 /// How often a node signs a reading of its clock, from which the cluster derives log time.
 const READING_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The age from which the last logged readings show that the cluster has had an outage.
+const OUTDATED_AFTER_MS: u64 = 10_000;
+
+/// How long a command waits for new readings, and how often it looks. It must not depend on the clocks' agreement.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Gives the first readings after an outage time to reach the log. A node that catches up later dates a change by the
+/// readings before it.
+pub(crate) async fn wait_until_logged(member: &Member) {
+    let is_outdated = || {
+        let limit_ms = member.published.load().clocks_ms.saturating_add(OUTDATED_AFTER_MS);
+        // This node's own clock may be ahead.
+        member.host.wall_ms() > limit_ms
+            && member
+                .readings
+                .lock()
+                .recent(member.host.boot_ms())
+                .iter()
+                .all(|tick| tick.time_ms > limit_ms)
+    };
+    let deadline = tokio::time::Instant::now() + WAIT_MAX;
+    while is_outdated() && member.is_leader() && tokio::time::Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Signs a reading of this node's clock every second. The leader appends the readings of all nodes to the replicated
 /// log together.
 pub(crate) async fn work(member: Arc<Member>) {

@@ -161,6 +161,7 @@ pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) 
     require_feature_level(member, levels::needed_for_size(bytes.len()))?;
     if kind == Kind::Command.number() {
         check_field_count(&bytes)?;
+        crate::clock_readings::wait_until_logged(member).await;
         if let Some(answer) = unlogged::immediate_response(member, &bytes)
             .await
             .map_err(crate::release::unreadable_state_error)?
