@@ -327,8 +327,10 @@ async fn a_changed_cut_or_forged_export_is_refused() {
     fs::write(dir.join("hashes"), &exported).unwrap();
     verify().unwrap();
     let note = fs::read_to_string(dir.join("checkpoint")).unwrap();
-    fs::write(dir.join("checkpoint"), note.replace('\n', "\r\n")).unwrap();
-    assert!(verify().unwrap_err().culprits.is_empty());
+    for (original, edited) in [("\n", "\r\n"), ("\n", " \n"), ("\n\n", "\n"), ("—", "-")] {
+        fs::write(dir.join("checkpoint"), note.replace(original, edited)).unwrap();
+        assert!(verify().unwrap_err().culprits.is_empty(), "{edited:?}");
+    }
     fs::write(
         dir.join("checkpoint"),
         note.replacen(&size.to_string(), &(size - 1).to_string(), 1),

@@ -163,14 +163,11 @@ pub fn verify_dir(dir: &Path, pinned: &Hash) -> Result<Audited, Error> {
     if !note.ends_with(b"\n") {
         return Err(truncated_error(CHECKPOINT_FILE));
     }
-    // A transfer in text mode or an editor has added these, not the node.
-    if note.contains(&b'\r') || note.starts_with("\u{feff}".as_bytes()) {
-        return Err(damaged_export_error(
-            &dir.join(CHECKPOINT_FILE),
-            &ErrorKind::InvalidData.into(),
-        ));
-    }
-    let checkpoint = verifier.checkpoint(&note).map_err(to_error)?;
+    // The export has verified it, and what a node has not signed is no evidence against that node.
+    let damaged_error = |defect: Defect| {
+        damaged_export_error(&dir.join(CHECKPOINT_FILE), &ErrorKind::InvalidData.into()).because(defect.to_string())
+    };
+    let checkpoint = verifier.checkpoint(&note).map_err(damaged_error)?;
 
     let path = dir.join(HASHES_FILE);
     let mut frontier = Frontier::new();

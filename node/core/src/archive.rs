@@ -212,7 +212,11 @@ impl Archive {
         for file in self.directory.read_dir()? {
             let path = file?.path();
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            let name = name.split_once(".before-restore-").map_or(name, |(name, _)| name);
+            // `mv --backup=numbered` adds the second suffix.
+            let name = [".before-restore-", ".~"]
+                .into_iter()
+                .find_map(|suffix| name.split_once(suffix))
+                .map_or(name, |(name, _)| name);
             let range = name.strip_prefix("entries-").and_then(|range| range.split_once('-'));
             let range = range.and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
             files.extend(range.map(|range| (path, range)));
@@ -314,6 +318,9 @@ mod tests {
         assert_eq!(archive.entries(300, &hashes[300..310]), leaves[300..310]);
         assert_eq!([0, 256].map(|index| archive.next_file_start(index)), [Some(256), None]);
         let second = folder.path().join("archive/entries-000000000256-000000000512");
+        std::fs::rename(&second, second.with_extension("~1~")).unwrap();
+        assert_eq!(archive.entries(256, &hashes[256..]), leaves[256..]);
+        std::fs::rename(second.with_extension("~1~"), &second).unwrap();
         let mut bytes = std::fs::read(&second).unwrap();
         bytes[4] ^= 1;
         std::fs::write(&second, bytes).unwrap();

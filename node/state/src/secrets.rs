@@ -351,6 +351,9 @@ pub(crate) fn audit_entry(
 /// Describes versions that are not consecutive, such as `versions 1-3,5`, if that fits into an audit entry.
 fn describe_scattered(versions: &[u64]) -> Option<String> {
     const TEXT_BYTES_MAX: usize = 1024;
+    if versions.len() < 2 {
+        return None;
+    }
     let mut versions = versions.to_vec();
     versions.sort_unstable();
     let describe = |run: &[u64]| match run {
