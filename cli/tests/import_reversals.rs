@@ -471,3 +471,58 @@ async fn a_recurring_grant_that_either_cluster_has_withdrawn_is_a_conflict() {
     }
     assert!(!new.can_read(&old.path("app"), "pay/key"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_suggested_command_reaches_the_cluster_of_the_import() {
+    let (old, new) = old_and_new().await;
+    let configuration = new.path(".config/symbolon/config.toml");
+    let identity = new.cluster.paths().identity("op-1");
+    symbolon_settings::contexts::write_context(&configuration, "new", &new.cluster.endpoint(), &identity).unwrap();
+    old.put("prod/key", b"value");
+    new.expect_exit(0, &format!("{IMPORT}; symbolon delete prod/key --all"));
+    let output = new.expect_exit(8, &format!("{IMPORT} --context new"));
+    let suggestion = output
+        .lines()
+        .find_map(|line| Some(line.split_once(", or: ")?.1))
+        .unwrap();
+    new.expect_exit(
+        0,
+        &format!("unset SYMBOLON_ENDPOINT SYMBOLON_IDENTITY; SYMBOLON_CONTEXT=old {suggestion}"),
+    );
+    new.expect_output(0, "symbolon get prod/key --reveal", "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_slightly_earlier_expiry_is_imported_once() {
+    let (old, new) = old_and_new().await;
+    let [source, target] = [
+        old.cluster.operator().await.unwrap(),
+        new.cluster.operator().await.unwrap(),
+    ];
+    old.expect_exit(0, "printf value | symbolon put prod/key - --ttl 1h");
+    new.expect_exit(0, IMPORT);
+    let expires_ms = source.metadata("prod/key").await.unwrap().versions[0].expires_ms;
+    let seconds = (expires_ms - symbolon_cli_common::times::now_ms().unwrap()) / 1000 - 40;
+    old.expect_exit(0, &format!("printf value | symbolon put prod/key - --ttl {seconds}s"));
+    new.expect_exit(0, &format!("{IMPORT}; {IMPORT}"));
+    assert_eq!(target.metadata("prod/key").await.unwrap().latest, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_conflict_takes_no_value_away_that_the_other_cluster_still_serves() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"value");
+    old.expect_exit(0, "symbolon metadata set prod/key --max-versions 1");
+    new.expect_exit(0, IMPORT);
+    old.put("prod/key", b"value");
+    apply(&old, "other", "// old");
+    apply(&new, "other", "// new");
+    new.expect_exit(8, IMPORT);
+    new.expect_output(0, "symbolon get prod/key --reveal", "value");
+    old.expect_exit(0, "symbolon delete prod/key --all");
+    new.expect_exit(8, IMPORT);
+    new.expect_exit(7, "symbolon get prod/key --reveal");
+}

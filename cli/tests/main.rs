@@ -59,6 +59,7 @@ mod stopped_while_waiting;
 mod tokenization;
 mod tokenized_apis;
 mod tokens;
+mod two_way_imports;
 mod unused;
 
 use live::on_each_server;

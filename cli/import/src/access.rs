@@ -26,7 +26,7 @@ pub(super) struct AccessImport {
     /// The new issuers. Their jobs must not meet the old policies, which may mean another issuer of that name.
     pub(super) issuers: Vec<v1::SetIssuer>,
     agents: Vec<v1::RegisterPrincipal>,
-    last_import: LastImport,
+    pub(super) last_import: LastImport,
 }
 
 impl AccessImport {

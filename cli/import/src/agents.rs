@@ -127,9 +127,10 @@ pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents
             _ if revoked_here.contains(&agent.id) => {
                 Some("was removed in this cluster, or before an earlier import".to_owned())
             }
-            _ if agent.keys.iter().any(|key| revoked_here.contains(&key_hash(key))) => {
-                Some("has a key that is revoked in this cluster; give it a new one: symbolon agent rekey".to_owned())
-            }
+            _ if agent.keys.iter().any(|key| revoked_here.contains(&key_hash(key))) => Some(
+                "has a key that is revoked in this cluster; give it a new one: symbolon --context OLD agent rekey"
+                    .to_owned(),
+            ),
             _ if operators
                 .list
                 .iter()

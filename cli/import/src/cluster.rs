@@ -257,8 +257,10 @@ fn decide_write(
     candidate: Candidate,
     differences: &mut Differences,
 ) -> bool {
-    // The stored version has the right value, but it is about to be deleted or destroyed.
-    if candidate.is_latest_revoked && matches!(change, Change::None | Change::Metadata) {
+    // The stored version has the right value, but it is about to be deleted or destroyed, or would expire too late.
+    if (candidate.is_latest_revoked || outlasts_new_version(&candidate, item))
+        && matches!(change, Change::None | Change::Metadata)
+    {
         *change = Change::Changed {
             version: item.expected_version.unwrap_or_default(),
             content_type: item.content_type.clone().unwrap_or_default(),
@@ -306,6 +308,16 @@ fn decide_write(
     }
     record_origin((item, change), candidate, differences);
     true
+}
+
+/// Returns whether the latest version is the copy of an earlier one than `item`, and expires after it.
+fn outlasts_new_version(candidate: &Candidate, item: &ImportItem) -> bool {
+    let latest = candidate.stored.as_ref().and_then(|stored| stored.versions.last());
+    latest.is_some_and(|copy| {
+        let original = candidate.origin.source_versions.get(&copy.version);
+        original.is_some_and(|original| *original != candidate.source_version)
+            && (1..copy.expires_ms).contains(&item.expires_ms)
+    })
 }
 
 /// Returns the metadata that each of `secrets` has in this cluster, if it exists here.

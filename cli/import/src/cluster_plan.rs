@@ -23,13 +23,13 @@ use crate::plan::{Plan, first_error};
 use crate::record_file::RecordFile;
 use crate::restrictions::{defines_rule_set, is_personal, lacks_rule_set, rule_set_of_new_key};
 use crate::rollback::Position;
-use crate::source_cluster::Source;
+use crate::source_cluster::{Source, in_other_cluster};
 use crate::{
     Import, access, cluster, missing_originals, outside_copies, source_cluster, visibility, write_permissions,
 };
 
 pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settings) -> Result<Plan, Error> {
-    let old = connect_without_deadline(old_settings).await?;
+    let old = connect_without_deadline(old_settings).await.map_err(in_other_cluster)?;
     let folder = import.source.as_deref().map(|folder| folder.to_string_lossy());
     let folder = folder.as_deref().unwrap_or_default().trim_matches('/');
     let to = import.to.as_deref().map(|to| to.trim_end_matches('/'));
@@ -58,7 +58,9 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
     let mut position = Position::check(&old, &statuses, record_file("position.json")).await?;
     position.require_no_new_rollback(import.dry_run)?;
     let restored_ms = restored_ms.max(position.rolled_back_ms());
-    visibility::warn_of_hidden_secrets(&old, folder).await?;
+    visibility::warn_of_hidden_secrets(&old, folder)
+        .await
+        .map_err(in_other_cluster)?;
     let mut plan = Plan::default();
     let own_statuses = while_waiting("querying every node", client.status()).await;
     let own_position = Position::check(client, &own_statuses, record_file("own-position.json")).await?;

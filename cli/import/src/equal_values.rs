@@ -36,6 +36,7 @@ pub(super) async fn add_to_origin(
     differences: &mut Differences,
 ) {
     let (path, before) = (secret.target.as_str(), origin.clone());
+    keep_current_value(client, (secret, stored), origin).await;
     let mut copies = revoked_copies(&secret.metadata, stored, origin);
     let own = own_versions(stored, origin);
     if !own.is_empty() && !copies.is_empty() {
@@ -100,6 +101,29 @@ pub(super) async fn add_to_origin(
             confirmation(path, *last, &secret.metadata, origin)
         );
         differences.restriction_conflict(path, text);
+    }
+}
+
+/// Gives the latest copy a new original if its own is revoked, but the other cluster still serves that value. Otherwise
+/// it would be revoked even while a conflict keeps the import from writing it again.
+async fn keep_current_value(
+    client: &Client,
+    (secret, stored): (&SourceSecret, &v1::MetadataReply),
+    origin: &mut Origin,
+) {
+    let Some((copy, current)) = stored.versions.last().zip(secret.metadata.versions.last()) else {
+        return;
+    };
+    let is_revoked = revoked_copies(&secret.metadata, stored, origin)
+        .iter()
+        .any(|revoked| revoked.version == copy.version);
+    let lasts_longer = current.expires_ms != 0 && !(1..=current.expires_ms).contains(&copy.expires_ms);
+    let was_read = secret
+        .latest
+        .as_ref()
+        .is_some_and(|latest| latest.version == current.version);
+    if is_revoked && was_read && !copy.deleted && !lasts_longer && has_same_value(client, secret, copy.version).await {
+        origin.source_versions.insert(copy.version, current.version);
     }
 }
 

@@ -51,7 +51,7 @@ pub(super) async fn execute(mut plan: Plan, client: &Client) -> Result<(), Error
         .unwrap_or_default();
     let is_affected = |path: &str| access_result.is_err() || effect.gained.contains(path) || effect.lost.contains(path);
     protection::restrict_metadata(client, &mut plan, is_affected).await;
-    if let Some(access) = &access {
+    if let Some(access) = &mut access {
         access_result = grant(client, &mut plan, access, access_result).await;
         if access_result.is_err() {
             access.permissions.suspend_restricted_agents(client).await;
@@ -114,7 +114,7 @@ async fn record_origins(client: &Client, origins: &[(String, String)]) {
 async fn grant(
     client: &Client,
     plan: &mut Plan,
-    access: &AccessImport,
+    access: &mut AccessImport,
     mut result: Result<(), Error>,
 ) -> Result<(), Error> {
     let permissions = &access.permissions;
@@ -123,7 +123,9 @@ async fn grant(
         result = match protection::apply(client, plan, &permissions.effect).await {
             Ok(()) => permissions.write_grants(client, &access.issuers).await,
             Err(error) => {
-                let rest = permissions.hold_back_grants(client, &access.issuers).await;
+                let rest = permissions
+                    .hold_back_grants(client, &access.issuers, &mut access.last_import)
+                    .await;
                 let cause = "the changes that let agents read more wait for this; if it needs one of them, \
                              make that one here yourself";
                 first_error(Err(error.because(cause)), rest.map(|lost| outdated = lost))

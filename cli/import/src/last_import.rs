@@ -264,6 +264,15 @@ impl LastImport {
         &mut self.record.policy_versions
     }
 
+    /// Stores that this import has written only a part of the `planned` policies.
+    pub(super) fn correct_policy_version(&mut self, planned: &VersionId, written: &VersionId) {
+        let correct = |[theirs, ours]: &[VersionId; 2]| {
+            [theirs, if ours == planned { written } else { ours }].map(VersionId::clone)
+        };
+        self.record.policy_versions = self.record.policy_versions.iter().map(correct).collect();
+        self.save();
+    }
+
     pub(super) fn missing_issuers(&mut self) -> &mut BTreeSet<String> {
         &mut self.record.missing_issuers
     }

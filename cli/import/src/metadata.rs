@@ -163,9 +163,6 @@ pub(super) fn merge(
             _ => {}
         }
     }
-    let has_changed_twice = |secret: &v1::MetadataReply, recorded: Option<u64>| {
-        recorded.is_some_and(|revision| secret.metadata_version >= revision + 2)
-    };
     if has_changed_twice(source, imported_revision) {
         conflicts.extend(undone_there(source, stored).filter(|(key, _)| !change.set.contains_key(*key)));
     }
@@ -212,6 +209,11 @@ pub(super) fn merge(
         ..MetadataChange::default()
     };
     Merged { change, has_conflict }
+}
+
+/// Returns whether the metadata of `secret` may have changed and changed back since its `recorded` version.
+pub(super) fn has_changed_twice(secret: &v1::MetadataReply, recorded: Option<u64>) -> bool {
+    recorded.is_some_and(|revision| secret.metadata_version >= revision + 2)
 }
 
 /// Returns the keys, with reasons, in which `stored` has a grant that `source` may have had and taken back.

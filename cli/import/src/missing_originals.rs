@@ -119,7 +119,7 @@ pub(super) async fn report(
     for rule_set in rule_sets {
         differences.note(format!(
             "this cluster keeps people of {rule_set} whom the other one has lost in a restore; repeat there any erasure \
-             that followed its last audit export: symbolon data erase {rule_set} ID"
+             that followed its last audit export: symbolon --context OLD data erase {rule_set} ID"
         ));
     }
     Ok(())

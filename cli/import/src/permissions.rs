@@ -15,8 +15,10 @@ use crate::agents::agents_of;
 use crate::comparison::Comparison;
 use crate::differences::Differences;
 use crate::issuers::issuers_of;
+use crate::last_import::LastImport;
 use crate::permits::{forbids_in, permits_in};
 use crate::plan::first_error;
+use crate::policy_history::{VersionId, files};
 
 /// A change of an imported agent's groups or description, or its renewal after it has expired.
 #[derive(Clone)]
@@ -250,6 +252,7 @@ impl PermissionChanges {
         &self,
         client: &Client,
         new_issuers: &[v1::SetIssuer],
+        last_import: &mut LastImport,
     ) -> Result<SecretScope, Error> {
         for issuer in &self.issuers {
             warn_of_waiting(&format!("the issuer {}", issuer.name));
@@ -263,6 +266,9 @@ impl PermissionChanges {
         let Some((written, target)) = policies.zip(self.policies.as_ref()) else {
             return Ok(self.effect.lost.clone());
         };
+        let [planned_id, written_id] =
+            [target, &written].map(|policies| VersionId::of(policies.previous + 1, &files(&policies.sources)));
+        last_import.correct_policy_version(&planned_id, &written_id);
         let mut rest = compile(&written.sources)?.access_change_to(&compile(&target.sources)?);
         rest.extend(self.principal_effect.clone());
         Ok(rest.lost)

@@ -92,10 +92,9 @@ pub(super) struct Rule {
 
 pub(super) fn rules_in(text: &str) -> BTreeSet<Rule> {
     let permits = permits_in(text).into_iter().map(|text| Rule { is_permit: true, text });
-    let restrictions = restrictions_in(text).into_iter().map(|text| Rule {
-        is_permit: false,
-        text: without_expiry(&text).unwrap_or(text),
-    });
+    let restrictions = restrictions_in(text)
+        .into_iter()
+        .map(|text| Rule { is_permit: false, text });
     permits.chain(restrictions).collect()
 }
 

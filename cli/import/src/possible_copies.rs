@@ -11,7 +11,7 @@ use symbolon_recovery::secrets::holds_rules;
 use crate::differences::Differences;
 use crate::origin::{self, CHECKED_KEY, CHECKED_REVOCATIONS_KEY, KEEP_KEY, Origin};
 use crate::source_cluster::SourceSecret;
-use crate::versions::is_cumulative;
+use crate::versions::{exceeds_limit, is_cumulative};
 
 /// How far the dates of a copy and its original may be off, because each cluster has its own log time.
 const CLOCK_TOLERANCE_MS: u64 = 60_000;
@@ -113,6 +113,34 @@ pub(super) fn report_missing_expiry(
              there: symbolon delete {path} --versions N; if there is none: {confirmation}"
         );
         differences.restriction_conflict(path, text);
+    }
+}
+
+/// Names the deleted own versions if `source` has destroyed one that has no copy. Neither can be read to compare them.
+pub(super) fn note_deleted_versions(
+    path: &str,
+    (source, stored): (&v1::MetadataReply, &v1::MetadataReply),
+    origin: &Origin,
+    differences: &mut Differences,
+) {
+    let is_uncopied = |info: &v1::VersionInfo| {
+        info.destroyed
+            && !exceeds_limit(info.version, source)
+            && origin.source_versions.values().all(|copied| *copied != info.version)
+    };
+    let deleted = stored
+        .versions
+        .iter()
+        .filter(|info| info.deleted && !info.destroyed)
+        .map(|info| info.version);
+    let own: Vec<u64> = deleted
+        .filter(|version| !origin.source_versions.contains_key(version))
+        .collect();
+    if let Some(versions) = describe_versions(&own).filter(|_| source.versions.iter().any(is_uncopied)) {
+        differences.note(format!(
+            "the other cluster has destroyed a value of {path}, and this one's own {versions} can be undeleted; destroy any \
+             with that value: symbolon destroy {path} --versions N"
+        ));
     }
 }
 

@@ -10,7 +10,7 @@ use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
-use crate::metadata::{Entries, comparable_entries, hash, is_applied, renumber_leak_marks};
+use crate::metadata::{Entries, comparable_entries, has_changed_twice, hash, is_applied, renumber_leak_marks};
 use crate::origin::{self, Origin};
 
 fn hosts_in(text: &str) -> BTreeSet<String> {
@@ -168,10 +168,14 @@ pub(super) fn report_missing_restrictions(
         ));
     }
     let reverse_origin = stored.map(|stored| Origin::of(Some(source), stored));
-    if reverse_origin
-        .iter()
-        .chain([origin])
-        .any(|origin| has_withdrawn_hosts(&ours, &theirs, origin))
+    let seen_revision = origin
+        .revision
+        .or(reverse_origin.as_ref().and_then(|reverse| reverse.own_revision));
+    if has_changed_twice(source, seen_revision) && has_more_hosts(&ours, &theirs)
+        || reverse_origin
+            .iter()
+            .chain([origin])
+            .any(|origin| has_withdrawn_hosts(&ours, &theirs, origin))
     {
         let text = format!("{path} has {HOSTS_KEY} that the other cluster may have withdrawn");
         differences.restriction_conflict(path, text + "; make them the same in both: symbolon metadata set");

@@ -82,7 +82,7 @@ impl KeyChange {
             _ => return None,
         };
         Some(format!(
-            "{path} is skipped, because it {reason}; in the other cluster: symbolon data {command}"
+            "{path} is skipped, because it {reason}; in the other cluster: symbolon --context OLD data {command}"
         ))
     }
 }

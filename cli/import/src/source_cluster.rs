@@ -61,7 +61,9 @@ pub(super) async fn read(
     (folder, to): (&str, Option<&str>),
     restored_ms: Option<u64>,
 ) -> Result<Source, Error> {
-    let paths = while_waiting("listing", client.secrets_below(folder)).await?;
+    let paths = while_waiting("listing", client.secrets_below(folder))
+        .await
+        .map_err(in_other_cluster)?;
     let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
     let results = while_waiting("reading", client.get_many(&names, READ_PURPOSE)).await;
     let metadata = while_waiting("reading", bulk_write::fetch_metadata(client, &names)).await;
@@ -131,8 +133,16 @@ pub(super) async fn read(
         cluster: short_id(client),
         secrets,
         targets,
-        error: combine_failures(failures, paths.len()),
+        error: combine_failures(failures, paths.len()).map(in_other_cluster),
     })
+}
+
+/// Directs the commands that an error suggests to the cluster to import from.
+pub(super) fn in_other_cluster(mut error: Error) -> Error {
+    if let Some(step) = &mut error.next {
+        *step = step.replace("symbolon ", "symbolon --context OLD ");
+    }
+    error
 }
 
 /// Returns the lost value of a secret that relates two ids. Without that secret, an erasure would miss one of them.

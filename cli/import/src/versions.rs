@@ -14,7 +14,7 @@ use symbolon_wire::path::Path;
 use crate::differences::Differences;
 use crate::metadata;
 use crate::origin::{self, CHECKED_KEY, DIFFERS_KEY, Origin, REPLACE_KEY};
-use crate::possible_copies::{report_missing_expiry, report_possible_copies};
+use crate::possible_copies::{note_deleted_versions, report_missing_expiry, report_possible_copies};
 use crate::restrictions::has_more_hosts;
 use crate::rule_set_keys::has_same_key;
 use crate::source_cluster::{READ_PURPOSE, SourceSecret};
@@ -57,6 +57,7 @@ pub(super) fn carry_revocations(
     differences.revocations.extend(Revocation::destroy(path, to_destroy));
     differences.revocations.extend(Revocation::delete(path, to_delete));
     report_possible_copies(path, (&secret.metadata, stored), origin, differences);
+    note_deleted_versions(path, (&secret.metadata, stored), origin, differences);
     report_missing_expiry(secret, stored, origin, differences);
     report_deleted_originals(secret, stored, differences);
     is_latest_revoked
@@ -123,11 +124,8 @@ pub(super) fn is_copy_of(
         metadata::comparable_entries(source),
         metadata::comparable_entries(stored),
     );
-    let may_have_changed_back = origin
-        .own_revision
-        .is_some_and(|revision| source.metadata_version >= revision + 2);
     let is_changed_there = theirs != ours && origin.entries_hash != Some(metadata::hash(&theirs))
-        || may_have_changed_back && has_more_hosts(&ours, &theirs);
+        || metadata::has_changed_twice(source, origin.own_revision) && has_more_hosts(&ours, &theirs);
     metadata::compare_settings(path, source.settings.unwrap_or_default(), stored, differences);
     let is_outdated = stored
         .versions
@@ -260,7 +258,7 @@ pub(super) async fn describe_revival(
             Ok(original) if has_same_key(original.value.expose(), &item.value) && !is_deleted_by_import(copy) => {
                 return Ok(Some(format!(
                     "{} is skipped, because it has the key that was deleted or destroyed here as version {}; replace it there: \
-                     symbolon data rekey",
+                     symbolon --context OLD data rekey",
                     item.path, copy.version
                 )));
             }
