@@ -65,7 +65,7 @@ pub fn confirm(question: &str) -> Result<(), Error> {
 pub fn read_answer(question: &str) -> Result<String, Error> {
     let mut output = std::io::stderr();
     let mut answer = String::new();
-    write!(output, "{question} ")
+    write!(output, "{} ", crate::suggestions::with_cluster_options(question))
         .and_then(|()| output.flush())
         .and_then(|()| std::io::stdin().lock().read_line(&mut answer))
         .map_err(|error| local(format!("cannot read from the terminal: {error}")))?;

@@ -17,6 +17,7 @@ use crate::last_import::{Changed, LastImport};
 use crate::namesakes;
 use crate::permissions::AgentChange;
 use crate::recent_changes::undone_parts;
+use crate::source_cluster::in_other_cluster;
 
 /// How far apart two expiries may be if an operator has run the same renewal in both clusters.
 pub(super) const SAME_RENEWAL_MS: u64 = 3_600_000;
@@ -51,7 +52,7 @@ pub(super) struct MissingAgents {
 /// Returns the agents that this cluster lacks, and adds everything else to the differences.
 pub(super) async fn compare(shared: &mut Comparison<'_>) -> Result<MissingAgents, Error> {
     let (old, new) = (shared.old, shared.new);
-    let (originals, agents) = (agents_of(old).await?, agents_of(new).await?);
+    let (originals, agents) = (agents_of(old).await.map_err(in_other_cluster)?, agents_of(new).await?);
     let (operators, policies) = (new.operators().await?, new.policies().await?);
     originals
         .values()

@@ -123,7 +123,9 @@ async fn keep_current_value(
         .as_ref()
         .is_some_and(|latest| latest.version == current.version);
     if is_revoked && was_read && !copy.deleted && !lasts_longer && has_same_value(client, secret, copy.version).await {
-        origin.source_versions.insert(copy.version, current.version);
+        let original = origin.source_versions.insert(copy.version, current.version);
+        // Its value is known, so it calls for no check of this cluster's own versions.
+        origin.uncopied_count += usize::from(origin.source_versions.values().all(|other| Some(*other) != original));
     }
 }
 

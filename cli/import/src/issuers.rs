@@ -13,6 +13,7 @@ use crate::comparison::{Comparison, ids_in_policies, revoked};
 use crate::last_import::Changed;
 use crate::permits::permits_in;
 use crate::recent_changes;
+use crate::source_cluster::in_other_cluster;
 
 /// Returns a cluster's issuers, each with its revision.
 pub(super) async fn issuers_of(client: &Client) -> Result<Vec<(v1::SetIssuer, u64)>, Error> {
@@ -40,7 +41,10 @@ pub(super) fn subject(issuer: &v1::SetIssuer) -> String {
 
 /// Returns the issuers to add to this cluster or to change in it, and adds everything else to the differences.
 pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<Vec<v1::SetIssuer>, Error> {
-    let (originals, mut issuers) = (issuers_of(comparison.old).await?, issuers_of(comparison.new).await?);
+    let (originals, mut issuers) = (
+        issuers_of(comparison.old).await.map_err(in_other_cluster)?,
+        issuers_of(comparison.new).await?,
+    );
     let ids = |issuers: &[(v1::SetIssuer, u64)]| issuers.iter().map(|(issuer, _)| issuer.id.clone()).collect();
     let removed_there = revoked(comparison.old, ids(&issuers)).await?;
     let removed_here = revoked(comparison.new, ids(&originals)).await?.unwrap_or_default();

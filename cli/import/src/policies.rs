@@ -16,6 +16,7 @@ use crate::differences::Differences;
 use crate::last_import::{Changed, LastImport};
 use crate::permits::{Rule, is_same_grant, restrictions_in, rules_in};
 use crate::policy_history::{Files, PolicyHistory, Timeline, VersionId, files, sources};
+use crate::source_cluster::in_other_cluster;
 
 /// How the subjects of policy files begin in [`LastImport`].
 const SUBJECT_PREFIX: &str = "policies/";
@@ -35,7 +36,10 @@ pub(super) async fn compare(
     comparison: &mut Comparison<'_>,
     namesakes: &[v1::Principal],
 ) -> Result<Option<v1::SetPolicies>, Error> {
-    let (old_policies, new_policies) = (comparison.old.policies().await?, comparison.new.policies().await?);
+    let (old_policies, new_policies) = (
+        comparison.old.policies().await.map_err(in_other_cluster)?,
+        comparison.new.policies().await?,
+    );
     if old_policies.version == 0 {
         return Ok(None);
     }

@@ -142,7 +142,10 @@ pub(super) fn in_other_cluster(mut error: Error) -> Error {
     if let Some(step) = &mut error.next {
         *step = step.replace("symbolon ", "symbolon --context OLD ");
     }
-    error
+    match error.audit.take() {
+        Some((node, index)) => error.because(format!("the other cluster has logged this as entry {node}:{index}")),
+        None => error,
+    }
 }
 
 /// Returns the lost value of a secret that relates two ids. Without that secret, an erasure would miss one of them.

@@ -17,7 +17,7 @@ use crate::origin::{self, CHECKED_KEY, DIFFERS_KEY, Origin, REPLACE_KEY};
 use crate::possible_copies::{note_deleted_versions, report_missing_expiry, report_possible_copies};
 use crate::restrictions::has_more_hosts;
 use crate::rule_set_keys::has_same_key;
-use crate::source_cluster::{READ_PURPOSE, SourceSecret};
+use crate::source_cluster::{READ_PURPOSE, SourceSecret, in_other_cluster};
 
 /// Deletes or destroys the imported versions whose originals were deleted or destroyed. Returns whether the latest
 /// version is among them.
@@ -263,7 +263,7 @@ pub(super) async fn describe_revival(
                 )));
             }
             Err(error) if error.code != Code::NotFound && !error.are_fragments_lost() => {
-                return Err(error.because(format!("{source_path} cannot be compared")));
+                return Err(in_other_cluster(error).because(format!("{source_path} cannot be compared")));
             }
             // The other cluster may only have tidied up, after it has stored the same value again.
             Err(_) if !is_deleted_by_import(copy) && is_revoked_only_here(copy, stored, origin) => {

@@ -27,6 +27,7 @@ use symbolon_cli_common::output::{Record, format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::suggestions::with_cluster_options;
 use symbolon_cli_common::times::{format_timestamp, now_ms, parse_past};
 use symbolon_client::{Client, Code};
 use symbolon_monitor::nodes::{Answer, contradicted_log_warning};
@@ -255,7 +256,8 @@ fn print_plan(plan: &Plan, settings: &Settings) -> Result<(), Error> {
     let revocations = revocations.map(|revocation| record(&revocation.subject, &revocation.action));
     if !settings.output.is_human_readable() {
         let steps = plan.manual_steps.iter();
-        let steps = steps.map(|step| record(&step.subject, &step.advice).with("automatic", false));
+        let steps =
+            steps.map(|step| record(&step.subject, &with_cluster_options(&step.advice)).with("automatic", false));
         let records: Vec<Record> = revocations
             .map(|record| record.with("automatic", true))
             .chain(steps)

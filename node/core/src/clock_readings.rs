@@ -28,19 +28,28 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Gives the first readings after an outage time to reach the log. A node that catches up later dates a change by the
 /// readings before it.
 pub(crate) async fn wait_until_logged(member: &Member) {
-    let is_outdated = || {
-        let limit_ms = member.published.load().clocks_ms.saturating_add(OUTDATED_AFTER_MS);
+    let deadline = tokio::time::Instant::now() + WAIT_MAX;
+    let was_advancing = member.is_log_advancing();
+    loop {
+        let clocks_ms = member.published.load().clocks_ms;
+        let is_newer = |time_ms: u64| time_ms.saturating_sub(clocks_ms) > OUTDATED_AFTER_MS;
         // This node's own clock may be ahead.
-        member.host.wall_ms() > limit_ms
+        let is_outdated = is_newer(member.host.wall_ms())
             && member
                 .readings
                 .lock()
                 .recent(member.host.boot_ms())
                 .iter()
-                .all(|tick| tick.time_ms > limit_ms)
-    };
-    let deadline = tokio::time::Instant::now() + WAIT_MAX;
-    while is_outdated() && member.is_leader() && tokio::time::Instant::now() < deadline {
+                .all(|tick| is_newer(tick.time_ms));
+        if !is_outdated || !member.is_leader() || member.stuck_clocks_ms.load(Ordering::Relaxed) == clocks_ms {
+            return;
+        }
+        if tokio::time::Instant::now() >= deadline {
+            if was_advancing {
+                member.stuck_clocks_ms.store(clocks_ms, Ordering::Relaxed);
+            }
+            return;
+        }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

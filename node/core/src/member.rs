@@ -289,6 +289,8 @@ pub struct Member {
     /// The sequence number of this boot's last clock reading. Nodes derive log time from such readings, and ignore one
     /// whose number has not increased.
     pub(crate) reading_sequence: AtomicU64,
+    /// The agreed time that newly logged readings have last failed to advance, because the clocks disagree.
+    pub(crate) stuck_clocks_ms: AtomicU64,
     /// The counts of the fragments that this node holds and lacks.
     pub(crate) inventory: FragmentInventory,
     /// The seed of the random masks for fragment repair. When this node helps to repair another node's fragments, the

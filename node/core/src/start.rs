@@ -390,6 +390,7 @@ impl Member {
             boots_seen,
             readings: Mutex::default(),
             reading_sequence: AtomicU64::new(reading_sequence),
+            stuck_clocks_ms: AtomicU64::new(0),
             inventory: FragmentInventory::default(),
             masks,
             counters: Counters::default(),

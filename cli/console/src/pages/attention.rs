@@ -73,6 +73,11 @@ fn description(view: &View<'_>, item: &Item) -> Markup {
         0 => text::capitalized(&text::message(words)),
         _ => text::message(words),
     };
+    let context = view
+        .connection
+        .options
+        .iter()
+        .find(|(option, _)| *option == "--context");
     html! {
         @for (position, part) in item.parts.iter().enumerate() {
             @match part {
@@ -84,6 +89,9 @@ fn description(view: &View<'_>, item: &Item) -> Markup {
             }
         }
         @if !item.to_string().ends_with('.') { "." }
+        @if let Some((option, value)) = context.filter(|_| item.to_string().contains("symbolon ")) {
+            " " strong { "Add " (option) " " (value) " to each command." }
+        }
     }
 }
 

@@ -19,6 +19,7 @@ use symbolon_cli_common::output::{Record, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
+use symbolon_cli_common::suggestions::with_cluster_options;
 use symbolon_cli_common::times::{format_short_time, parse_duration, timestamp_json};
 use symbolon_client::MetadataChange;
 use symbolon_gateway::gateway_policy::GatewayPolicy;
@@ -257,7 +258,7 @@ pub(super) fn program_directories(settings: &Settings) -> Programs {
 fn rotation_record(path: &str, rotation: &RotationSummary, times: ClusterTimes) -> Record {
     let state = match rotation.state(times) {
         RotationState::Paused => "paused",
-        RotationState::Stale => "stale since the cluster was restored: symbolon rotation run",
+        RotationState::Stale => &with_cluster_options("stale since the cluster was restored: symbolon rotation run"),
         RotationState::Blocked(reason) => reason,
         RotationState::InProgress => "under way",
         RotationState::Overdue => "overdue: no gateway or timer runs it",
