@@ -322,6 +322,14 @@ async fn the_log_of_a_working_node_is_saved_and_clients_accept_a_restored_cluste
     assert_eq!(writes.matches(r#""action":"write""#).count(), 6, "{writes}");
     assert!(writes.contains("\"3:") && !writes.contains("missing"), "{writes}");
     eventually("node 3 ends", async || !world.cluster.is_running(3).unwrap()).await;
+    let (program, config) = (&world.cluster.binaries().node, world.cluster.paths().config(3));
+    for arguments in ["backup --to backup.tar", "drill --from /dev/null"] {
+        world.expect_output(
+            1,
+            &format!("{program:?} {arguments} --config {config:?}"),
+            "was replaced",
+        );
+    }
 
     world.cluster.destroy_node(4).unwrap();
     world.cluster.stop_all().await.unwrap();

@@ -71,6 +71,7 @@ impl From<symbolon_state::Fault> for DrillError {
 /// Tests whether a backup can restore this node, and returns a report of its contents. The test restores it inside
 /// `scratch`, or else beside the node's data, and reads every fragment and audit entry.
 pub(crate) async fn drill(mut config: Config, source: Source, scratch: Option<&Path>) -> Result<String, DrillError> {
+    backup::marks::require_not_replaced(&config.data)?;
     // The nodes may share `scratch`, and their processes may have the same id.
     let name = format!("{SCRATCH_DIR}-{}", config.node);
     let (directory, _removal) = backup::working_directory(scratch.unwrap_or(&config.data), &name)?;

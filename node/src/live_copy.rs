@@ -32,8 +32,8 @@ const COMPACTION_TIME: Duration = Duration::from_secs(10);
 /// How long a backup waits for its copy before it says so.
 const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(5);
 /// The explanation for a copy that the node has removed before the backup was complete.
-pub(crate) const WITHDRAWN: &str =
-    "the node has withdrawn its copy, because it restarted or its disk was filling up; make room, and try again";
+pub(crate) const WITHDRAWN: &str = "the node has withdrawn its copy, because it restarted, the cluster's nodes changed, or its disk was filling \
+     up; check its free space, and try again";
 
 /// Returns the addresses of the abstract Unix socket on which a running node offers copies of its database: the current
 /// one, and that of earlier builds. Containers may share a network namespace and the path of their data directories, but

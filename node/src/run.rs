@@ -567,7 +567,8 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     let mut spare_boots = BOOTS_AFTER_RESTORE_MAX;
     loop {
         rosters::save(&resources.config.data, &setup.rosters)?;
-        match resources.run_member(setup).await? {
+        let exit = resources.run_member(setup).await;
+        match exit.inspect_err(|error| backup::marks::note_exit(&resources.config.data, error))? {
             MemberExit::Stopped => return Ok(()),
             MemberExit::RosterChanged(next) => setup = *next,
             MemberExit::BootOutdated { counter, .. } if spare_boots == 0 => {

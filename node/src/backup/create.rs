@@ -93,6 +93,7 @@ fn write_backup(
     if Mark::Frozen.is_set(&config.data) {
         return Err(BackupCommandError::Frozen);
     }
+    marks::require_not_replaced(&config.data)?;
     // This may wait for another backup, so the date is taken afterwards.
     let live_copy = live_copy::request_copy(config).map_err(file_error(&config.data))?;
     // Restored data is as old as its backup.

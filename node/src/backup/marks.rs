@@ -1,11 +1,12 @@
 //! Marks data that is not fit for a new backup. The marks are files, so they also apply while the node is stopped.
 
 use super::{BackupCommandError, file_error};
+use crate::run::RunError;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use symbolon_node_core::{Member, ServingState};
+use symbolon_node_core::{Member, ServingState, StartError};
 use tokio::sync::watch;
 
 /// How often a node checks whether its log stands still.
@@ -16,6 +17,8 @@ const STALL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) enum Mark {
     Frozen,
     Restored,
+    /// It has left the roster.
+    Replaced,
     /// Its log stands still or lags, or did when it stopped. The file has the log index and the log time.
     Stalled,
     /// It has opened its store.
@@ -27,6 +30,7 @@ impl Mark {
         data.join(match self {
             Self::Frozen => "was-frozen",
             Self::Restored => "restored-unused",
+            Self::Replaced => "was-replaced",
             Self::Stalled => "stalled",
             Self::Started => "started-unused",
         })
@@ -71,6 +75,23 @@ pub(crate) fn note_start(data: &Path, modified: Option<std::time::SystemTime>) {
         && let Err(reason) = Mark::Started.set(data).and_then(backdate)
     {
         tracing::warn!(%reason, "failed to record for backups that this node starts");
+    }
+}
+
+/// Notes if the node exits because it was replaced.
+pub(crate) fn note_exit(data: &Path, error: &RunError) {
+    if matches!(error, RunError::Member(StartError::Replaced))
+        && let Err(reason) = Mark::Replaced.set(data)
+    {
+        tracing::warn!(%reason, "failed to record for backups that this node was replaced");
+    }
+}
+
+/// Fails if the node has learned that it was replaced.
+pub(crate) fn require_not_replaced(data: &Path) -> Result<(), BackupCommandError> {
+    match Mark::Replaced.is_set(data) {
+        true => Err(BackupCommandError::Replaced),
+        false => Ok(()),
     }
 }
 
@@ -122,9 +143,15 @@ pub(crate) async fn maintain(mut states: watch::Receiver<ServingState>, data: Pa
         let state = states.borrow_and_update().clone();
         let result = match state {
             _ if state.is_contradicted() => Mark::Frozen.set(&data),
-            ServingState::Serving => [Mark::Frozen, Mark::Restored, Mark::Started, Mark::Stalled]
-                .into_iter()
-                .try_for_each(|mark| mark.remove(&data)),
+            ServingState::Serving => [
+                Mark::Frozen,
+                Mark::Restored,
+                Mark::Replaced,
+                Mark::Started,
+                Mark::Stalled,
+            ]
+            .into_iter()
+            .try_for_each(|mark| mark.remove(&data)),
             _ => Ok(()),
         };
         if let Err(reason) = result {

@@ -91,6 +91,9 @@ pub(crate) enum BackupCommandError {
         "this node is frozen, and new backups would displace those from which it must be restored (docs/operations/frozen-node.md)"
     )]
     Frozen,
+    /// The node has left the roster.
+    #[error("this node was replaced, so it cannot rejoin the running cluster; back up its replacement instead")]
+    Replaced,
     /// The node has not served since it was restored.
     #[error(
         "this node has not served since its restore, so a new backup would displace one that is at least as recent"

@@ -171,7 +171,7 @@ fn move_aside(data: &Path) -> Result<(), BackupCommandError> {
     };
     token::create_data_directory(&directory).map_err(file_error(&directory))?;
     say!(
-        "moving the node's data to {}; delete it once symbolon status has no warning",
+        "moving the node's data to {}; delete it once symbolon status has no warning, unless you need it as evidence",
         directory.display()
     );
     for (from, to) in paths(data).into_iter().zip(paths(&directory)) {
@@ -298,6 +298,7 @@ fn move_into_place(backup: &Path, data: &Path, taken_ms: Option<u64>) -> Result<
     let now_ms = clocks::wall_ms();
     Event::Restore.record(data, now_ms)?;
     Mark::Frozen.remove(data)?;
+    Mark::Replaced.remove(data)?;
     Mark::Started.remove(data)?;
     Mark::Stalled.remove(data)?;
     Mark::Restored.set(data)?;
