@@ -230,6 +230,17 @@ async fn a_position_without_a_hash_skips_no_entry_after_a_restore() {
     wait_until_exported(&world).await;
     stop(&world, export);
     assert_eq!(gaps(&world), ["node-3 restored".to_owned()].into());
+
+    let gap_id = || {
+        events(&world)
+            .into_iter()
+            .find(|event| event["class_uid"] == 2004)
+            .unwrap()["metadata"]["uid"]
+            .clone()
+    };
+    let known_id = gap_id();
+    world.expect_exit(0, &format!("rm cursor audit.jsonl; {export_once}"));
+    assert_eq!(gap_id(), known_id, "a first export reports the same gap");
 }
 
 #[tokio::test(flavor = "multi_thread")]

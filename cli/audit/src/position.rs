@@ -276,10 +276,17 @@ impl Reader<'_> {
                 true => GapCause::Extended { time_ms },
                 false => GapCause::Restored { time_ms },
             };
-            // Between two restores, unread entries may have had the indices of those that were read.
             let gaps = recorded.iter().chain(&status.unrecorded_gap);
-            let last_gap = gaps.filter(|gap| gap.until_ms == time_ms && fetched.is_none());
-            let first_index = last_gap.map(|gap| gap.surviving_size).fold(next, u64::min);
+            let surviving_size = gaps
+                .filter(|gap| gap.until_ms == time_ms)
+                .map(|gap| gap.surviving_size)
+                .min()
+                .unwrap_or(next);
+            let first_index = match fetched {
+                Some(_) => surviving_size.max(next),
+                // Between two restores, unread entries may have had the indices of those that were read.
+                None => surviving_size.min(next),
+            };
             self.page.gaps.push(Gap::new(self.node, first_index, cause));
             self.page.position.restored_ms = restored_ms;
         }

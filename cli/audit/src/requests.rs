@@ -16,7 +16,7 @@ pub const REQUEST_WINDOW_MS: u64 = 2_000;
 /// audit entries count as one request.
 const LOOKUP_WINDOW_MS: u64 = 60_000;
 /// How old the last logged clock reading can be in a healthy cluster.
-const CLOCK_READING_AGE_MAX_MS: u64 = 10_000;
+pub const CLOCK_READING_AGE_MAX_MS: u64 = 10_000;
 
 /// The audit entries of one request, from each node that the request reached.
 pub type Request = Vec<Entry>;

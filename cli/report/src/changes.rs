@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_audit::changes::may_change_policy_file;
 use symbolon_audit::follow::Entry;
+use symbolon_audit::requests::{CLOCK_READING_AGE_MAX_MS, is_replayed};
 use symbolon_audit::scan::latest_time_ms;
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_wire::rights::SIGNED_BY;
@@ -66,10 +67,50 @@ impl Change {
     }
 }
 
-/// The changes in all logs, each with the index of its entry by node. A key has the log time, on which all logs agree,
-/// and its value has the time at which the first node applied the change.
+/// The changes in all logs.
 #[derive(Debug, Default)]
-pub(crate) struct Changes(BTreeMap<Change, (Change, BTreeMap<u16, u64>)>);
+pub(crate) struct Changes {
+    /// A key has the log time, on which all logs agree.
+    logged: BTreeMap<Change, LoggedChange>,
+}
+
+#[derive(Debug, Clone)]
+struct LoggedChange {
+    /// The change, with the time at which the first node applied it.
+    applied: Change,
+    /// The index of its entry, by node.
+    entries: BTreeMap<u16, u64>,
+    /// The earliest time that any log gives.
+    earliest_ms: u64,
+    /// The clocks of the nodes that have not replayed it. Those that have only know the last readings before it.
+    clocks: BTreeMap<u16, u64>,
+}
+
+impl LoggedChange {
+    fn add(&mut self, entry: &Entry) {
+        let (leaf, time_ms) = (&entry.leaf, latest_time_ms(&entry.leaf));
+        self.applied
+            .policy_hashes
+            .extend((!leaf.policy_hash.is_empty()).then(|| leaf.policy_hash.to_vec()));
+        // A node that restarts may record a change twice.
+        self.entries.entry(entry.node).or_insert(entry.index);
+        if !is_replayed(leaf) {
+            self.clocks.entry(entry.node).or_insert(time_ms);
+        }
+        self.earliest_ms = self.earliest_ms.min(time_ms);
+        // A minority may have been cut off, or may lie.
+        let is_credible = |clock_ms: &u64| {
+            2 * self.clocks.len() > self.entries.len() || clock_ms - self.earliest_ms <= CLOCK_READING_AGE_MAX_MS
+        };
+        self.applied.time_ms = self
+            .clocks
+            .values()
+            .copied()
+            .min()
+            .filter(is_credible)
+            .unwrap_or(self.earliest_ms);
+    }
+}
 
 impl Changes {
     pub(crate) fn add(&mut self, entry: &Entry) {
@@ -85,34 +126,36 @@ impl Changes {
                 signers: signers.map(str::to_owned).collect(),
                 policy_hashes: Vec::new(),
             };
-            let time_ms = latest_time_ms(leaf);
-            let first = || {
-                (
-                    Change {
-                        time_ms,
-                        ..change.clone()
-                    },
-                    BTreeMap::new(),
-                )
+            let first = |change: &Change| LoggedChange {
+                applied: change.clone(),
+                entries: BTreeMap::new(),
+                earliest_ms: u64::MAX,
+                clocks: BTreeMap::new(),
             };
-            let (applied, entries) = self.0.entry(change.clone()).or_insert_with(first);
-            applied.time_ms = applied.time_ms.min(time_ms);
-            applied
-                .policy_hashes
-                .extend((!leaf.policy_hash.is_empty()).then(|| leaf.policy_hash.to_vec()));
-            // A node that restarts may record a change twice.
-            entries.entry(entry.node).or_insert(entry.index);
+            self.logged.entry(change).or_insert_with_key(first).add(entry);
         }
     }
 
+    /// Returns the same changes, with the times that earlier builds have given them.
+    pub(crate) fn with_earliest_times(&self) -> Self {
+        let mut logged = self.logged.clone();
+        for change in logged.values_mut() {
+            change.applied.time_ms = change.earliest_ms;
+        }
+        Self { logged }
+    }
+
+    fn all(&self) -> impl DoubleEndedIterator<Item = (&Change, &BTreeMap<u16, u64>)> {
+        self.logged.values().map(|change| (&change.applied, &change.entries))
+    }
+
     pub(crate) fn within(&self, period: Period) -> impl DoubleEndedIterator<Item = (&Change, &BTreeMap<u16, u64>)> {
-        let changes = self.0.values().map(|(change, entries)| (change, entries));
-        changes.filter(move |(change, _)| period.contains(change.time_ms))
+        self.all().filter(move |(change, _)| period.contains(change.time_ms))
     }
 
     /// Returns the changes of policies. Those that `threshold` logs have are certain.
     pub(crate) fn policy_history(&self, threshold: usize) -> PolicyHistory<'_> {
-        let changes = self.0.values().filter(|(change, _)| change.action == "applyPolicies");
+        let changes = self.all().filter(|(change, _)| change.action == "applyPolicies");
         PolicyHistory(
             changes
                 .map(|(change, entries)| (change, entries.len() >= threshold))
@@ -211,6 +254,37 @@ impl PolicyHistory<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_has_replayed_a_change_does_not_backdate_it() {
+        for (clocks, expected_ms) in [
+            ([1_000, 2_500, 2_600], 2_500),
+            ([2_500, 1_000, 1_000], 2_500),
+            ([90_000, 1_000, 90_001], 90_000),
+            ([1_000, 1_000, 90_000], 1_000),
+        ] {
+            let mut changes = Changes::default();
+            for (node, local_time_ms) in (1..).zip(clocks) {
+                let leaf = AuditLeaf {
+                    allowed: true,
+                    policies: vec![format!("{SIGNED_BY}op-1")],
+                    log_time_ms: 1_000,
+                    local_time_ms,
+                    ..AuditLeaf::default()
+                };
+                changes.add(&Entry {
+                    node,
+                    index: 0,
+                    leaf: leaf.into(),
+                });
+            }
+            let time_ms = |changes: &Changes| changes.all().next().unwrap().0.time_ms;
+            assert_eq!(
+                [time_ms(&changes), time_ms(&changes.with_earliest_times())],
+                [expected_ms, 1_000]
+            );
+        }
+    }
 
     #[test]
     fn a_version_that_all_logs_lack_may_have_changed_any_file() {

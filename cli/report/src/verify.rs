@@ -125,8 +125,10 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
         times: &times,
         is_earlier_form: false,
     };
-    let certain_history = table.policy_history.only_certain();
     let check_earlier_form = |error| {
+        let changes = changes.with_earliest_times();
+        let policy_history = &changes.policy_history(threshold);
+        let certain_history = policy_history.only_certain();
         let times = &EntryTimes::uncorrected();
         let check = |policy_history| {
             check_tables(
@@ -139,12 +141,19 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
                 &changes,
             )
         };
-        let warning = "warning: the tables match only the rules of earlier builds, which can give a wrong day or signer \
+        let warning = "warning: the tables match only the rules of earlier builds, which can give a wrong time or signer \
                        after an outage or a restore; create the report again";
-        check(table.policy_history)
-            .or_else(|_| check(&certain_history))
-            .or(Err(error))
-            .inspect(|_| say(warning))
+        check_tables(
+            &UseTable {
+                policy_history,
+                ..table
+            },
+            &changes,
+        )
+        .or_else(|_| check(policy_history))
+        .or_else(|_| check(&certain_history))
+        .or(Err(error))
+        .inspect(|_| say(warning))
     };
     match check_tables(&table, &changes).or_else(check_earlier_form) {
         // A gap is the likeliest cause, so it comes first.
