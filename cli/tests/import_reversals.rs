@@ -478,7 +478,7 @@ async fn a_suggested_command_reaches_the_cluster_of_the_import() {
     let (old, new) = old_and_new().await;
     let configuration = new.path(".config/symbolon/config.toml");
     let identity = new.cluster.paths().identity("op-1");
-    symbolon_settings::contexts::write_context(&configuration, "new", &new.cluster.endpoint(), &identity).unwrap();
+    symbolon_settings::contexts::write_context(&configuration, "new", new.cluster.endpoint(), &identity).unwrap();
     old.put("prod/key", b"value");
     new.expect_exit(0, &format!("{IMPORT}; symbolon delete prod/key --all"));
     let output = new.expect_exit(8, &format!("{IMPORT} --context new"));

@@ -15,7 +15,7 @@ use crate::comparison::Comparison;
 use crate::differences::Differences;
 use crate::last_import::{Changed, LastImport};
 use crate::permits::{Rule, is_same_grant, restrictions_in, rules_in};
-use crate::policy_history::{Files, PolicyHistory, Timeline, VersionId, files, sources};
+use crate::policy_history::{Files, PolicyHistory, Side, Timeline, VersionId, files, sources};
 use crate::source_cluster::in_other_cluster;
 
 /// How the subjects of policy files begin in [`LastImport`].
@@ -323,7 +323,7 @@ fn copy_in_other_directory<'a>(name: &str, [theirs, ours]: [&'a Files; 2]) -> Op
 
 /// Reports each permit in `merged` that a cluster has withdrawn, and each forbid that it lacks, whatever their files.
 fn report_undone_restrictions(
-    histories @ [old, new]: &[PolicyHistory; 2],
+    [old, new]: &[PolicyHistory; 2],
     timeline: &Timeline<'_>,
     merged: &Files,
     differences: &mut Differences,
@@ -333,7 +333,7 @@ fn report_undone_restrictions(
     let is_first_policy = |name: &String, text: &String| {
         new.began_with(name, text) && permits_only_operators(&[(name.clone(), text.clone())].into())
     };
-    for (side, cluster) in ["the other cluster", "this cluster"].into_iter().enumerate() {
+    for (side, history, cluster) in [(Side::Old, old, "the other cluster"), (Side::New, new, "this cluster")] {
         let is_withdrawn = |rule: &Rule| rule.is_permit && timeline.has_standing_restriction(side, rule);
         for (name, text) in merged.iter().filter(|(name, text)| !is_first_policy(name, text)) {
             if rules_in(text).iter().any(is_withdrawn) {
@@ -346,7 +346,7 @@ fn report_undone_restrictions(
         let is_dropped = |rule: &Rule| {
             !rule.is_permit && !merged_rules.contains(rule) && timeline.has_standing_restriction(side, rule)
         };
-        for (name, text) in histories[side].current.iter().filter(|_| !old.is_unknown) {
+        for (name, text) in history.current.iter().filter(|_| !old.is_unknown) {
             if rules_in(text).iter().any(is_dropped) {
                 differences.permission_conflict(format!(
                     "the policy file {name} of {cluster} has a forbid or risk rule that would not apply here; make it the \

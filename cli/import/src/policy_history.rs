@@ -170,6 +170,23 @@ impl PolicyHistory {
     }
 }
 
+/// One of the two clusters of an import.
+#[derive(Clone, Copy)]
+pub(super) enum Side {
+    Old,
+    New,
+}
+
+impl Side {
+    /// Puts this cluster's element of a pair first.
+    fn first<T>(self, [old, new]: [T; 2]) -> [T; 2] {
+        match self {
+            Self::Old => [old, new],
+            Self::New => [new, old],
+        }
+    }
+}
+
 /// The histories of two clusters, and the versions of them that imports have seen at the same time.
 pub(super) struct Timeline<'a> {
     histories: &'a [PolicyHistory; 2],
@@ -192,15 +209,15 @@ impl<'a> Timeline<'a> {
         let [old, new] = self.histories;
         let text = new.versions.first().and_then(|files| files.get(name));
         let unchanged_count = new.versions.iter().take_while(|files| files.get(name) == text).count();
-        self.observations
-            .iter()
-            .any(|&[old_age, new_age]| new_age < unchanged_count && old.versions[old_age].get(name) == text)
+        self.observations.iter().any(|&[old_age, new_age]| {
+            new_age < unchanged_count && old.versions.get(old_age).is_some_and(|files| files.get(name) == text)
+        })
     }
 
-    /// Returns whether the cluster at position `side` has added a forbid or withdrawn a permit, unless the other one has
+    /// Returns whether the cluster `side` has added a forbid or withdrawn a permit, unless the other one has
     /// certainly lifted that afterwards: an import has seen the restriction in both, and only the other one has changed it since.
-    pub(super) fn has_standing_restriction(&self, side: usize, rule: &Rule) -> bool {
-        let (history, other) = (&self.histories[side], &self.histories[1 - side]);
+    pub(super) fn has_standing_restriction(&self, side: Side, rule: &Rule) -> bool {
+        let [history, other] = side.first(self.histories.each_ref());
         let restricted_count = history
             .restrictions_by(rule)
             .take_while(|is_restricted| *is_restricted)
@@ -209,7 +226,10 @@ impl<'a> Timeline<'a> {
             return false;
         }
         let is_restricted_there: Vec<bool> = other.restrictions_by(rule).collect();
-        let is_shared = |ages: &[usize; 2]| ages[side] < restricted_count && is_restricted_there[ages[1 - side]];
+        let is_shared = |ages: &[usize; 2]| {
+            let [age, other_age] = side.first(*ages);
+            age < restricted_count && is_restricted_there.get(other_age) == Some(&true)
+        };
         is_restricted_there.first() == Some(&true) || !self.observations.iter().any(is_shared)
     }
 }
