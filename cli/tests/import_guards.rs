@@ -616,7 +616,7 @@ async fn a_revoked_value_that_can_no_longer_be_compared_stays_a_conflict() {
     for _ in 0..2 {
         new.expect_output(8, &import("here"), "may have had the same value");
         new.expect_exit(7, "symbolon get here/key --reveal");
-        new.expect_output(8, &import("there"), "cannot be compared");
+        new.expect_output(8, &import("there"), "may be that of this one's own");
     }
     new.ok(&["destroy", "there/key", "--all", "--yes"]);
     new.expect_exit(0, &import("there"));

@@ -526,3 +526,24 @@ async fn a_conflict_takes_no_value_away_that_the_other_cluster_still_serves() {
     new.expect_exit(8, IMPORT);
     new.expect_exit(7, "symbolon get prod/key --reveal");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_own_version_with_the_current_value_keeps_its_expiry() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"value");
+    old.expect_exit(0, "symbolon metadata set prod/key --max-versions 2");
+    new.expect_exit(0, &format!("{IMPORT}; printf value | symbolon put prod/key - --ttl 1h"));
+    (0..2).for_each(|_| old.put("prod/key", b"value"));
+    new.expect_exit(8, IMPORT);
+    let stored = new
+        .cluster
+        .operator()
+        .await
+        .unwrap()
+        .metadata("prod/key")
+        .await
+        .unwrap();
+    let latest = stored.versions.last().unwrap();
+    assert!(latest.version == 2 && !latest.deleted, "{stored:?}");
+}

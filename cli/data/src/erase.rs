@@ -60,7 +60,11 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
         companions.extend(Relation::SharedRecord.find(client, rule_set, *spelling).await?);
     }
     if !has_names {
-        check_unseen(erase)?;
+        let was_erased = client
+            .metadata(&rule_set.person_path(person))
+            .await
+            .is_ok_and(|key| is_erased(&key));
+        check_unseen(erase, was_erased)?;
         say("warning: no name is stored for this person. Check the id: it can never be shown again afterwards");
     }
     say("note: ids that differ only in leading zeros, case or the grouping of digits count as the same person");
@@ -136,10 +140,18 @@ fn check_not_a_name(erase: &Erase, person: PersonToken, key_version: KeyVersion)
 
 /// Fails if the erasure of an id without stored values would mislead: the id may be a stand-in, or a proof would hide
 /// that the rules take another field for the person.
-fn check_unseen(erase: &Erase) -> Result<(), Error> {
+fn check_unseen(erase: &Erase, was_erased: bool) -> Result<(), Error> {
     let could_be_stand_in = erase.person.len() == 15 && erase.person.bytes().all(|byte| byte.is_ascii_digit());
     if erase.unseen || erase.proof.is_none() && !could_be_stand_in {
         return Ok(());
+    }
+    if was_erased {
+        return Err(Error::new(
+            Code::NotFound,
+            "this id is already erased, but nothing here shows that a run had stored it",
+        )
+        .because("an import or a restore can keep only the erasure")
+        .next("if the id is right, add --unseen"));
     }
     Err(Error::new(
         Code::NotFound,

@@ -93,10 +93,13 @@ pub(super) async fn add_to_origin(
     if let Some((versions, last)) = describe_versions(&uncompared).zip(uncompared.last()) {
         let condition = match rule_set_of_keys(path) {
             Some(_) => "if it has the same key, as after --store, then once a newer version has replaced it",
+            None if exceeds_limit(1, &secret.metadata) => {
+                "if it is the same, and was not merely displaced by --max-versions"
+            }
             None => "if it is the same",
         };
         let text = format!(
-            "the other cluster has revoked a value of {path} that cannot be compared with this one's own {versions}; \
+            "the other cluster has revoked a value of {path} that may be that of this one's own {versions}; \
              {condition}: symbolon destroy {path} --versions N; if not: {}",
             confirmation(path, *last, &secret.metadata, origin)
         );
@@ -199,8 +202,23 @@ async fn compare(
                     .as_ref()
                     .is_some_and(|other| other.value.expose() == own.value.expose())
             };
+            // The other cluster has revoked only a version, and still serves this value.
+            if is_equal(&secret.latest) {
+                return;
+            }
             let equal_copies = copies.iter().filter(|copy| is_equal(&copy.value));
-            if let Some(copy) = equal_copies.max_by_key(|copy| copy.is_original_destroyed) {
+            let may_be_displaced =
+                |copy: &RevokedCopy| copy.is_original_destroyed && exceeds_limit(copy.original, &secret.metadata);
+            if let Some(copy) = equal_copies.max_by_key(|copy| (!may_be_displaced(copy), copy.is_original_destroyed)) {
+                // Operators may have gone back to a value that nobody has chosen to revoke.
+                if may_be_displaced(copy) {
+                    origin.last_uncompared = origin.last_uncompared.max(Some(number));
+                    return differences.note(format!(
+                        "version {number} of {path} was stored here with the value of the other cluster's version {}, which \
+                         either an operator or --max-versions has destroyed",
+                        copy.original
+                    ));
+                }
                 origin.source_versions.insert(number, copy.original);
                 return differences.note(format!(
                     "version {number} of {path} was stored here with the value of version {}, so it is revoked too; to \
@@ -218,7 +236,7 @@ async fn compare(
                     .as_ref()
                     .is_some_and(|other| has_same_key(other.value.expose(), own.value.expose()))
             };
-            !is_equal(&secret.latest) && !copies.iter().all(is_compared)
+            !copies.iter().all(is_compared)
                 || !shares_key(&secret.latest) && copies.iter().any(|copy| shares_key(&copy.value))
         }
     };

@@ -44,18 +44,31 @@ struct Secret<'a> {
     operators: &'a [Client; 2],
     history: History,
     stored: [Stored; 2],
-    last_value: u32,
+    /// The number of versions that it keeps, or 0.
+    limit: u64,
+    /// The values that operators have stored, oldest first.
+    values: Vec<u32>,
+    /// Whether they have stored one in each cluster since the last import.
+    is_written: [bool; 2],
     /// The values that operators have deleted or destroyed in either cluster, and whether they have destroyed them.
     revoked: BTreeMap<u32, bool>,
     withdrawn_hosts: BTreeSet<String>,
 }
 
 impl Secret<'_> {
+    fn value(&self, age: u8) -> u32 {
+        self.values.iter().rev().nth(age.into()).copied().unwrap_or(1)
+    }
+
     async fn observe(&mut self, cluster: usize) {
         let (client, path) = (&self.operators[cluster], &self.history.subject);
         let (metadata, stored) = (client.metadata(path).await.unwrap(), &mut self.stored[cluster]);
-        for (position, info) in metadata.versions.into_iter().enumerate() {
-            if let Some((known, _)) = stored.versions.get_mut(position) {
+        for info in metadata.versions {
+            if let Some((known, _)) = stored
+                .versions
+                .iter_mut()
+                .find(|(known, _)| known.version == info.version)
+            {
                 *known = info;
             } else {
                 let secret = client.get(path, Some(info.version), "test").await.unwrap();
@@ -78,7 +91,8 @@ impl Secret<'_> {
     }
 
     async fn put(&mut self, cluster: usize) {
-        let value = self.last_value.to_string();
+        let value = self.value(0).to_string();
+        self.is_written[cluster] = true;
         self.operators[cluster]
             .put(&self.history.subject, value.as_bytes(), PutOptions::default())
             .await
@@ -145,13 +159,17 @@ impl Secret<'_> {
         let clusters = self.history.choose_clusters();
         let rng = &mut self.history.rng;
         let (kind, choice, is_on) = (rng.random_range(0..10), rng.random_range(0..2u8), rng.random());
-        self.last_value += u32::from(kind < 3);
+        match kind {
+            0..3 => self.values.push(self.values.iter().max().unwrap() + 1),
+            // A deployment stores the last value again, or goes back to the one before it.
+            3..5 if !self.revoked.contains_key(&self.value(choice)) => self.values.push(self.value(choice)),
+            3..5 => return,
+            _ => {}
+        }
         for &cluster in clusters {
             match kind {
-                // Kind 3 stores the last value again, as a deployment would.
-                0..4 if self.revoked.contains_key(&self.last_value) => {}
-                0..4 => self.put(cluster).await,
-                4..6 => self.revoke(cluster, self.last_value - u32::from(choice), is_on).await,
+                0..5 => self.put(cluster).await,
+                5..7 => self.revoke(cluster, self.value(choice), is_on).await,
                 _ => self.set_host(cluster, HOSTS[usize::from(choice)], is_on).await,
             }
         }
@@ -182,29 +200,39 @@ impl Secret<'_> {
             );
         }
         for value in &before.values(|info| !info.destroyed) - &after.values(|info| !info.destroyed) {
-            history.require(self.revoked.get(&value) == Some(&true), &format!("{value} is lost"));
+            history.require(
+                self.limit > 0 || self.revoked.get(&value) == Some(&true),
+                &format!("{value} is lost"),
+            );
         }
         for host in self.withdrawn_hosts.intersection(&after.hosts) {
             history.require(before.hosts.contains(host), &format!("{host} has returned"));
             history.require(!conflicts.is_empty(), &format!("{host} stays"));
         }
-        let is_outdated = after.latest().is_some() && after.latest() < before.latest();
-        let was_revoked = before.latest().is_some_and(|value| self.revoked.contains_key(&value));
-        history.require(!is_outdated || was_revoked, "an older value has replaced a newer one");
+        let is_wanted = |value: &u32| {
+            let is_own_choice =
+                self.is_written[target] || self.values.last() == Some(value) && after.latest().is_some();
+            !self.revoked.contains_key(value) && (is_own_choice || self.stored[1 - target].latest() == Some(*value))
+        };
+        let is_replaced = before
+            .latest()
+            .filter(is_wanted)
+            .is_some_and(|value| after.latest() != Some(value));
+        history.require(!is_replaced, "the value in use is replaced");
+        self.is_written = [false; 2];
     }
 
     /// Follows those suggestions of `conflicts` whose conditions an operator would find to be true.
     async fn settle(&mut self, target: usize, conflicts: &str) {
         let suggestion = |key| conflicts.get(conflicts.find(key)?..)?.lines().next();
         if let Some(entries) = suggestion("import-checked=") {
-            let source = &self.stored[1 - target];
-            for value in &source.values(|info| info.deleted) - &source.readable() {
+            for value in self.revoked.clone().into_keys() {
                 self.revoke(target, value, true).await;
             }
             self.set_metadata(target, entries).await;
         }
         let is_newest =
-            self.stored[1 - target].latest() == Some(self.last_value) && !self.revoked.contains_key(&self.last_value);
+            self.stored[1 - target].latest() == Some(self.value(0)) && !self.revoked.contains_key(&self.value(0));
         for entries in ["import-differs=", "import-replace="]
             .into_iter()
             .filter(|_| is_newest)
@@ -228,7 +256,9 @@ async fn revoked_values_and_hosts_stay_revoked_or_are_conflicts() {
         operators: &clusters.operators,
         history: History::new("prod/key-", number),
         stored: Default::default(),
-        last_value: 1,
+        limit: [0, 0, 2, 3][number as usize % 4],
+        values: vec![1],
+        is_written: [false; 2],
         revoked: BTreeMap::new(),
         withdrawn_hosts: BTreeSet::new(),
     };
@@ -236,6 +266,15 @@ async fn revoked_values_and_hosts_stay_revoked_or_are_conflicts() {
     stream::iter(&mut secrets)
         .for_each_concurrent(CONCURRENCY, async |secret| {
             secret.put(0).await;
+            let limit = MetadataChange {
+                max_versions: Some(secret.limit),
+                ..MetadataChange::default()
+            };
+            secret.operators[0]
+                .set_metadata(&secret.history.subject, &limit)
+                .await
+                .unwrap();
+            secret.history.events.push(format!("keep {}", secret.limit));
             secret.set_host(0, HOSTS[0], true).await;
         })
         .await;
