@@ -93,9 +93,7 @@ pub(super) async fn add_to_origin(
     if let Some((versions, last)) = describe_versions(&uncompared).zip(uncompared.last()) {
         let condition = match rule_set_of_keys(path) {
             Some(_) => "if it has the same key, as after --store, then once a newer version has replaced it",
-            None if exceeds_limit(1, &secret.metadata) => {
-                "if it is the same, and was not merely displaced by --max-versions"
-            }
+            None if has_limit(&secret.metadata) => "if it is the same, and was not merely displaced by --max-versions",
             None => "if it is the same",
         };
         let text = format!(
@@ -114,22 +112,35 @@ async fn keep_current_value(
     (secret, stored): (&SourceSecret, &v1::MetadataReply),
     origin: &mut Origin,
 ) {
-    let Some((copy, current)) = stored.versions.last().zip(secret.metadata.versions.last()) else {
+    let Some((copy, current)) = stored.versions.last().zip(current_version(secret)) else {
         return;
     };
     let is_revoked = revoked_copies(&secret.metadata, stored, origin)
         .iter()
         .any(|revoked| revoked.version == copy.version);
-    let lasts_longer = current.expires_ms != 0 && !(1..=current.expires_ms).contains(&copy.expires_ms);
-    let was_read = secret
-        .latest
-        .as_ref()
-        .is_some_and(|latest| latest.version == current.version);
-    if is_revoked && was_read && !copy.deleted && !lasts_longer && has_same_value(client, secret, copy.version).await {
+    if is_revoked && !copy.deleted && !outlasts(copy, current) && has_same_value(client, secret, copy.version).await {
         let original = origin.source_versions.insert(copy.version, current.version);
         // Its value is known, so it calls for no check of this cluster's own versions.
         origin.uncopied_count += usize::from(origin.source_versions.values().all(|other| Some(*other) != original));
     }
+}
+
+/// Returns the version whose value was read, unless it was replaced or revoked before the metadata was.
+fn current_version(secret: &SourceSecret) -> Option<&v1::VersionInfo> {
+    let read = secret.latest.as_ref()?;
+    secret
+        .metadata
+        .versions
+        .last()
+        .filter(|current| current.version == read.version && !current.deleted)
+}
+
+fn outlasts(version: &v1::VersionInfo, other: &v1::VersionInfo) -> bool {
+    other.expires_ms != 0 && !(1..=other.expires_ms).contains(&version.expires_ms)
+}
+
+fn has_limit(secret: &v1::MetadataReply) -> bool {
+    secret.settings.is_some_and(|settings| settings.max_versions != 0)
 }
 
 /// Returns whether this cluster's `version` of `secret` is known to have the other cluster's latest value.
@@ -203,16 +214,23 @@ async fn compare(
                     .is_some_and(|other| other.value.expose() == own.value.expose())
             };
             // The other cluster has revoked only a version, and still serves this value.
-            if is_equal(&secret.latest) {
+            if let Some(current) = current_version(secret).filter(|_| is_equal(&secret.latest)) {
+                let lacks_expiry = outlasts(version, current) && copies.iter().any(|copy| is_equal(&copy.value));
+                origin.last_uncompared = origin.last_uncompared.max(lacks_expiry.then_some(number));
                 return;
             }
             let equal_copies = copies.iter().filter(|copy| is_equal(&copy.value));
-            let may_be_displaced =
-                |copy: &RevokedCopy| copy.is_original_destroyed && exceeds_limit(copy.original, &secret.metadata);
+            let may_have_raised_limit =
+                has_limit(&secret.metadata) && origin.revision != Some(secret.metadata.metadata_version);
+            let may_be_displaced = |copy: &RevokedCopy| {
+                copy.is_original_destroyed
+                    && (exceeds_limit(copy.original, &secret.metadata)
+                        || may_have_raised_limit && copy.original < secret.metadata.latest)
+            };
             if let Some(copy) = equal_copies.max_by_key(|copy| (!may_be_displaced(copy), copy.is_original_destroyed)) {
                 // Operators may have gone back to a value that nobody has chosen to revoke.
                 if may_be_displaced(copy) {
-                    origin.last_uncompared = origin.last_uncompared.max(Some(number));
+                    origin.last_uncompared = origin.last_uncompared.max(Some(number.max(copy.version)));
                     return differences.note(format!(
                         "version {number} of {path} was stored here with the value of the other cluster's version {}, which \
                          either an operator or --max-versions has destroyed",
