@@ -5,6 +5,7 @@
 mod agents;
 mod cluster_settings;
 mod exports;
+mod frozen_log;
 mod invitations;
 pub mod issuer_ids;
 mod lineage;
@@ -105,7 +106,7 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
     }
 
     let changes = match &recover.frozen {
-        Some(export) => lost_changes::from_frozen_node(&client, export, recover.since).await?,
+        Some(export) => frozen_log::find_lost_changes(&client, export, recover.since).await?,
         None => lost_changes::from_exports(&client, &recover.from, loss(recover.since, restore)?).await?,
     };
     let mut plan = make_plan(&client, &changes, &operators).await?;
@@ -238,6 +239,9 @@ fn report_uncertain_changes(changes: &LostChanges, principals: &[v1::Principal],
             .map(|agent| agents::describe_left_groups(agent, change))
             .unwrap_or_default();
         plan.report(change, &format!("the steps above follow another history that lacked it, so also repeat what it took away{groups}, unless you had given that back"));
+    }
+    for change in &changes.unanswered {
+        plan.report(change, "this cluster's own change is older, so repeat the command that made the lost one, unless its result was revoked");
     }
     for change in &changes.doubtful_grants {
         plan.report(change, "repeat it only if it was meant to undo the revocations above");

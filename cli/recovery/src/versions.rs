@@ -108,8 +108,7 @@ pub(crate) fn plan_versions(
         (None, latest) => latest.is_some_and(|version| fate_of(version, limit, lost, &[]) >= Fate::Deleted),
     };
     if was_removed && !is_rotation_record(path) && newest_write(later).is_some_and(|(_, is_readable)| is_readable) {
-        let advice =
-            "it had been removed, but was written since, perhaps by a gateway; unless that was meant, remove it again";
+        let advice = "it had been removed, but was written again here, perhaps by a gateway; unless that was meant, remove it again";
         plan.advise(path, advice);
     }
     let removes = |change: &&Change| matches!(change.effect(), Effect::Deleted(_) | Effect::Destroyed(_));

@@ -1,0 +1,402 @@
+//! Finds the changes that only a frozen node has applied. Either history may be the newer one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use symbolon_audit::changes::{Change, Effect, Tally, skipped_indices};
+use symbolon_audit::scan::{find_exports, scan_export};
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{format_count, say};
+use symbolon_client::Client;
+use symbolon_data::erase::is_personal;
+use symbolon_monitor::nodes::frozen_nodes;
+
+use crate::exports::{WHOLE_LOG, warn_of_missing_entries};
+use crate::lost_changes::{LostChanges, lifts_revocation, read_logs};
+
+/// How far back from its last change a frozen node's log is compared with the others at first, in milliseconds.
+const FROZEN_HISTORY_MS: u64 = 7 * 24 * 3_600_000;
+
+/// Compares the exported log of a frozen node with the cluster's own logs.
+///
+/// A false leader may have logged a change that it has later undone, so a change counts as lost unless t logs have it.
+pub(crate) async fn find_lost_changes(
+    client: &Client,
+    export: &Path,
+    since_ms: Option<u64>,
+) -> Result<LostChanges, Error> {
+    if export.is_file() || find_exports(export)? != [export] {
+        return Err(
+            usage(format!("{} is not the exported log of one node", export.display()))
+                .next("while the node is frozen: symbolon audit export --node NODE --to DIRECTORY"),
+        );
+    }
+    let (mut exported, mut skipped) = (Tally::default(), Vec::new());
+    let mut used_keys = BTreeMap::new();
+    let (frozen, counts) = scan_export(export, client.endpoint().genesis(), WHOLE_LOG, |entry| {
+        if entry.leaf.allowed && !entry.leaf.source.is_empty() {
+            used_keys.insert(entry.leaf.principal.clone(), entry.leaf.client_key.clone());
+        }
+        exported.add(&entry, |_| true);
+        skipped.extend(skipped_indices(&entry.leaf));
+        Ok(())
+    })?;
+    warn_of_missing_entries(&export.display().to_string(), &counts);
+    let exported_times = std::mem::take(&mut exported.clock_times);
+    let mut exported: BTreeSet<Change> = exported.into_changes().map(|(change, _)| change).collect();
+    let end_ms = exported.last().map_or(0, |change| change.log_time_ms);
+    let threshold = usize::from(client.roster().threshold);
+    let mut start_ms = since_ms.unwrap_or(end_ms.saturating_sub(FROZEN_HISTORY_MS));
+    let (mut holders, mut gaps, live_times) = loop {
+        let (mut live, gaps) = read_logs(client, start_ms, |change| change.log_time_ms >= start_ms).await?;
+        let live_times = std::mem::take(&mut live.clock_times);
+        let holders: BTreeMap<Change, BTreeSet<u16>> = live.into_changes().collect();
+        let first = exported.iter().find(|change| change.log_time_ms >= start_ms);
+        let is_shared = first
+            .and_then(|first| holders.get(first))
+            .is_some_and(|nodes| nodes.iter().filter(|node| **node != frozen).count() >= threshold);
+        if since_ms.is_some() && !is_shared && first != exported.first() {
+            say("warning: the histories may have parted before --since; leave it out to compare them further back");
+        }
+        if since_ms.is_some() || is_shared || first == exported.first() {
+            break (holders, gaps, live_times);
+        }
+        // The histories may have parted earlier.
+        start_ms = start_ms.saturating_sub(end_ms - start_ms);
+    };
+    exported.retain(|change| change.log_time_ms >= start_ms);
+    for change in &exported {
+        holders.entry(change.clone()).or_default();
+    }
+
+    // Until that node is restored, its log is the exported one.
+    let status = client.node_status(frozen).await;
+    let is_longer = |status: &symbolon_wire::v1::StatusReply| {
+        status.state == "frozen" && status.audit_size > counts.entries + counts.unavailable
+    };
+    if status.as_ref().is_ok_and(is_longer) {
+        say(&format!(
+            "warning: node {frozen} has logged more since this export; unless it was already frozen then, export it again"
+        ));
+    }
+    if !status.is_ok_and(|status| status.state == "serving") {
+        for holders in holders.values_mut() {
+            holders.remove(&frozen);
+        }
+    }
+    let statuses = client.status().await;
+    let mut also_frozen = frozen_nodes(&statuses);
+    also_frozen.retain(|node| *node != frozen);
+    for other in &also_frozen {
+        say(&format!(
+            "warning: this is the log of node {frozen}, but node {other} is frozen; run this with its log too"
+        ));
+    }
+    for (node, status) in statuses {
+        let unrecorded_gap = status.ok().and_then(|status| status.unrecorded_gap);
+        // A log that was not read shows nothing about what it lacks.
+        gaps.entry(node).and_modify(|log| log.gaps.extend(unrecorded_gap));
+    }
+    gaps.remove(&frozen);
+    // They may have the same lost history, so they cannot show what the serving nodes have.
+    if gaps.len() >= also_frozen.len() + threshold {
+        gaps.retain(|node, _| !also_frozen.contains(node));
+        holders
+            .values_mut()
+            .for_each(|nodes| nodes.retain(|node| !also_frozen.contains(node)));
+    }
+    let is_lacking = |change: &Change, holders: &BTreeSet<u16>| {
+        let mut others = gaps.iter().filter(|(node, _)| !holders.contains(node));
+        others.any(|(_, omissions)| !omissions.may_include(change))
+    };
+    let compared = holders.into_iter().map(|(change, holders)| ComparedChange {
+        is_exported: exported.contains(&change),
+        is_only_missing_in_gaps: !is_lacking(&change, &holders),
+        is_in_a_gap: gaps.values().any(|omissions| omissions.has_gap_at(&change)),
+        is_skipped: skipped.iter().any(|indices| indices.contains(&change.log_index)),
+        holder_count: holders.len(),
+        clock_ms: if holders.len() >= threshold {
+            &live_times
+        } else {
+            &exported_times
+        }
+        .of(&change),
+        change,
+    });
+    let compared: Vec<_> = compared.collect();
+    warn_of_excused_changes(&compared, threshold);
+    let common = compared
+        .iter()
+        .filter(|compared| compared.is_exported && compared.holder_count >= threshold);
+    let last_common = common.map(|compared| compared.change.log_index).max();
+    skipped.retain(|indices| Some(*indices.end()) > last_common);
+    Ok(LostChanges {
+        skipped,
+        used_keys,
+        ..sort_out(compared, threshold)
+    })
+}
+
+/// Names the changes that do not count as lost only because of a gap, which a malicious node can claim.
+fn warn_of_excused_changes(compared: &[ComparedChange], threshold: usize) {
+    let is_excused = |compared: &&ComparedChange| {
+        compared.is_exported && compared.is_only_missing_in_gaps && (1..threshold).contains(&compared.holder_count)
+    };
+    let excused: Vec<_> = compared.iter().filter(is_excused).collect();
+    if let Some(first) = excused.first() {
+        say(&format!(
+            "warning: from log entry {} on, a gap in another node's log may hide the loss of {}; make sure that this \
+             node was really restored, or had to catch up: symbolon audit gap list; symbolon audit search --action installSnapshot",
+            first.change.log_index,
+            format_count(excused.len(), "change", "changes")
+        ));
+    }
+}
+
+/// A change in the log of a frozen node or in those of the cluster.
+struct ComparedChange {
+    change: Change,
+    /// Whether the frozen node has applied it.
+    is_exported: bool,
+    /// Whether the frozen node has skipped its index with a snapshot.
+    is_skipped: bool,
+    /// The number of the cluster's logs that have it.
+    holder_count: usize,
+    /// When it was applied, by the nodes' clocks.
+    clock_ms: u64,
+    /// Whether each of the other logs that lacks it has a gap at that time, or has skipped it.
+    is_only_missing_in_gaps: bool,
+    /// Whether any other log has a gap at that time.
+    is_in_a_gap: bool,
+}
+
+/// Decides which of a frozen node's changes are lost. `compared` is oldest first.
+fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
+    let is_common = |compared: &ComparedChange| compared.is_exported && compared.holder_count >= threshold;
+    let last_common = compared.iter().rposition(is_common);
+    let is_undisputed = |compared: &ComparedChange| {
+        is_common(compared) || compared.is_exported && compared.holder_count > 0 && compared.is_only_missing_in_gaps
+    };
+    let last_undisputed = compared.iter().rposition(is_undisputed);
+    let common = compared
+        .iter()
+        .filter(|compared| is_common(compared) || compared.is_skipped);
+    let common: BTreeSet<Change> = common.map(|compared| compared.change.clone()).collect();
+    let mut changes = LostChanges::default();
+    let mut only_in_cluster = Vec::new();
+    let clock_times: BTreeMap<Change, u64> = compared
+        .iter()
+        .map(|compared| (compared.change.clone(), compared.clock_ms))
+        .collect();
+    for (position, compared) in compared.into_iter().enumerate() {
+        // A node that catches up from a snapshot logs none of its changes. But a false leader can also append its own
+        // history to the true one, so a later change that all have does not prove that an earlier one has survived.
+        let may_have_survived = match compared.holder_count {
+            0 if compared.is_only_missing_in_gaps => Some(position) < last_undisputed,
+            0 => Some(position) < last_common && compared.is_in_a_gap,
+            _ => Some(position) < last_common || compared.is_only_missing_in_gaps,
+        };
+        if compared.holder_count >= threshold && changes.lost.is_empty() {
+            only_in_cluster.extend((!compared.is_exported).then_some(compared.change));
+        } else if compared.holder_count >= threshold {
+            changes.later.push(compared.change);
+        } else if compared.is_exported && !may_have_survived {
+            // What both have applied before this change cannot have superseded it.
+            let is_earlier = |other: &Change| other.subject == compared.change.subject && common.contains(other);
+            changes.later.retain(|other| !is_earlier(other));
+            changes.lost.push(compared.change);
+        } else if compared.is_exported
+            && (compared.holder_count == 0 && !compared.is_only_missing_in_gaps || !is_addition(&compared.change))
+        {
+            changes.unconfirmed.push(compared.change);
+        }
+    }
+    // Log time lags after an outage, so a change can be dated before the loss that it follows. The others are those that
+    // the frozen node has skipped with a snapshot.
+    let written = |change: &Change| match change.effect() {
+        Effect::Written(version) => Some((change.subject.clone(), version)),
+        _ => None,
+    };
+    let lost_versions: BTreeSet<_> = changes.lost.iter().filter_map(written).collect();
+    only_in_cluster.retain(|change| {
+        let follows_loss = changes.lost.first().is_some_and(|first| {
+            change.log_index >= first.log_index
+                || !common.contains(change) && clock_times.get(change) > clock_times.get(first)
+        });
+        let changes_groups = matches!(change.effect(), Effect::AgentChanged(update) if update.groups.is_some());
+        follows_loss
+            || changes_groups && !common.contains(change)
+            || written(change).is_some_and(|version| lost_versions.contains(&version))
+    });
+    changes.later.splice(..0, only_in_cluster);
+
+    set_aside_older_changes(&mut changes, &clock_times);
+    changes
+}
+
+/// Allows for a serving history that is the older one, so that its changes were no answer to the lost ones.
+fn set_aside_older_changes(changes: &mut LostChanges, clock_times: &BTreeMap<Change, u64>) {
+    let last_lost: BTreeMap<&str, &Change> = changes
+        .lost
+        .iter()
+        .map(|change| (change.subject.as_str(), change))
+        .collect();
+    changes.later.retain(|change| {
+        let cancels =
+            lifts_revocation(change) || matches!(change.effect(), Effect::AgentChanged(update) if update.has_new_keys || update.expires_ms.is_some());
+        let is_older = |lost: &&Change| clock_times.get(change) < clock_times.get(*lost);
+        !(cancels && last_lost.get(change.subject.as_str()).is_some_and(is_older))
+    });
+
+    // The others must stay, because they show which names and versions mean something else.
+    let [lost, own] = [&changes.lost, &changes.later].map(|history| {
+        history
+            .iter()
+            .map(|change| ((&change.subject, &change.action), change))
+            .collect::<BTreeMap<_, _>>()
+    });
+    for (kind, change) in lost {
+        let is_newer = own
+            .get(&kind)
+            .is_some_and(|own| clock_times.get(own) < clock_times.get(change) && !own.is_same_request(change));
+        let is_repeated_by_hand = matches!(
+            change.effect(),
+            Effect::Written(_) | Effect::OperatorsSet(_) | Effect::Other
+        ) && !is_personal(&change.subject);
+        changes
+            .unanswered
+            .extend((is_newer && is_repeated_by_hand).then(|| change.clone()));
+    }
+}
+
+fn is_addition(change: &Change) -> bool {
+    matches!(
+        change.effect(),
+        Effect::Written(_) | Effect::Undeleted(_) | Effect::AgentRegistered
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use symbolon_wire::v1::AuditLeaf;
+
+    #[test]
+    fn a_later_change_that_all_nodes_have_hides_no_lost_revocation() {
+        let changes = [
+            ("write", 1),
+            ("destroy", 1),
+            ("write", 2),
+            ("delete", 0),
+            ("write", 2),
+            ("delete", 1),
+        ];
+        assert_eq!(sorted_indices(&changes, false), [vec![4, 6], vec![2], vec![]]);
+    }
+
+    #[test]
+    fn a_change_that_only_a_restored_log_lacks_is_not_lost() {
+        let changes = [("write", 2), ("delete", 1), ("write", 1), ("delete", 0)];
+        assert_eq!(sorted_indices(&changes, true), [vec![4], vec![2], vec![]]);
+        let changes = [("delete", 0), ("write", 2), ("delete", 0)];
+        assert_eq!(sorted_indices(&changes, true), [vec![3], vec![1], vec![]]);
+    }
+
+    #[test]
+    fn a_change_that_all_other_logs_have_skipped_has_survived_if_a_later_one_has() {
+        let changes = [("write", 0), ("delete", 0), ("undelete", 1), ("destroy", 0)];
+        assert_eq!(sorted_indices(&changes, true), [vec![4], vec![2], vec![]]);
+    }
+
+    #[test]
+    fn a_change_that_the_frozen_node_has_skipped_cancels_no_later_revocation() {
+        let mut changes = compared(&[("delete", 0), ("write", 2), ("destroy", 0)], false);
+        (changes[1].is_exported, changes[1].is_skipped) = (false, true);
+        assert!(sort_out(changes, 2).later.is_empty());
+    }
+
+    #[test]
+    fn the_clocks_decide_whether_a_change_answers_a_lost_one() {
+        for order in [[("undelete", 2), ("delete", 0)], [("delete", 0), ("undelete", 2)]] {
+            for (undeletion_ms, expected_count) in [(4, 0), (6, 1)] {
+                let mut changes = compared(&order, false);
+                for change in &mut changes {
+                    change.is_exported = change.holder_count == 0;
+                    change.clock_ms = if change.is_exported { 5 } else { undeletion_ms };
+                }
+                assert_eq!(sort_out(changes, 2).later.len(), expected_count, "{order:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_older_write_or_renewal_is_no_answer_to_a_lost_one() {
+        for (action, later_count) in [("write", 1), ("changeAgent", 0)] {
+            let mut changes = compared(&[("write", 0), ("write", 2)], false);
+            (changes[0].clock_ms, changes[1].is_exported) = (5, false);
+            for (request, compared) in (1..).zip(&mut changes) {
+                compared.change = crate::secrets::tests::change("write", request.into(), request);
+                compared.change.action = action.to_owned();
+                compared.change.details = "until 2030-01-01T00:00:00Z".to_owned();
+            }
+            let changes = sort_out(changes, 2);
+            assert_eq!([changes.later.len(), changes.unanswered.len()], [later_count; 2]);
+        }
+    }
+
+    #[test]
+    fn a_version_that_both_histories_have_written_is_later_whatever_its_date() {
+        let write = |(state_index, version, is_exported): (u64, u64, bool)| {
+            let leaf = AuditLeaf {
+                state_index,
+                version,
+                action: "write".to_owned(),
+                allowed: true,
+                request_hash: vec![1].into(),
+                ..AuditLeaf::default()
+            };
+            ComparedChange {
+                change: Change::of(&leaf).unwrap(),
+                is_exported,
+                holder_count: if is_exported { 0 } else { 2 },
+                is_only_missing_in_gaps: false,
+                is_in_a_gap: false,
+                is_skipped: false,
+                clock_ms: 0,
+            }
+        };
+        let changes = sort_out([(1, 1, false), (2, 2, false), (3, 2, true)].map(write).into(), 2);
+        let later: Vec<Effect<'_>> = changes.later.iter().map(Change::effect).collect();
+        assert_eq!(later, [Effect::Written(2)]);
+    }
+
+    /// Takes actions with the numbers of their holders.
+    fn compared(changes: &[(&str, usize)], is_only_missing_in_gaps: bool) -> Vec<ComparedChange> {
+        let compared = (1..).zip(changes).map(|(state_index, &(action, holder_count))| {
+            let leaf = AuditLeaf {
+                state_index,
+                action: action.to_owned(),
+                allowed: true,
+                request_hash: vec![1].into(),
+                ..AuditLeaf::default()
+            };
+            ComparedChange {
+                change: Change::of(&leaf).unwrap(),
+                is_in_a_gap: is_only_missing_in_gaps,
+                is_exported: true,
+                is_skipped: false,
+                clock_ms: 0,
+                holder_count,
+                is_only_missing_in_gaps,
+            }
+        });
+        compared.collect()
+    }
+
+    /// Returns the positions of the lost, unconfirmed and later changes.
+    fn sorted_indices(changes: &[(&str, usize)], is_only_missing_in_gaps: bool) -> [Vec<u64>; 3] {
+        let changes = sort_out(compared(changes, is_only_missing_in_gaps), 2);
+        let indices = |changes: Vec<Change>| changes.iter().map(|change| change.log_index).collect::<Vec<_>>();
+        [changes.lost, changes.unconfirmed, changes.later].map(indices)
+    }
+}
