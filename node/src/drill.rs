@@ -108,7 +108,7 @@ async fn restore_and_verify(config: &Config, source: Source, room: &Room) -> Res
     let audit = store.audit().map_err(RunError::from)?;
     let root = audit.verify().map_err(RunError::from)?;
     Ok(format!(
-        "node {node} would come back from this backup\n\
+        "node {node} would come back from this backup, unless operators have declared it lost or replaced it\n\
          log        up to entry {applied}\n\
          fragments  {opened} opened with this node's token{without}\n\
          audit log  {size} entries, {completeness}; root {root}\n\

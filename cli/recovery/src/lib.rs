@@ -290,7 +290,7 @@ async fn last_gap_ms(client: &Client) -> Result<Option<u64>, Error> {
     Ok(times.into_iter().max())
 }
 
-/// Confirms the restore of the cluster, or else the last restore or replacement of a node. The nodes cannot know that a
+/// Confirms the restore of the cluster, and the last restore or replacement of a node. The nodes cannot know that a
 /// frozen node or a disk snapshot has lost a history, whose saved commands must not work again.
 async fn confirm_restore(
     client: &Client,
@@ -318,20 +318,14 @@ async fn confirm_restore(
     {
         return Err(usage(warning).next("first restore or replace it: docs/operations/frozen-node.md"));
     }
-    let mut restored_ms = match unconfirmed {
-        Some(restore) => Some(restore.time_ms),
-        None => last_gap_ms(client).await?.max(restore.map(|restore| restore.time_ms)),
-    };
+    let mut restored_ms = last_gap_ms(client).await?.max(restore.map(|restore| restore.time_ms));
     let rosters = known_rosters(client)?;
     let replacements = replaced_nodes(client)?
         .into_iter()
         .map(|node| (replacement_ms(&rosters, node), node));
-    if let Some((time_ms, node)) = replacements
-        .max()
-        .filter(|(time_ms, _)| unconfirmed.is_none() && Some(*time_ms) > restored_ms)
-    {
-        // An unconfirmed gap needs this confirmation in any case.
-        if !yes && confirmed_ms < time_ms && restored_ms <= Some(confirmed_ms) {
+    if let Some((time_ms, node)) = replacements.max().filter(|(time_ms, _)| Some(*time_ms) > restored_ms) {
+        // An unconfirmed restore or gap needs this confirmation in any case.
+        if !yes && unconfirmed.is_none() && confirmed_ms < time_ms && restored_ms <= Some(confirmed_ms) {
             confirm(&format!(
                 "Was node {node} frozen when it was replaced, so that changes may be lost?"
             ))?;

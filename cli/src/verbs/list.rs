@@ -190,6 +190,7 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
             }
         }
     }
+    let is_incomplete = last_error.is_some() || !counting.is_empty();
     if let (false, Some(error)) = (any_answered, last_error) {
         return Err(error);
     }
@@ -205,7 +206,7 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
         })
         .collect();
     let empty_message = match unproven {
-        _ if !counting.is_empty() => "none is known so far",
+        _ if is_incomplete => "none is known so far",
         true => "each node can prove its fragments",
         false => "each node has its fragment of every version",
     };

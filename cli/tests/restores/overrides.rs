@@ -330,3 +330,25 @@ async fn a_restored_node_that_was_replaced_does_not_count_as_a_lost_disk() {
     world.wait_for_warning("symbolon audit gap record 1").await;
     assert!(!world.status().contains("symbolon recover"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_late_confirmation_also_covers_a_later_restore() {
+    let mut world = World::with_a_bot().await;
+    world.wait_for_replication();
+    world.back_up(3);
+    world.cluster.kill(1).unwrap();
+    world.restore(3);
+    world.continue_without(1, &[3]).await;
+    world.cluster.start(1).unwrap();
+    world.wait_until_serving(&NODES).await;
+    world.expect_exit(
+        0,
+        "symbolon audit gap record 3; symbolon agent change billing-bot --join admins --save grant",
+    );
+    world.back_up(2);
+    world.restore_and_start(2).await;
+    world.expect_exit(0, "symbolon audit gap record 2; symbolon recover --done");
+    let rejection = world.expect_exit(0, "! symbolon command submit grant");
+    assert!(rejection.contains("restore"), "{rejection}");
+}

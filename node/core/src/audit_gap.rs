@@ -107,9 +107,12 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
     let size = member.audit.durable_size();
     let surviving_entries = restored_ms.and(member.restore.surviving_entries(&recorded));
     let estimate_from_ms = restored_ms.filter(|_| surviving_entries.is_none());
+    let restored_boot = estimate_from_ms
+        .map(|time_ms| first_boot_since(member, size, time_ms))
+        .transpose()?;
     // An earlier loss that was never recorded belongs to this gap too.
     let mut surviving_size = first_index_where(member, surviving_entries.unwrap_or(size), |leaf| {
-        estimate_from_ms.is_some_and(|restored_ms| leaf.local_time_ms >= restored_ms)
+        restored_boot.is_some_and(|boot_counter| leaf.boot_counter >= boot_counter)
             || rolled_back_boot.is_some_and(|boot_counter| leaf.boot_counter > boot_counter)
             || reused_boot.is_some_and(|boot_counter| leaf.boot_counter >= boot_counter)
     })?;
@@ -150,6 +153,13 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
         from_ms: from_ms.unwrap_or_default(),
         until_ms,
     }))
+}
+
+/// Returns the first boot with an entry from `time_ms` on, or else the current one. The changes that it has replayed have
+/// earlier times.
+fn first_boot_since(member: &Member, size: u64, time_ms: u64) -> Result<u64, AuditFault> {
+    let index = first_index_where(member, size, |leaf| leaf.local_time_ms >= time_ms)?;
+    Ok(entry(member, index)?.map_or(member.boot.signer.boot_counter, |leaf| leaf.boot_counter))
 }
 
 /// Finds by binary search the first of `size` entries for which `is_late` holds. It does not hold for archived ones.

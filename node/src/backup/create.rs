@@ -35,7 +35,7 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<String, BackupCommand
     let extension = to.extension().unwrap_or_default().to_ascii_lowercase();
     let destination = match extension.to_str().unwrap_or_default() {
         _ if is_stream(to) => Destination::StandardOutput,
-        "tar" => {
+        "tar" if !to.as_os_str().as_encoded_bytes().ends_with(b"/") => {
             require_new(to)?;
             let partial = to.with_added_extension(PARTIAL_EXTENSION);
             return write_tar_backup(config, &partial, |_| to.to_owned()).map(|(_, summary)| summary);
