@@ -547,3 +547,23 @@ async fn an_own_version_with_the_current_value_keeps_its_expiry() {
     let latest = stored.versions.last().unwrap();
     assert!(latest.version == 2 && !latest.deleted, "{stored:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_machine_that_joins_at_each_boot_stays_moved_and_jobs_keep_their_trust_domain() {
+    let (mut old, new) = old_and_new().await;
+    let join = "env -u SYMBOLON_ENDPOINT -u SYMBOLON_IDENTITY symbolon join <invitation";
+    let invite = "symbolon agent invite spiffe://acme/web --owner me --purpose shop --expires 1d --field invitation";
+    let setup = "symbolon token setup https://127.0.0.1:1 --trust-domain prod.acme";
+    old.expect_exit(0, &format!("{setup}; {invite} >invitation; {join}"));
+    new.expect_output(0, IMPORT, setup);
+
+    let file = old.path(".config/symbolon/config.toml");
+    let moved = std::fs::read_to_string(&file)
+        .unwrap()
+        .replace(old.cluster.endpoint(), new.cluster.endpoint());
+    std::fs::write(&file, &moved).unwrap();
+    old.cluster.stop_all().await.unwrap();
+    old.expect_output(0, join, "has already joined");
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), moved);
+}

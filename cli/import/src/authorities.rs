@@ -1,4 +1,4 @@
-//! Names the differences in operators, refusals, token audiences and CAs, which are not migrated.
+//! Names the differences in operators, refusals, token settings and CAs, which are not migrated.
 
 use std::collections::BTreeSet;
 
@@ -7,18 +7,34 @@ use symbolon_cli_common::output::{printable, say};
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Client, v1};
 
-async fn audiences_of(client: &Client) -> Result<Vec<v1::Audience>, Error> {
-    let audiences = match client.authorities().await {
-        // Nodes of an earlier build issue no tokens.
-        Err(error) if error.is_unknown_request() => Vec::new(),
-        result => result?.audiences.unwrap_or_default().audiences,
+async fn token_warnings(old: &Client, new: &Client) -> Result<Vec<String>, Error> {
+    let settings_of = async |client: &Client| {
+        let reply = match client.authorities().await {
+            // Nodes of an earlier build issue no tokens.
+            Err(error) if error.is_unknown_request() => v1::AuthoritiesReply::default(),
+            result => result?,
+        };
+        let (authority, stored) = (
+            reply.tokens.unwrap_or_default(),
+            reply.audiences.unwrap_or_default().audiences,
+        );
+        let audiences: Vec<v1::Audience> = stored.into_iter().filter_map(|stored| stored.audience).collect();
+        Ok::<_, Error>(((authority.issuer, authority.trust_domain), audiences))
     };
-    Ok(audiences.into_iter().filter_map(|stored| stored.audience).collect())
+    let ((theirs, their_audiences), (ours, our_audiences)) = (settings_of(old).await?, settings_of(new).await?);
+    let (url, domain) = &theirs;
+    let setup = (!url.is_empty() && theirs != ours).then(|| format!(
+        "verifiers expect JWTs with the other cluster's issuer and trust domain: symbolon token setup {url} --trust-domain {domain}"
+    ));
+    Ok(setup
+        .into_iter()
+        .chain(audience_warnings(&their_audiences, &our_audiences))
+        .collect())
 }
 
 /// Prints a warning for each difference.
 pub(super) async fn warn_of_differences(old: &Client, new: &Client) -> Result<(), Error> {
-    let mut warnings = audience_warnings(&audiences_of(old).await?, &audiences_of(new).await?);
+    let mut warnings = token_warnings(old, new).await?;
     let (theirs, ours) = (old.operators().await?.list, new.operators().await?.list);
     for own in ours.iter().filter(|own| own.id != new.identity().principal()) {
         if theirs

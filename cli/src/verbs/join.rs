@@ -12,7 +12,7 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::endpoint;
 use symbolon_cli_common::settings::{Settings, write_context};
 use symbolon_cli_common::times::{Expiry, format_timestamp, ms, now_ms, parse_duration, parse_expiry, timestamp_json};
-use symbolon_client::{Client, Identity, Invitation, Options, Overwrite};
+use symbolon_client::{Client, Endpoint, Identity, Invitation, Options, Overwrite};
 use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Code, ids::PrincipalKind};
 use zeroize::Zeroizing;
@@ -146,7 +146,17 @@ pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings
     let is_invited_identity = Identity::load(&out).is_ok_and(|identity| identity.principal() == invitation.principal());
     if is_invited_identity && has_joined(invitation, &out, settings).await? {
         say("this machine has already joined");
-        return save_context(invitation, out, settings);
+        let name = context_name(invitation);
+        return match settings
+            .for_context(name)
+            .is_ok_and(|saved| saved.identity.as_ref() == Some(&out))
+        {
+            true => Ok(Joined {
+                file: out,
+                is_current_context: settings.context.as_deref() == Some(name),
+            }),
+            false => save_context(invitation, &current_endpoint(invitation, settings), out, settings),
+        };
     }
     if out.exists() {
         return Err(local(format!("{} exists already", out.display()))
@@ -168,7 +178,20 @@ pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings
             let _ = std::fs::remove_file(&out);
         }
     })?;
-    save_context(invitation, out, settings)
+    save_context(invitation, invitation.endpoint(), out, settings)
+}
+
+/// Returns the address that the invited machine uses. That of the invitation is outdated if the machine has moved since.
+pub(super) fn current_endpoint(invitation: &Invitation, settings: &Settings) -> Endpoint {
+    let is_invited =
+        |file: &Path| Identity::load(file).is_ok_and(|identity| identity.principal() == invitation.principal());
+    let saved = settings.for_context(context_name(invitation)).ok();
+    let mut own = [settings]
+        .into_iter()
+        .chain(&saved)
+        .filter(|settings| settings.identity.as_deref().is_some_and(is_invited));
+    own.find_map(|settings| endpoint(settings).ok())
+        .unwrap_or_else(|| invitation.endpoint().clone())
 }
 
 /// Returns whether the cluster has registered the key in the identity file `file`. An earlier attempt to join may have
@@ -180,7 +203,7 @@ async fn has_joined(invitation: &Invitation, file: &Path, settings: &Settings) -
         ..Options::default()
     };
     let request = async {
-        let client = Client::connect(invitation.endpoint().clone(), None, identity, options).await?;
+        let client = Client::connect(current_endpoint(invitation, settings), None, identity, options).await?;
         client.list("", "", 1).await
     };
     match while_waiting("contacting the cluster", request).await {
@@ -192,8 +215,13 @@ async fn has_joined(invitation: &Invitation, file: &Path, settings: &Settings) -
 
 /// Adds a context to the user's configuration: a named entry with the cluster's address and the machine's identity file
 /// `out`.
-fn save_context(invitation: &Invitation, out: PathBuf, settings: &Settings) -> Result<Joined, Error> {
-    let address = invitation.endpoint().to_string();
+fn save_context(
+    invitation: &Invitation,
+    cluster: &Endpoint,
+    out: PathBuf,
+    settings: &Settings,
+) -> Result<Joined, Error> {
+    let address = cluster.to_string();
     let context_update = write_context(&settings.user_file, context_name(invitation), &address, &out)?;
     Ok(Joined {
         file: out,

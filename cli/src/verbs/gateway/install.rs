@@ -67,7 +67,7 @@ fn resolve_identity(settings: &Settings) -> Result<(Endpoint, GatewayIdentity), 
         ))
         .next(next));
     }
-    let cluster = invitation.endpoint().clone();
+    let cluster = join::current_endpoint(&invitation, settings);
     let file = join::default_identity_file(&invitation, settings);
     Ok(
         match Identity::load(&file).is_ok_and(|saved_identity| saved_identity.principal() == invitation.principal()) {
