@@ -26,6 +26,10 @@ const UNRELATED_VERBS: [&str; 9] = [
 
 static SELECTION: OnceLock<ClusterSelection> = OnceLock::new();
 
+/// What messages write to select the cluster from which an import reads, and the option that replaces it.
+const SOURCE_PLACEHOLDER: &str = "--context OLD ";
+static SOURCE_OPTION: OnceLock<String> = OnceLock::new();
+
 struct ClusterSelection {
     /// The options that select the cluster, each followed by a space.
     options: String,
@@ -60,11 +64,20 @@ pub fn select_cluster(global: &Global, variables: &Variables, verbs: fn() -> Vec
     }
 }
 
+/// Notes the context from which an import reads. When moving back, that is not the old cluster.
+pub fn select_source(context: &str) {
+    SOURCE_OPTION.get_or_init(|| format!("--context {} ", shell_quote(context)));
+}
+
 /// Adds the options that have selected the cluster to each command in a message, unless it begins with options of its own.
 pub fn with_cluster_options(message: &str) -> Cow<'_, str> {
-    SELECTION
+    let message: Cow<'_, str> = SELECTION
         .get()
-        .map_or(message.into(), |selection| selection.add_to(message).into())
+        .map_or(message.into(), |selection| selection.add_to(message).into());
+    match SOURCE_OPTION.get() {
+        Some(option) => message.replace(SOURCE_PLACEHOLDER, option).into(),
+        None => message,
+    }
 }
 
 impl ClusterSelection {

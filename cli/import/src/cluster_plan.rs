@@ -8,6 +8,7 @@ use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::suggestions;
 use symbolon_client::{Client, Code};
 use symbolon_monitor::nodes::{Answer, median};
 use symbolon_monitor::restore::{ClusterRestore, last_loss_ms};
@@ -29,6 +30,9 @@ use crate::{
 };
 
 pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settings) -> Result<Plan, Error> {
+    if let Some(context) = &old_settings.context {
+        suggestions::select_source(context);
+    }
     let old = connect_without_deadline(old_settings).await.map_err(in_other_cluster)?;
     let folder = import.source.as_deref().map(|folder| folder.to_string_lossy());
     let folder = folder.as_deref().unwrap_or_default().trim_matches('/');

@@ -400,8 +400,9 @@ pub(super) async fn write_issuers(client: &Client, issuers: &[v1::SetIssuer]) ->
         let name = printable(&issuer.name);
         let result = while_waiting("adding issuers", client.set_issuer(issuer.clone())).await;
         result.map_err(|error| with_signature_advice(error).because(format!("the issuer {name} was not added")))?;
+        let action = if issuer.previous == 0 { "added" } else { "changed" };
         say(&format!(
-            "added the issuer {name}; if its jobs use the cluster as their token audience, change it to this one"
+            "{action} the issuer {name}; if its jobs use the cluster as their token audience, change it to this one"
         ));
     }
     Ok(())
