@@ -9,7 +9,7 @@ use symbolon_recovery::secrets::rule_set_of_keys;
 
 use crate::differences::Differences;
 use crate::origin::{self, KEEP_KEY, Origin};
-use crate::possible_copies::{confirmation, last_checked, note_revocations};
+use crate::possible_copies::{CLOCK_TOLERANCE_MS, confirmation, last_checked, note_revocations};
 use crate::restrictions::is_personal;
 use crate::rule_set_keys::has_same_key;
 use crate::source_cluster::SourceSecret;
@@ -118,7 +118,8 @@ async fn keep_current_value(
     let is_revoked = revoked_copies(&secret.metadata, stored, origin)
         .iter()
         .any(|revoked| revoked.version == copy.version);
-    if is_revoked && !copy.deleted && !outlasts(copy, current) && has_same_value(client, secret, copy.version).await {
+    if is_revoked && !copy.deleted && !outlasts(copy, current, 0) && has_same_value(client, secret, copy.version).await
+    {
         let original = origin.source_versions.insert(copy.version, current.version);
         // Its value is known, so it calls for no check of this cluster's own versions.
         origin.uncopied_count += usize::from(origin.source_versions.values().all(|other| Some(*other) != original));
@@ -135,8 +136,8 @@ fn current_version(secret: &SourceSecret) -> Option<&v1::VersionInfo> {
         .filter(|current| current.version == read.version && !current.deleted)
 }
 
-fn outlasts(version: &v1::VersionInfo, other: &v1::VersionInfo) -> bool {
-    other.expires_ms != 0 && !(1..=other.expires_ms).contains(&version.expires_ms)
+fn outlasts(version: &v1::VersionInfo, other: &v1::VersionInfo, tolerance_ms: u64) -> bool {
+    other.expires_ms != 0 && !(1..=other.expires_ms.saturating_add(tolerance_ms)).contains(&version.expires_ms)
 }
 
 fn has_limit(secret: &v1::MetadataReply) -> bool {
@@ -214,9 +215,16 @@ async fn compare(
                     .is_some_and(|other| other.value.expose() == own.value.expose())
             };
             // The other cluster has revoked only a version, and still serves this value.
-            if let Some(current) = current_version(secret).filter(|_| is_equal(&secret.latest)) {
-                let lacks_expiry = outlasts(version, current) && copies.iter().any(|copy| is_equal(&copy.value));
-                origin.last_uncompared = origin.last_uncompared.max(lacks_expiry.then_some(number));
+            if is_equal(&secret.latest) {
+                let is_covered =
+                    current_version(secret).is_some_and(|current| !outlasts(version, current, CLOCK_TOLERANCE_MS));
+                if !is_covered && copies.iter().any(|copy| is_equal(&copy.value)) {
+                    origin.last_uncompared = origin.last_uncompared.max(Some(number));
+                    differences.note(format!(
+                        "version {number} of {path} has the other cluster's latest value, but may outlast it; destroy it only \
+                         once a version with the right expiry has replaced it"
+                    ));
+                }
                 return;
             }
             let equal_copies = copies.iter().filter(|copy| is_equal(&copy.value));

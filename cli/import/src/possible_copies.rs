@@ -14,7 +14,7 @@ use crate::source_cluster::SourceSecret;
 use crate::versions::{exceeds_limit, is_cumulative};
 
 /// How far the dates of a copy and its original may be off, because each cluster has its own log time.
-const CLOCK_TOLERANCE_MS: u64 = 60_000;
+pub(super) const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
 /// Returns the revoked versions of `source` that have no recorded copy. Those that it no longer lists were destroyed.
 fn uncopied_revocations(source: &v1::MetadataReply, origin: &Origin) -> Vec<u64> {

@@ -94,7 +94,13 @@ pub(crate) fn plan(
     plan: &mut Plan,
 ) {
     let agents: BTreeMap<&str, &v1::Principal> = agents.iter().map(|agent| (agent.name.as_str(), agent)).collect();
-    let later_histories = histories(&changes.later);
+    let mut later_histories = histories(&changes.later);
+    for (name, later) in &mut later_histories {
+        later
+            .change
+            .expires_ms
+            .take_if(|_| changes.with_older_expiry.contains(*name));
+    }
     let unchanged = History::default();
     let last_lost_ms = changes.lost.iter().map(|change| change.log_time_ms).max();
     let removed_since: BTreeSet<&str> = changes

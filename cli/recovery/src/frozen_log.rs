@@ -243,10 +243,24 @@ fn set_aside_older_changes(changes: &mut LostChanges, clock_times: &BTreeMap<Cha
         .collect();
     changes.later.retain(|change| {
         let cancels =
-            lifts_revocation(change) || matches!(change.effect(), Effect::AgentChanged(update) if update.has_new_keys || update.expires_ms.is_some());
+            lifts_revocation(change) || matches!(change.effect(), Effect::AgentChanged(update) if update.has_new_keys);
         let is_older = |lost: &&Change| clock_times.get(change) < clock_times.get(*lost);
         !(cancels && last_lost.get(change.subject.as_str()).is_some_and(is_older))
     });
+
+    let [lost, own] = [&changes.lost, &changes.later].map(|history| {
+        let sets_expiry =
+            |change: &&Change| matches!(change.effect(), Effect::AgentChanged(update) if update.expires_ms.is_some());
+        history
+            .iter()
+            .filter(sets_expiry)
+            .map(|change| (&change.subject, clock_times.get(change)))
+            .collect::<BTreeMap<_, _>>()
+    });
+    let outdated = own
+        .into_iter()
+        .filter(|(agent, time_ms)| lost.get(agent) > Some(time_ms));
+    changes.with_older_expiry = outdated.map(|(agent, _)| agent.clone()).collect();
 
     // The others must stay, because they show which names and versions mean something else.
     let [lost, own] = [&changes.lost, &changes.later].map(|history| {
@@ -331,7 +345,7 @@ mod tests {
 
     #[test]
     fn an_older_write_or_renewal_is_no_answer_to_a_lost_one() {
-        for (action, later_count) in [("write", 1), ("changeAgent", 0)] {
+        for (action, expected) in [("write", [1, 0]), ("changeAgent", [0, 1])] {
             let mut changes = compared(&[("write", 0), ("write", 2)], false);
             (changes[0].clock_ms, changes[1].is_exported) = (5, false);
             for (request, compared) in (1..).zip(&mut changes) {
@@ -340,7 +354,7 @@ mod tests {
                 compared.change.details = "until 2030-01-01T00:00:00Z".to_owned();
             }
             let changes = sort_out(changes, 2);
-            assert_eq!([changes.later.len(), changes.unanswered.len()], [later_count; 2]);
+            assert_eq!([changes.unanswered.len(), changes.with_older_expiry.len()], expected);
         }
     }
 

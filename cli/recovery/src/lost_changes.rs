@@ -32,6 +32,8 @@ pub(crate) struct LostChanges {
     pub(crate) overridden: Vec<Change>,
     /// The lost changes of a frozen node that are newer than this cluster's own of the same kind, which are in `later`.
     pub(crate) unanswered: Vec<Change>,
+    /// The agents whose expiry in `later` was set before the one that a frozen node has.
+    pub(crate) with_older_expiry: BTreeSet<String>,
     /// What an earlier restore has lost about agents whose names were registered again before the last one.
     pub(crate) of_predecessors: Vec<Change>,
     /// The changes that the cluster has applied since the loss.

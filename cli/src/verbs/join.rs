@@ -202,12 +202,15 @@ async fn has_joined(invitation: &Invitation, file: &Path, settings: &Settings) -
         request_timeout: settings.timeout,
         ..Options::default()
     };
+    let cluster = current_endpoint(invitation, settings);
     let request = async {
-        let client = Client::connect(current_endpoint(invitation, settings), None, identity, options).await?;
+        let client = Client::connect(cluster.clone(), None, identity, options).await?;
         client.list("", "", 1).await
     };
     match while_waiting("contacting the cluster", request).await {
-        Err(error) if error.code == Code::UnknownKey => Ok(false),
+        Err(error) if error.code == Code::UnknownKey && cluster.genesis() == invitation.endpoint().genesis() => {
+            Ok(false)
+        }
         Err(error) if !matches!(error.code, Code::Denied | Code::NotFound) => Err(error),
         _ => Ok(true),
     }
