@@ -442,6 +442,7 @@ impl Config {
                 archive.folder.display()
             ));
         }
+        warnings.extend(crate::ownership::unknown_owner_warning(self));
         warnings.extend(crate::ownership::archive_warning(self));
         warnings.extend(crate::backup::replaced_data(&self.data).map(|directory| {
             format!(

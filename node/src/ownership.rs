@@ -154,6 +154,32 @@ pub(crate) fn repair(config: &Config) -> Result<(), ForeignFile> {
     Ok(())
 }
 
+/// Fails if the node's user cannot read a file of its store only because another user owns it.
+pub(crate) fn require_own_store(data: &Path) -> io::Result<()> {
+    let owner = data.metadata()?.uid();
+    let mut pending = vec![data.join(STORE_DIR)];
+    while let Some(path) = pending.pop() {
+        let Ok(file) = path.symlink_metadata() else { continue };
+        if file.uid() != owner && File::open(&path).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+        {
+            let (path, data) = (path.display(), data.display());
+            return Err(io::Error::other(format!(
+                "nothing was restored, because {path} belongs to another user, so fragments would be lost: chown -R {owner} {data}"
+            )));
+        }
+        // Copying the fragments reports other damage.
+        pending.extend(list(&path).into_iter().flatten().filter(|_| file.is_dir()));
+    }
+    Ok(())
+}
+
+/// Returns a warning if the owner of the node's data has no account, as after the operating system was reinstalled.
+pub(crate) fn unknown_owner_warning(config: &Config) -> Option<String> {
+    let (owner, _) = unprivileged_owner(config)?;
+    let (account, data) = (User::from_name(crate::service::USER).ok()??.name, config.data.display());
+    matches!(User::from_uid(owner), Ok(None)).then(|| format!("the node's files belong to user {owner}, who has no account; if it runs as {account}: chown -R {account}: {data}"))
+}
+
 /// Returns a warning if the archive was put back with another owner than the node's data has.
 pub(crate) fn archive_warning(config: &Config) -> Option<String> {
     let folder = &config.archive.as_ref()?.folder;

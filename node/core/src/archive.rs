@@ -269,11 +269,12 @@ fn archivable_until(member: &Member, archive: &Archive) -> Result<u64, ArchiveEr
     };
     let anchored_size = match cosign::newest_anchor(member, member.node)? {
         // The anchor of a restored node may be one of the entries that it has lost.
-        Some(anchor) if member.audit.has_prefix(anchor.head)? => anchor.head.size.min(member.audit.durable_size()),
+        Some(anchor) if member.audit.has_prefix(anchor.head)? => anchor.head.size,
         _ => 0,
     };
     let mut until = kept_from;
-    while until + TILE_WIDTH <= anchored_size {
+    // The database always keeps the newest entry.
+    while until + TILE_WIDTH <= anchored_size && until + TILE_WIDTH < member.audit.durable_size() {
         let last = member.audit.database_entries(until + TILE_WIDTH - 1, 1)?.pop();
         let time_ms = last
             .and_then(|leaf| audit::decode(leaf).ok())

@@ -66,6 +66,7 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: OldData<'_>) ->
     let data = &config.data;
     token::create_data_directory(data).map_err(file_error(data))?;
     let _lock = DataLock::for_restore(data).map_err(|_| BackupCommandError::Running)?;
+    crate::ownership::require_own_store(data).map_err(file_error(data))?;
     require_stopped(config)?;
     if data.join(STORE_DIR).exists() && !old_data.may_replace {
         return Err(BackupCommandError::HasData { data: data.clone() });
