@@ -277,10 +277,14 @@ fn plan_agent(
         }
         None => {}
     }
-    if lost.change.has_new_keys && later.change.has_new_keys && !context.may_change {
-        plan.reminders.push(format!(
-            "{name} has got new keys in both histories; check that the lost change had not replaced its current one"
-        ));
+    if lost.change.has_new_keys && later.change.has_new_keys {
+        let advice = format!(
+            "has got new keys in both histories; if it has kept one that the lost change had replaced: symbolon agent rekey {name} FILE.pub"
+        );
+        match context.may_change && agent.keys.len() == 1 {
+            true => plan.reminders.push(format!("{name} {advice}")),
+            false => plan.advise(name, format!("it {advice}")),
+        }
     }
     if lost.rekey_count > 1 {
         let advice = format!(

@@ -13,6 +13,7 @@ use symbolon_monitor::nodes::frozen_nodes;
 
 use crate::exports::{WHOLE_LOG, warn_of_missing_entries};
 use crate::lost_changes::{LostChanges, lifts_revocation, read_logs};
+use crate::secrets::is_rotation_record;
 
 /// How far back from its last change a frozen node's log is compared with the others at first, in milliseconds.
 const FROZEN_HISTORY_MS: u64 = 7 * 24 * 3_600_000;
@@ -262,7 +263,8 @@ fn set_aside_older_changes(changes: &mut LostChanges, clock_times: &BTreeMap<Cha
         .filter(|(agent, time_ms)| lost.get(agent) > Some(time_ms));
     changes.with_older_expiry = outdated.map(|(agent, _)| agent.clone()).collect();
 
-    // The others must stay, because they show which names and versions mean something else.
+    // The others must stay, because they show which names and versions mean something else. Even a newer one may have
+    // been made before anybody knew of the loss.
     let [lost, own] = [&changes.lost, &changes.later].map(|history| {
         history
             .iter()
@@ -270,16 +272,15 @@ fn set_aside_older_changes(changes: &mut LostChanges, clock_times: &BTreeMap<Cha
             .collect::<BTreeMap<_, _>>()
     });
     for (kind, change) in lost {
-        let is_newer = own
-            .get(&kind)
-            .is_some_and(|own| clock_times.get(own) < clock_times.get(change) && !own.is_same_request(change));
+        let is_contested = own.get(&kind).is_some_and(|own| !own.is_same_request(change));
         let is_repeated_by_hand = matches!(
             change.effect(),
             Effect::Written(_) | Effect::OperatorsSet(_) | Effect::Other
-        ) && !is_personal(&change.subject);
+        ) && !is_personal(&change.subject)
+            && !is_rotation_record(&change.subject);
         changes
             .unanswered
-            .extend((is_newer && is_repeated_by_hand).then(|| change.clone()));
+            .extend((is_contested && is_repeated_by_hand).then(|| change.clone()));
     }
 }
 
@@ -344,10 +345,15 @@ mod tests {
     }
 
     #[test]
-    fn an_older_write_or_renewal_is_no_answer_to_a_lost_one() {
-        for (action, expected) in [("write", [1, 0]), ("changeAgent", [0, 1])] {
+    fn neither_a_write_nor_an_older_renewal_answers_a_lost_one() {
+        for (action, lost_ms, expected) in [
+            ("write", 5, [1, 0]),
+            ("write", 0, [1, 0]),
+            ("changeAgent", 5, [0, 1]),
+            ("changeAgent", 0, [0, 0]),
+        ] {
             let mut changes = compared(&[("write", 0), ("write", 2)], false);
-            (changes[0].clock_ms, changes[1].is_exported) = (5, false);
+            (changes[0].clock_ms, changes[1].is_exported) = (lost_ms, false);
             for (request, compared) in (1..).zip(&mut changes) {
                 compared.change = crate::secrets::tests::change("write", request.into(), request);
                 compared.change.action = action.to_owned();

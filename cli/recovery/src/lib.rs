@@ -241,7 +241,7 @@ fn report_uncertain_changes(changes: &LostChanges, principals: &[v1::Principal],
         plan.report(change, &format!("the steps above follow another history that lacked it, so also repeat what it took away{groups}, unless you had given that back"));
     }
     for change in &changes.unanswered {
-        plan.report(change, "this cluster's own change is older, so repeat the command that made the lost one, unless its result was revoked");
+        plan.report(change, "this cluster's own change may be older or unrelated, so repeat the lost one, unless it was repeated or revoked");
     }
     for change in &changes.doubtful_grants {
         plan.report(change, "repeat it only if it was meant to undo the revocations above");

@@ -30,7 +30,7 @@ pub(crate) struct LostChanges {
     pub(crate) doubtful_grants: Vec<Change>,
     /// The lost changes whose subject another lost history, which lacked them, has changed too.
     pub(crate) overridden: Vec<Change>,
-    /// The lost changes of a frozen node that are newer than this cluster's own of the same kind, which are in `later`.
+    /// The lost changes of a frozen node for which `later` has one of the same kind, which need not have repeated them.
     pub(crate) unanswered: Vec<Change>,
     /// The agents whose expiry in `later` was set before the one that a frozen node has.
     pub(crate) with_older_expiry: BTreeSet<String>,

@@ -188,6 +188,7 @@ impl Model {
         let mut plan = Plan::default();
         let agent = self.cluster.agent.map(|agent| v1::Principal {
             name: AGENT.into(),
+            keys: vec![agent.key.to_string().into()],
             suspended: agent.is_suspended,
             ..Default::default()
         });

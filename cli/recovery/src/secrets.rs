@@ -344,7 +344,11 @@ fn advise_on_lost_value(path: &str, (lost, later): (&[&Change], &[&Change]), pla
         (false, false) if written_versions(lost).len() > 1 => {
             "and it was stored since; check that this was no earlier value"
         }
-        (false, false) => return,
+        (false, false) => {
+            return plan.reminders.push(format!(
+                "{path} was stored again; check that it includes its lost change"
+            ));
+        }
     };
     plan.advise(path, format!("its newest version is lost, {advice}"));
 }
