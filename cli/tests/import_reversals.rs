@@ -409,6 +409,8 @@ async fn a_restore_of_the_old_cluster_revives_no_expired_agent_or_value() {
     old.ok(&["agent", "change", "brief", "--expires", "55m"]);
     new.expect_exit(0, IMPORT);
     old.put("prod/ended", b"value");
+    (0..2).for_each(|_| old.put("prod/other", b"good"));
+    old.expect_exit(0, "symbolon delete prod/other --versions 2");
     old.wait_for_replication();
     (1..=3).for_each(|node| old.back_up(node));
     old.expect_exit(0, "printf value | symbolon put prod/ended - --ttl 2s");
@@ -425,7 +427,11 @@ async fn a_restore_of_the_old_cluster_revives_no_expired_agent_or_value() {
     })
     .await;
     old.wait_for_replication();
-    new.expect_output(8, IMPORT, "prod/ended is skipped");
+    let output = new.expect_exit(8, IMPORT);
+    assert!(
+        output.contains("prod/ended is skipped") && !output.contains("prod/other is skipped"),
+        "{output}"
+    );
     eventually("the agent expires", async || {
         !new.can_read(&old.path("brief"), "prod/other")
     })

@@ -45,6 +45,8 @@ struct Record {
 #[derive(Serialize, Deserialize)]
 struct RevokedValue {
     created_ms: u64,
+    /// Orders the versions that were written within one step of log time. Earlier builds have recorded none.
+    version: Option<u64>,
     /// The last restore or rollback before an import saw the revocation.
     restored_ms: Option<u64>,
 }
@@ -151,8 +153,10 @@ impl Position {
                 latest.created_ms,
                 source.restored_ms,
             );
-            let is_undone =
-                |revoked: &RevokedValue| restored_ms > revoked.restored_ms && created_ms <= revoked.created_ms;
+            let is_undone = |revoked: &RevokedValue| {
+                restored_ms > revoked.restored_ms
+                    && (created_ms, latest.version) <= (revoked.created_ms, revoked.version.unwrap_or(u64::MAX))
+            };
             let has_ended = secret.latest.is_none() && secret.read_error.is_none();
             let newest_revoked = secret
                 .metadata
@@ -163,6 +167,7 @@ impl Position {
                 self.record.revoked.remove(&id);
                 let revoked = newest_revoked.map(|version| RevokedValue {
                     created_ms: version.created_ms,
+                    version: Some(version.version),
                     restored_ms,
                 });
                 self.record.revoked.extend(revoked.map(|revoked| (id, revoked)));
