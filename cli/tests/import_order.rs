@@ -311,3 +311,26 @@ async fn a_denied_erasure_holds_back_only_its_own_rule_set() {
     new.ok(&["get", "data/clinic/keys"]);
     new.ok(&["get", "data/shop/rules"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn changes_before_the_confirmation_neither_save_a_revoked_value_nor_cost_a_kept_one() {
+    let (old, new) = old_and_new().await;
+    for path in ["prod/kept", "prod/leaked"] {
+        old.put(path, b"value");
+    }
+    new.expect_exit(0, IMPORT);
+    new.put("prod/kept", b"value");
+    old.expect_exit(
+        0,
+        "for name in kept leaked; do symbolon destroy prod/$name --all --yes; done",
+    );
+    new.expect_exit(
+        0,
+        "{ timeout 120 sh -c 'until grep -qs \"Write \" terminal; do sleep 0.1; done'
+           symbolon metadata set prod/kept import-keep=2 >&2; printf value | symbolon put prod/leaked - >&2; echo yes; echo yes
+         } | script -qefc 'symbolon import --from old --access' terminal",
+    );
+    assert_eq!(new.ok(&["get", "prod/kept"]), "value");
+    new.expect_exit(7, "symbolon get prod/leaked");
+}

@@ -72,7 +72,17 @@ pub(super) async fn compare(
         differences.is_comparing_rules = defines_rule_set(secret.target.as_str()) || lacks_rule_set;
         paths_with_rules.extend(differences.is_comparing_rules.then(|| secret.target.clone()));
         match stored {
-            Ok(stored) => selection.add(client, &secret, stored, differences).await,
+            Ok(stored) => {
+                let versions = stored.as_ref().map(|stored| (stored.latest, stored.metadata_version));
+                selection.add(client, &secret, stored, differences).await;
+                let revocation = differences
+                    .revocations
+                    .last()
+                    .filter(|last| last.subject == secret.target.as_str() && !last.hides_person());
+                differences
+                    .compared_versions
+                    .extend(revocation.map(|last| last.subject.clone()).zip(versions));
+            }
             Err(error) if error.code == Code::Denied => {
                 selection.skip_rule_set_of(secret.target.as_str());
                 report_hidden(&secret, differences);

@@ -18,6 +18,8 @@ pub(super) struct Differences {
     pub(super) crowded_paths: BTreeSet<String>,
     /// The revocations of the other cluster that apply to what was imported before.
     pub(super) revocations: Vec<Revocation>,
+    /// The latest version and the metadata version of each secret that loses versions, when it was compared.
+    pub(super) compared_versions: BTreeMap<String, (u64, u64)>,
     /// The changes of imported agents that may grant access too.
     pub(super) agent_changes: Vec<AgentChange>,
     /// The metadata that restricts imported values, by path. The secrets' own writes include it.

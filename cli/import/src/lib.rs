@@ -125,11 +125,17 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
         _ => {}
     }
     let client = connect_without_deadline(settings).await?;
-    let plan = match &import.from {
-        Some(context) => cluster_plan::make(import, &client, &settings.for_context(context)?).await?,
-        None => plan_from_files(import, &client).await?,
-    };
-    plan::run(plan, &client, import, settings).await
+    // Whoever may write a secret must not be able to hold revocations back. Other formats have room for only one plan.
+    let mut may_retry = settings.output.is_human_readable();
+    loop {
+        let plan = match &import.from {
+            Some(context) => cluster_plan::make(import, &client, &settings.for_context(context)?).await?,
+            None => plan_from_files(import, &client).await?,
+        };
+        if let Some(code) = plan::run(plan, &client, import, settings, std::mem::take(&mut may_retry)).await? {
+            return Ok(code);
+        }
+    }
 }
 
 async fn plan_from_files(import: &Import, client: &Client) -> Result<Plan, Error> {

@@ -1,6 +1,6 @@
 //! Shows what an import will do, and asks for confirmation.
 
-use symbolon_cli_common::bulk_write::{Change, ImportItem};
+use symbolon_cli_common::bulk_write::{Change, ImportItem, fetch_metadata};
 use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, format_count, printable, say};
@@ -75,6 +75,20 @@ impl Plan {
         )
     }
 
+    /// Returns the secrets that lose versions, and that have got another version or other metadata since the comparison.
+    async fn changed_paths(&self, client: &Client) -> Vec<String> {
+        let compared = &self.secret_differences.compared_versions;
+        let paths: Vec<&str> = compared.keys().map(String::as_str).collect();
+        let current = compared.iter().zip(fetch_metadata(client, &paths).await);
+        // A failure must not delay the revocations.
+        let changed = current.filter(|((_, versions), stored)| {
+            stored
+                .as_ref()
+                .is_ok_and(|stored| (stored.latest, stored.metadata_version) != **versions)
+        });
+        changed.map(|((path, _), _)| path.clone()).collect()
+    }
+
     fn show(&self, settings: &Settings) -> Result<(), Error> {
         let differences = [&self.access_differences, &self.secret_differences];
         let mut tables = vec![
@@ -100,8 +114,15 @@ impl Plan {
     }
 }
 
-/// Shows the plan, and carries it out unless this is a dry run. Returns the exit code.
-pub(super) async fn run(mut plan: Plan, client: &Client, import: &Import, settings: &Settings) -> Result<u8, Error> {
+/// Shows the plan, and carries it out unless this is a dry run. Returns the exit code, or `None` if the plan has become
+/// outdated and `may_retry`.
+pub(super) async fn run(
+    mut plan: Plan,
+    client: &Client,
+    import: &Import,
+    settings: &Settings,
+    may_retry: bool,
+) -> Result<Option<u8>, Error> {
     plan.show(settings)?;
     if let Some(access) = &plan.access {
         protection::announce(&plan, &access.permissions.effect);
@@ -113,7 +134,7 @@ pub(super) async fn run(mut plan: Plan, client: &Client, import: &Import, settin
                 Error::new(Code::Conflict, "the import would leave conflicts").next("follow the warnings above")
             );
         }
-        return plan.secrets_error.or(plan.denial).map_or(Ok(DONE), Err);
+        return plan.secrets_error.or(plan.denial).map_or(Ok(Some(DONE)), Err);
     }
     plan.source_position.iter().for_each(Position::save);
     let position = plan.own_position.take();
@@ -124,6 +145,19 @@ pub(super) async fn run(mut plan: Plan, client: &Client, import: &Import, settin
         ));
     }
     confirm(&plan, import.yes)?;
+    for path in plan.changed_paths(client).await {
+        if may_retry {
+            say(&format!(
+                "note: {path} has changed here meanwhile, so the import compares the clusters again"
+            ));
+            return Ok(None);
+        }
+        let text = format!(
+            "{path} has changed here meanwhile, but is revoked as planned; check that no new version has that value"
+        );
+        say(&format!("warning: {text}"));
+        plan.secret_differences.restriction_conflict(&path, text);
+    }
     if let Some(old) = plan.source.take() {
         late_revocations::check(&old, &mut plan).await;
     }
@@ -137,7 +171,7 @@ pub(super) async fn run(mut plan: Plan, client: &Client, import: &Import, settin
         position.advance(client).await;
         position.save();
     }
-    result.map(|()| DONE)
+    result.map(|()| Some(DONE))
 }
 
 /// Asks for confirmation, unless `is_confirmed` or there is nothing to do.
