@@ -16,7 +16,7 @@ use crate::revocation::Revocation;
 use crate::{agents, secrets};
 
 /// The actions whose loss needs no step here. [`crate::invitations`] handles joins.
-const BOOKKEEPING_ACTIONS: [&str; 4] = ["override", "recordGap", "confirmRestore", "joinAgent"];
+pub(crate) const BOOKKEEPING_ACTIONS: [&str; 4] = ["override", "recordGap", "confirmRestore", "joinAgent"];
 
 /// Adds the steps for the changes that concern neither agents nor the versions of secrets. `may_change` says whether
 /// this command may remove issuers and audiences.

@@ -11,6 +11,7 @@ use symbolon_client::Client;
 use symbolon_data::erase::is_personal;
 use symbolon_monitor::nodes::frozen_nodes;
 
+use crate::cluster_settings::BOOKKEEPING_ACTIONS;
 use crate::exports::{WHOLE_LOG, warn_of_missing_entries};
 use crate::lost_changes::{LostChanges, lifts_revocation, read_logs};
 use crate::secrets::is_rotation_record;
@@ -277,7 +278,8 @@ fn set_aside_older_changes(changes: &mut LostChanges, clock_times: &BTreeMap<Cha
             change.effect(),
             Effect::Written(_) | Effect::OperatorsSet(_) | Effect::Other
         ) && !is_personal(&change.subject)
-            && !is_rotation_record(&change.subject);
+            && !is_rotation_record(&change.subject)
+            && !BOOKKEEPING_ACTIONS.contains(&change.action.as_str());
         changes
             .unanswered
             .extend((is_contested && is_repeated_by_hand).then(|| change.clone()));
@@ -349,6 +351,7 @@ mod tests {
         for (action, lost_ms, expected) in [
             ("write", 5, [1, 0]),
             ("write", 0, [1, 0]),
+            ("recordGap", 5, [0, 0]),
             ("changeAgent", 5, [0, 1]),
             ("changeAgent", 0, [0, 0]),
         ] {
