@@ -39,7 +39,7 @@ struct ClusterSelection {
 /// Notes how the user has selected a cluster other than the default. `verbs` returns the names of all commands.
 pub fn select_cluster(global: &Global, variables: &Variables, verbs: fn() -> Vec<String>) {
     let variable = |name| variables.text(name).ok().flatten();
-    // The variable may be set for this command only. Unlike it, the option would override these two.
+    // `SYMBOLON_CONTEXT` may be set for this command only. But `--context` would override these two variables.
     let is_overridden = variable("SYMBOLON_ENDPOINT")
         .or(variable("SYMBOLON_IDENTITY"))
         .is_some();

@@ -125,7 +125,7 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
         _ => {}
     }
     let client = connect_without_deadline(settings).await?;
-    // Whoever may write a secret must not be able to hold revocations back. Other formats have room for only one plan.
+    // There is only one retry, so that constant writes cannot hold revocations back. Scripts expect a single plan.
     let mut may_retry = settings.output.is_human_readable();
     loop {
         let plan = match &import.from {

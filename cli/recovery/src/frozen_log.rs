@@ -264,7 +264,7 @@ fn set_aside_older_changes(changes: &mut LostChanges, clock_times: &BTreeMap<Cha
         .filter(|(agent, time_ms)| lost.get(agent) > Some(time_ms));
     changes.with_older_expiry = outdated.map(|(agent, _)| agent.clone()).collect();
 
-    // The others must stay, because they show which names and versions mean something else. Even a newer one may have
+    // The other changes stay in `later`, because they show which names and versions were reused. Even a newer one may have
     // been made before anybody knew of the loss.
     let [lost, own] = [&changes.lost, &changes.later].map(|history| {
         history

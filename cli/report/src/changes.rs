@@ -82,7 +82,7 @@ struct LoggedChange {
     entries: BTreeMap<u16, u64>,
     /// The earliest time that any log gives.
     earliest_ms: u64,
-    /// The clocks of the nodes that have not replayed it. Those that have only know the last readings before it.
+    /// When each node applied it, except for those that have replayed it, whose times are only estimates.
     clocks: BTreeMap<u16, u64>,
 }
 

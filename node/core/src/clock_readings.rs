@@ -21,7 +21,7 @@ const READING_INTERVAL: Duration = Duration::from_secs(1);
 /// The age from which the last logged readings show that the cluster has had an outage.
 const OUTDATED_AFTER_MS: u64 = 10_000;
 
-/// How long a command waits for new readings, and how often it looks. It must not depend on the clocks' agreement.
+/// How long a command waits for new readings, and how often it checks. Commands must work even if the clocks disagree.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
