@@ -101,6 +101,23 @@ pub(crate) fn plan(
             .expires_ms
             .take_if(|_| changes.with_older_expiry.contains(*name));
     }
+    let changes_groups = |change: &&Change| match change.effect() {
+        Effect::AgentChanged(update) => update.groups.is_some() || update.has_unknown_groups,
+        effect => effect == Effect::AgentRegistered,
+    };
+    // Another history has changed these groups too.
+    for change in changes
+        .parallel
+        .iter()
+        .chain(&changes.overridden)
+        .filter(changes_groups)
+    {
+        later_histories
+            .entry(&change.subject)
+            .or_default()
+            .change
+            .has_unknown_groups = true;
+    }
     let unchanged = History::default();
     let last_lost_ms = changes.lost.iter().map(|change| change.log_time_ms).max();
     let removed_since: BTreeSet<&str> = changes
@@ -405,16 +422,27 @@ fn advise_on_groups(agent: &v1::Principal, lost: &AgentChange, is_changed_since:
         let groups = from.iter().filter(|group| !except.contains(group));
         groups.map(|group| format!(" {flag} {group}")).collect()
     };
-    let options = option("--leave", &agent.groups, groups) + &option("--join", groups, &agent.groups);
-    if !options.is_empty() {
-        let caveat = match is_changed_since {
-            true => ", and again since, so leave out what would undo that",
-            false => "",
-        };
-        plan.advise(
-            name,
-            format!("its groups were changed{caveat}: symbolon agent change {name}{options}"),
+    let (leave, join) = (
+        option("--leave", &agent.groups, groups),
+        option("--join", groups, &agent.groups),
+    );
+    let mut advise = |caveat: &str, options: &str| {
+        if !options.is_empty() {
+            plan.advise(
+                name,
+                format!("its groups were changed{caveat}: symbolon agent change {name}{options}"),
+            );
+        }
+    };
+    if is_changed_since {
+        // An entry shows only the resulting groups.
+        advise(", and again since, so leave out what would undo that", &leave);
+        advise(
+            " in another history too, so it may have left these groups on purpose. Only for those that your records show it had joined in the lost time",
+            &join,
         );
+    } else {
+        advise("", &(leave + &join));
     }
 }
 

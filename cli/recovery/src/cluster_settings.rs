@@ -66,6 +66,9 @@ pub(crate) async fn plan(
                 let issuers = client.issuers().await?.issuers.into_iter();
                 let issuers: Vec<_> = issuers.filter_map(|issuer| issuer.set).collect();
                 let issuer = issuers.iter().find(|issuer| issuer.name == name);
+                if let Some(issuer) = issuer.filter(|_| !changes.may_mix_histories) {
+                    repeat_further_removal(change, (&lost, issuer), plan);
+                }
                 if issuer.is_none() && (may_change || !sequel.is_superseded) && !sequel.is_changed_since {
                     reserve_issuer_name((change, name), (&lost, &issuers), may_change, plan);
                 }
@@ -148,7 +151,7 @@ pub(crate) async fn plan(
             change.subject
         ));
     }
-    advise_on_operators((&lost, &later), operators, plan);
+    advise_on_operators((&lost, &later), &changes.parallel, operators, plan);
     advise_on_unknown_certificates(client, changes, plan).await?;
     match serials.is_empty() {
         true => Ok(()),
@@ -227,7 +230,12 @@ fn topic(change: &Change) -> (bool, &str) {
     (change.action == "writeMetadata", &change.subject)
 }
 
-fn advise_on_operators((lost, later): (&[&Change], &[&Change]), operators: &Operators, plan: &mut Plan) {
+fn advise_on_operators(
+    (lost, later): (&[&Change], &[&Change]),
+    parallel: &[Change],
+    operators: &Operators,
+    plan: &mut Plan,
+) {
     fn lists<'a>(changes: &[&'a Change]) -> Vec<Option<Vec<&'a str>>> {
         let list = |change: &&'a Change| match change.effect() {
             Effect::OperatorsSet(names) => Some(names),
@@ -250,15 +258,14 @@ fn advise_on_operators((lost, later): (&[&Change], &[&Change]), operators: &Oper
         let is_added_since = later_lists.iter().flatten().any(|names| !names.contains(&name));
         if !wanted.contains(&name) && !is_added_since {
             // An entry shows only the new list, so the first one does not show whom it has added.
-            let condition = if later_lists.is_empty() {
-                ""
-            } else {
-                ", unless you have added them since the restore"
+            let finding = match later_lists.is_empty() && parallel.iter().all(|change| change.action != "setOperators")
+            {
+                true => "this operator was removed, and is back",
+                false => {
+                    "the lost list of operators lacks this one, who was removed unless you have added them only here"
+                }
             };
-            plan.advise(
-                name,
-                format!("this operator was removed, and is back{condition}: symbolon operator remove {name}"),
-            );
+            plan.advise(name, format!("{finding}: symbolon operator remove {name}"));
         }
     }
 }
@@ -283,6 +290,22 @@ fn add_removal(change: &Change, removal: Option<Payload>, (sequel, may_change): 
             "it does not exist now, so do not add it again from your own records",
         ),
         (None, true) => {}
+    }
+}
+
+/// Handles an `issuer` that was added again after the planned removal. Its next id depends on the number of its removals.
+fn repeat_further_removal(removal: &Change, (lost, issuer): (&[&Change], &v1::SetIssuer), plan: &mut Plan) {
+    let addition = lost
+        .iter()
+        .rfind(|change| change.subject == removal.subject && **change < removal);
+    if addition.and_then(|change| change.issuer_url()) == Some(&issuer.url)
+        && plan
+            .revocations
+            .iter()
+            .any(|planned| planned.subject == removal.subject)
+    {
+        plan.revocations
+            .push(Revocation::reserve_issuer(&issuer.name, &issuer.url));
     }
 }
 

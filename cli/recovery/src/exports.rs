@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use symbolon_audit::changes::{Change, Tally, skipped_indices};
 use symbolon_audit::gap::describe_loss;
@@ -29,7 +29,9 @@ pub(crate) struct Exports {
     /// The last change that was not wanted.
     last_ignored: Option<Change>,
     /// The indices that each log has skipped with snapshots.
-    skipped: Vec<Vec<RangeInclusive<u64>>>,
+    pub(crate) skipped: Vec<Vec<RangeInclusive<u64>>>,
+    /// The earliest log time at which these logs may have parted from the cluster's history.
+    pub(crate) parting_ms: Option<u64>,
     /// The recorded gaps of each log, with its directory.
     gaps: Vec<(PathBuf, Vec<AuditGap>)>,
     /// The log time up to which t of the logs reach.
@@ -132,6 +134,14 @@ impl Exports {
         let confirmed_ms = confirmed_ms(&client.status().await);
         self.warn_of_earlier_restore(confirmed_ms.unwrap_or_default(), client.roster().threshold.into());
         let backup_ms = backup_ms.map(|time_ms| time_ms.max(confirmed_ms.unwrap_or_default()));
+        let forgotten_gaps = self.gaps.iter().flat_map(|(_, gaps)| gaps).filter(is_forgotten);
+        let parting_ms = forgotten_gaps
+            .map(|gap| gap.from_ms)
+            .filter(|time_ms| *time_ms != 0)
+            .chain(backup_ms)
+            .min();
+        self.parting_ms = parting_ms;
+        let may_have_parted = |change: &Change| parting_ms.is_some_and(|time_ms| change.log_time_ms >= time_ms);
         for ((directory, gaps), changes) in self.gaps.iter().zip(&mut self.changes_by_log) {
             let first_index = gaps.iter().filter(is_forgotten).map(|gap| gap.surviving_size).min();
             scan_export(directory, client.endpoint().genesis(), WHOLE_LOG, |entry| {
@@ -140,7 +150,7 @@ impl Exports {
                         || backup_ms.is_some_and(|time_ms| change.log_time_ms >= time_ms)
                 };
                 self.changes.add(&entry, is_wanted);
-                changes.extend(Change::of(&entry.leaf).filter(is_wanted));
+                changes.extend(Change::of(&entry.leaf).filter(|change| is_wanted(change) || may_have_parted(change)));
                 Ok(())
             })?;
         }
@@ -169,6 +179,10 @@ pub(crate) fn read(
         } else {
             find_exports(directory)?
         };
+        if exports.is_empty() && is_folder_of_exports(directory) {
+            return Err(usage(format!("{} is a folder of exports", directory.display()))
+                .next("pass the last of them from before the loss"));
+        }
         if exports.is_empty() {
             return Err(usage(format!("{} holds no exported audit log", directory.display()))
                 .because("exports as JSON lines or for a SIEM have no signatures, so they cannot be verified")
@@ -240,11 +254,17 @@ pub(crate) fn read(
         last_ignored,
         changes_by_log,
         skipped,
+        parting_ms: None,
         gaps,
         end_ms: *end_ms,
         earliest_end_ms,
         unseal_generation,
     })
+}
+
+fn is_folder_of_exports(directory: &Path) -> bool {
+    let mut children = directory.read_dir().into_iter().flatten().flatten();
+    children.any(|child| find_exports(&child.path()).is_ok_and(|logs| !logs.is_empty()))
 }
 
 /// Takes the end and the node of each log, and returns the last end of each node, latest first.

@@ -156,7 +156,7 @@ fn warn_of_excused_changes(compared: &[ComparedChange], threshold: usize) {
 }
 
 /// A change in the log of a frozen node or in those of the cluster.
-struct ComparedChange {
+pub(crate) struct ComparedChange {
     change: Change,
     /// Whether the frozen node has applied it.
     is_exported: bool,
@@ -173,7 +173,7 @@ struct ComparedChange {
 }
 
 /// Decides which of a frozen node's changes are lost. `compared` is oldest first.
-fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
+pub(crate) fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
     let is_common = |compared: &ComparedChange| compared.is_exported && compared.holder_count >= threshold;
     let last_common = compared.iter().rposition(is_common);
     let is_undisputed = |compared: &ComparedChange| {
@@ -298,6 +298,20 @@ mod tests {
     use super::*;
     use symbolon_wire::v1::AuditLeaf;
 
+    impl ComparedChange {
+        pub(crate) fn in_whole_logs(change: &Change, is_exported: bool, holder_count: usize) -> Self {
+            Self {
+                change: change.clone(),
+                is_exported,
+                holder_count,
+                is_only_missing_in_gaps: false,
+                is_in_a_gap: false,
+                is_skipped: false,
+                clock_ms: change.log_time_ms,
+            }
+        }
+    }
+
     #[test]
     fn a_later_change_that_all_nodes_have_hides_no_lost_revocation() {
         let changes = [
@@ -378,15 +392,11 @@ mod tests {
                 request_hash: vec![1].into(),
                 ..AuditLeaf::default()
             };
-            ComparedChange {
-                change: Change::of(&leaf).unwrap(),
+            ComparedChange::in_whole_logs(
+                &Change::of(&leaf).unwrap(),
                 is_exported,
-                holder_count: if is_exported { 0 } else { 2 },
-                is_only_missing_in_gaps: false,
-                is_in_a_gap: false,
-                is_skipped: false,
-                clock_ms: 0,
-            }
+                if is_exported { 0 } else { 2 },
+            )
         };
         let changes = sort_out([(1, 1, false), (2, 2, false), (3, 2, true)].map(write).into(), 2);
         let later: Vec<Effect<'_>> = changes.later.iter().map(Change::effect).collect();

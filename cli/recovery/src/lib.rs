@@ -109,6 +109,17 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
         Some(export) => frozen_log::find_lost_changes(&client, export, recover.since).await?,
         None => lost_changes::from_exports(&client, &recover.from, loss(recover.since, restore)?).await?,
     };
+    if recover.frozen.is_some()
+        && changes.is_empty()
+        && changes.skipped.is_empty()
+        && !may_have_lost_history(&client, &answers).await?
+    {
+        say(
+            "no node is frozen or was ever restored or replaced, and the cluster has every change in this log; \
+             after a rollback of all disks, use --from and --since instead",
+        );
+        return print_plan(&Plan::default(), settings).map(|()| DONE);
+    }
     let mut plan = make_plan(&client, &changes, &operators).await?;
     let mut statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     if statuses.any(|status| status.unseal.as_ref().map_or(0, |unseal| unseal.generation) < changes.unseal_generation) {
@@ -153,11 +164,7 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
             first.log_index
         ));
     }
-    if [&changes.lost, &changes.unconfirmed, &changes.doubtful_grants]
-        .into_iter()
-        .all(Vec::is_empty)
-        && recover.frozen.is_none()
-    {
+    if changes.is_empty() && recover.frozen.is_none() {
         say(
             "warning: these logs have no change that the cluster lacks; check that this is the last export from before the loss",
         );
@@ -175,6 +182,16 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
         say(&format!("{steps} left to you; they are listed above"));
     }
     Ok(DONE)
+}
+
+/// Returns false if all nodes serve, and none has a gap or has replaced another.
+async fn may_have_lost_history(client: &Client, answers: &[Answer]) -> Result<bool, Error> {
+    let is_intact = |status: &v1::StatusReply| {
+        status.state == "serving" && status.restore.is_none() && status.unrecorded_gap.is_none()
+    };
+    Ok(!answers.iter().all(|(_, answer)| answer.as_ref().is_ok_and(is_intact))
+        || !replaced_nodes(client)?.is_empty()
+        || last_gap_ms(client).await?.is_some())
 }
 
 fn loss(since_ms: Option<u64>, restore: Option<ClusterRestore>) -> Result<Loss, Error> {
@@ -239,6 +256,19 @@ fn report_uncertain_changes(changes: &LostChanges, principals: &[v1::Principal],
             .map(|agent| agents::describe_left_groups(agent, change))
             .unwrap_or_default();
         plan.report(change, &format!("the steps above follow another history that lacked it, so also repeat what it took away{groups}, unless you had given that back"));
+    }
+    for change in changes
+        .parallel
+        .iter()
+        .filter(|change| !secrets::is_rotation_record(&change.subject))
+    {
+        let advice = format!(
+            "a lost history lacked this cluster's {} at {}. If that took access away, do not give it back; if it \
+             reused the name or version, check that the steps above were not meant for the earlier one",
+            plan::describe(change),
+            format_timestamp(change.log_time_ms)
+        );
+        plan.advise(&change.subject, advice);
     }
     for change in &changes.unanswered {
         plan.report(change, "this cluster's own change may be older or unrelated, so repeat the lost one, unless it was repeated or revoked");

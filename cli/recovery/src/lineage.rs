@@ -2,13 +2,22 @@
 //! time lags at first, so one change precedes another only within one log.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use symbolon_audit::changes::{Change, Effect};
 
+use crate::cluster_settings::BOOKKEEPING_ACTIONS;
 use crate::lost_changes::{LostChanges, lifts_revocation};
 
-/// The changes of each exported log.
-pub(crate) struct Lineage<'a>(pub(crate) &'a [BTreeSet<Change>]);
+/// What the exported logs contain.
+pub(crate) struct Lineage<'a> {
+    /// The changes of each log.
+    pub(crate) logs: &'a [BTreeSet<Change>],
+    /// The indices that each log has skipped with snapshots.
+    pub(crate) skipped: &'a [Vec<RangeInclusive<u64>>],
+    /// The log time from which `logs` also has the changes that have survived.
+    pub(crate) parting_ms: u64,
+}
 
 fn subject_of(change: &Change) -> &str {
     match change.effect() {
@@ -17,7 +26,7 @@ fn subject_of(change: &Change) -> &str {
     }
 }
 
-fn by_subject(changes: &[Change]) -> BTreeMap<&str, Vec<&Change>> {
+fn by_subject<'a>(changes: impl IntoIterator<Item = &'a Change>) -> BTreeMap<&'a str, Vec<&'a Change>> {
     let mut subjects: BTreeMap<&str, Vec<&Change>> = BTreeMap::new();
     for change in changes {
         subjects.entry(subject_of(change)).or_default().push(change);
@@ -31,7 +40,34 @@ fn may_replace_keys(change: &Change) -> bool {
 
 impl Lineage<'_> {
     fn precedes(&self, first: &Change, second: &Change) -> bool {
-        first < second && self.0.iter().any(|log| log.contains(first) && log.contains(second))
+        first < second && self.logs.iter().any(|log| log.contains(first) && log.contains(second))
+    }
+
+    /// Pairs each `surviving` change with the last `lost` change of its subject whose history lacked it.
+    pub(crate) fn find_parallel<'a>(
+        &self,
+        surviving: &'a [Change],
+        lost: impl IntoIterator<Item = &'a Change>,
+    ) -> Vec<(&'a Change, &'a Change)> {
+        let lost = by_subject(lost);
+        let is_parallel = |(change, lost): &(&Change, &Change)| {
+            let logs = || self.logs.iter().zip(self.skipped).filter(|(log, _)| log.contains(lost));
+            logs().all(|(log, _)| !log.contains(change))
+                && logs().any(|(_, skipped)| skipped.iter().all(|indices| !indices.contains(&change.log_index)))
+        };
+        surviving
+            .iter()
+            .filter(|change| {
+                change.log_time_ms >= self.parting_ms && !BOOKKEEPING_ACTIONS.contains(&change.action.as_str())
+            })
+            .filter(|change| !self.logs.iter().all(|log| log.contains(change)))
+            .filter_map(|change| {
+                lost.get(subject_of(change))?
+                    .iter()
+                    .map(|lost| (change, *lost))
+                    .rfind(is_parallel)
+            })
+            .collect()
     }
 
     /// Returns those of the changes that both the exports and the cluster have which came before a loss, and so are no answer
@@ -50,6 +86,7 @@ impl Lineage<'_> {
                 continue;
             }
             survivors.push(change);
+            changes.parallel.extend((!others.is_empty()).then(|| change.clone()));
             let is_final = |lost: &&Change| {
                 matches!(
                     lost.effect(),
@@ -113,6 +150,6 @@ impl Lineage<'_> {
                 .copied()
                 .rfind(|change| is_wanted(change) && log.contains(change))
         };
-        self.0.iter().filter_map(last_in).collect()
+        self.logs.iter().filter_map(last_in).collect()
     }
 }

@@ -24,6 +24,8 @@ pub(crate) struct LostChanges {
     /// Whether t logs have each change in `lost`, and it followed the history that has survived. Otherwise one node may have
     /// invented it, or it may be about another agent or version.
     pub(crate) is_certain: bool,
+    /// Whether no single log has all of `lost`, so that one of them may have lacked or repeated another.
+    pub(crate) may_mix_histories: bool,
     /// The changes for which too few logs show whether they happened, or whether they are lost.
     pub(crate) unconfirmed: Vec<Change>,
     /// The lost resumptions and undeletions that may belong to another history than the revocations in `lost`.
@@ -36,6 +38,8 @@ pub(crate) struct LostChanges {
     pub(crate) with_older_expiry: BTreeSet<String>,
     /// What an earlier restore has lost about agents whose names were registered again before the last one.
     pub(crate) of_predecessors: Vec<Change>,
+    /// The surviving changes that a lost history lacked when it changed the same subject.
+    pub(crate) parallel: Vec<Change>,
     /// The changes that the cluster has applied since the loss.
     pub(crate) later: Vec<Change>,
     /// The indices of the changes that a frozen node has not logged, and that may be lost too.
@@ -49,6 +53,11 @@ pub(crate) struct LostChanges {
 }
 
 impl LostChanges {
+    /// Returns whether the cluster has every change in the exported logs.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lost.is_empty() && self.unconfirmed.is_empty() && self.doubtful_grants.is_empty()
+    }
+
     /// Rules out removals and destructions, and says why.
     pub(crate) fn doubt(&mut self, reason: &str) {
         self.is_certain = false;
@@ -100,8 +109,13 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
     let since_ms = exported
         .first()
         .map_or(since_ms, |(first, _)| first.log_time_ms.min(since_ms));
-    let (live, omissions) = read_logs(client, since_ms, |_| true).await?;
-    let lineage = Lineage(&exports.changes_by_log);
+    let parting_ms = exports.parting_ms.unwrap_or(u64::MAX);
+    let (live, omissions) = read_logs(client, since_ms.min(parting_ms), |_| true).await?;
+    let lineage = Lineage {
+        logs: &exports.changes_by_log,
+        skipped: &exports.skipped,
+        parting_ms,
+    };
     let changes = compare_histories(
         (exported, lineage),
         (live.into_changes().collect(), &omissions),
@@ -139,9 +153,18 @@ pub(crate) fn compare_histories(
     };
     // Only the log of the newest backup has all changes that have survived.
     exported.retain(|(change, _)| is_wanted(change) || !live.contains_key(change));
-    let is_forked = exported
+    let lost = exported
         .iter()
-        .any(|(change, nodes)| !is_wanted(change) && nodes.len() >= threshold);
+        .filter(|(change, nodes)| nodes.len() >= threshold && !live.contains_key(change));
+    let earlier: Vec<Change> = live.keys().filter(|change| !is_wanted(change)).cloned().collect();
+    // What an earlier restore has lost is older than the changes that have followed that restore.
+    let is_forked = lineage
+        .find_parallel(&earlier, lost.map(|(change, _)| change))
+        .iter()
+        .any(|(change, lost)| change < lost)
+        || exported
+            .iter()
+            .any(|(change, nodes)| !is_wanted(change) && nodes.len() >= threshold);
     // A node that has caught up from a snapshot has not logged the changes in it.
     let may_have_survived = exported.iter().any(|(change, nodes)| {
         nodes.len() >= threshold && live.get(change).is_some_and(|holders| holders.len() < threshold)
@@ -178,9 +201,18 @@ pub(crate) fn compare_histories(
             (false, false) => changes.unconfirmed.push(change),
         }
     }
+    changes.parallel = lineage
+        .find_parallel(&earlier, &changes.lost)
+        .into_iter()
+        .map(|(change, _)| change.clone())
+        .collect();
     for survivor in lineage.find_survivors(&shared, &mut changes) {
         live.remove(survivor);
     }
+    changes.may_mix_histories = !lineage
+        .logs
+        .iter()
+        .any(|log| changes.lost.iter().all(|change| log.contains(change)));
     lineage.note_overridden(&mut changes);
     changes.later = live.into_iter().collect();
     changes

@@ -8,13 +8,15 @@ use proptest::test_runner::RngSeed;
 use symbolon_audit::changes::Change;
 use symbolon_wire::v1;
 
+use crate::frozen_log::{ComparedChange, sort_out};
 use crate::lineage::Lineage;
-use crate::lost_changes::{Loss, compare_histories};
+use crate::lost_changes::{Loss, LostChanges, compare_histories};
 use crate::plan::Plan;
 use crate::versions::{Certainty, plan_versions};
 use crate::{agents, report_uncertain_changes};
 
 const AGENT: &str = "worker";
+const GROUPS: [&str; 2] = ["readers", "writers"];
 const PATH: &str = "prod/password";
 
 #[derive(Debug, Clone, Copy)]
@@ -24,6 +26,10 @@ enum Step {
     Suspend,
     Resume,
     Rekey,
+    /// Joins this group, or leaves it.
+    ToggleGroup(usize),
+    /// Uses up log indices without a change.
+    Idle,
     Write,
     Delete(usize),
     Undelete(usize),
@@ -38,11 +44,23 @@ struct Agent {
     id: u64,
     key: u64,
     is_suspended: bool,
+    is_member: [bool; 2],
+}
+
+impl Agent {
+    fn groups(self) -> Vec<String> {
+        let groups = GROUPS
+            .into_iter()
+            .zip(self.is_member)
+            .filter(|(_, is_member)| *is_member);
+        groups.map(|(group, _)| group.to_owned()).collect()
+    }
 }
 
 #[derive(Clone, Default)]
 struct Cluster {
     log: Vec<Change>,
+    index: u64,
     agent: Option<Agent>,
     versions: Vec<v1::VersionInfo>,
 }
@@ -58,6 +76,8 @@ struct Model {
     revoked: BTreeSet<u64>,
     /// What they have suspended or deleted, and not given back since.
     withheld: BTreeSet<u64>,
+    /// The groups that each agent has left, and not joined since.
+    left: BTreeSet<(u64, usize)>,
 }
 
 impl Model {
@@ -69,17 +89,18 @@ impl Model {
             self.cluster = self.backups.iter().rev().cycle().nth(age).cloned().unwrap_or_default();
             self.last_restore = Some(Loss::Restore {
                 time_ms: self.now_ms,
-                surviving_index: self.cluster.log.len() as u64,
+                surviving_index: self.cluster.index,
             });
             return;
         }
         let backup = self.cluster.clone();
+        self.cluster.index += if matches!(step, Step::Idle) { 10 } else { 1 };
         let Some(leaf) = self.change_agent(step).or_else(|| self.change_secret(step)) else {
             return;
         };
         self.backups.push(backup);
         let leaf = v1::AuditLeaf {
-            state_index: self.cluster.log.len() as u64 + 1,
+            state_index: self.cluster.index,
             log_time_ms: self.now_ms,
             allowed: true,
             policies: vec!["signed by op-1".to_owned()],
@@ -90,12 +111,14 @@ impl Model {
     }
 
     fn change_agent(&mut self, step: Step) -> Option<v1::AuditLeaf> {
+        let groups;
         let (action, purpose) = match (step, &mut self.cluster.agent) {
             (Step::Register, agent @ None) => {
                 *agent = Some(Agent {
                     id: self.now_ms,
                     key: self.now_ms + 1,
                     is_suspended: false,
+                    is_member: [true, false],
                 });
                 ("registerAgent", "")
             }
@@ -112,6 +135,15 @@ impl Model {
                 agent.is_suspended = false;
                 self.withheld.remove(&agent.id);
                 ("changeAgent", "resumed")
+            }
+            (Step::ToggleGroup(group), Some(agent)) => {
+                agent.is_member[group] ^= true;
+                match agent.is_member[group] {
+                    true => self.left.remove(&(agent.id, group)),
+                    false => self.left.insert((agent.id, group)),
+                };
+                groups = format!("groups {}", agent.groups().join(", "));
+                ("changeAgent", groups.as_str())
             }
             (Step::Rekey, Some(agent)) => {
                 self.revoked.insert(std::mem::replace(&mut agent.key, self.now_ms));
@@ -133,7 +165,7 @@ impl Model {
             Step::Write => {
                 versions.push(v1::VersionInfo {
                     version: versions.len() as u64 + 1,
-                    log_index: self.cluster.log.len() as u64 + 1,
+                    log_index: self.cluster.index,
                     created_ms: self.now_ms,
                     ..Default::default()
                 });
@@ -171,32 +203,54 @@ impl Model {
     }
 
     /// Returns `None` if `recover` asks for another run, with `--since`.
-    fn plan(&self, loss: Loss) -> Option<Plan> {
+    fn compare_exports(&self, loss: Loss) -> Option<LostChanges> {
         let in_two_logs = |change: &Change| (change.clone(), BTreeSet::from([1, 2]));
         let exported: BTreeMap<_, _> = self.exports.iter().flatten().map(in_two_logs).collect();
         let live = self.cluster.log.iter().map(in_two_logs).collect();
         let changes = compare_histories(
-            (exported.into_iter().collect(), Lineage(&self.exports)),
+            (
+                exported.into_iter().collect(),
+                Lineage {
+                    logs: &self.exports,
+                    skipped: &vec![Vec::new(); self.exports.len()],
+                    parting_ms: 0,
+                },
+            ),
             (live, &BTreeMap::new()),
             loss,
             2,
         );
-        if changes.warnings.iter().any(|warning| warning.contains("--since")) {
-            return None;
-        }
+        Some(changes).filter(|changes| !changes.warnings.iter().any(|warning| warning.contains("--since")))
+    }
 
+    /// Takes the only lost history for that of a frozen node.
+    fn compare_frozen(&self) -> Option<LostChanges> {
+        let [export] = &self.exports[..] else { return None };
+        let all: BTreeSet<&Change> = export.iter().chain(&self.cluster.log).collect();
+        let compare = |change: &Change| {
+            ComparedChange::in_whole_logs(
+                change,
+                export.contains(change),
+                2 * usize::from(self.cluster.log.contains(change)),
+            )
+        };
+        Some(sort_out(all.into_iter().map(compare).collect(), 2))
+    }
+
+    fn plan(&self, changes: &LostChanges) -> Plan {
         let mut plan = Plan::default();
         let agent = self.cluster.agent.map(|agent| v1::Principal {
             name: AGENT.into(),
             keys: vec![agent.key.to_string().into()],
             suspended: agent.is_suspended,
+            groups: agent.groups(),
             ..Default::default()
         });
         let context = agents::Context {
             may_change: changes.is_certain,
             now_ms: self.now_ms,
         };
-        agents::plan(&changes, (agent.as_slice(), &BTreeSet::new()), context, &mut plan);
+        agents::plan(changes, (agent.as_slice(), &BTreeSet::new()), context, &mut plan);
         let [lost, later] = [&changes.lost, &changes.later].map(|changes| {
             changes
                 .iter()
@@ -215,8 +269,8 @@ impl Model {
             is_rotated: false,
         };
         plan_versions(PATH, (&lost, &later), Some(stored), certainty, &mut plan);
-        report_uncertain_changes(&changes, agent.as_slice(), &mut plan);
-        Some(plan)
+        report_uncertain_changes(changes, agent.as_slice(), &mut plan);
+        plan
     }
 
     fn check_agent(&self, plan: &Plan) {
@@ -229,6 +283,21 @@ impl Model {
         };
         if is_planned("remove") {
             return assert!(self.revoked.contains(&agent.id), "another agent is removed");
+        }
+        for (number, group) in GROUPS.into_iter().enumerate() {
+            if self.left.contains(&(agent.id, number)) && !self.revoked.contains(&agent.id) {
+                let mut advice = plan.manual_steps.iter().map(|step| &step.advice);
+                match agent.is_member[number] {
+                    true => assert!(
+                        advice.any(|text| text.contains(&format!("--leave {group}")) || text.contains("(groups ")),
+                        "a group is back"
+                    ),
+                    false => assert!(
+                        !advice.any(|text| text.contains("were changed:") && text.contains(&format!("--join {group}"))),
+                        "a left group is joined"
+                    ),
+                }
+            }
         }
         let is_suspended = agent.is_suspended || is_planned("suspend");
         if self.revoked.contains(&agent.id) {
@@ -276,7 +345,11 @@ fn check(steps: Vec<Step>) {
             .last_restore
             .into_iter()
             .flat_map(|restore| [restore, Loss::Since(0)]);
-        for plan in losses.filter_map(|loss| model.plan(loss)) {
+        for changes in losses
+            .filter_map(|loss| model.compare_exports(loss))
+            .chain(model.compare_frozen())
+        {
+            let plan = model.plan(&changes);
             model.check_agent(&plan);
             model.check_versions(&plan);
         }
@@ -292,6 +365,8 @@ fn agent_step() -> impl Strategy<Value = Step> {
             Step::Suspend,
             Step::Resume,
             Step::Rekey,
+            Step::ToggleGroup(0),
+            Step::ToggleGroup(1),
         ][..],
     )
 }
@@ -308,7 +383,7 @@ fn secret_step() -> impl Strategy<Value = Step> {
 
 fn with_restores(change: impl Strategy<Value = Step>) -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(
-        prop_oneof![6 => change, 1 => (0..5usize).prop_map(Step::Restore)],
+        prop_oneof![6 => change, 1 => Just(Step::Idle), 1 => (0..5usize).prop_map(Step::Restore)],
         1..24,
     )
 }

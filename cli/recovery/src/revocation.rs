@@ -116,6 +116,13 @@ impl Revocation {
         }
     }
 
+    /// Turns a destruction into a deletion.
+    pub fn make_reversible(&mut self) {
+        if let Some(deletion) = Self::delete(&self.subject, self.versions().to_vec()) {
+            *self = deletion;
+        }
+    }
+
     /// Moves `version` of a secret into a revocation of its own, if this one deletes or destroys it.
     pub fn split_off(&mut self, version: u64) -> Option<Self> {
         let (versions, single) = match &mut self.operation {

@@ -157,7 +157,7 @@ pub(crate) fn plan_versions(
                     && fate_of(version, limit, lost, &[]) > Fate::Displaced =>
             {
                 let advice = format!(
-                    "version {number} had been deleted again after its undeletion; unless you want it back: symbolon delete \
+                    "version {number} had been deleted again, or destroyed, after its undeletion; unless you want it back: symbolon delete \
                      {path} --versions {number}"
                 );
                 plan.advise(path, advice);
@@ -249,8 +249,8 @@ pub(crate) fn plan_versions(
     }
     if let Some(versions) = describe_versions(&to_check) {
         let advice = format!(
-            "{versions} may have been destroyed. If not, undelete what this command has deleted; if so: symbolon destroy \
-             {path} --versions N"
+            "{versions} may have been destroyed. If not, undelete what this command has deleted, but only after its last \
+             run, which would delete it again; if so: symbolon destroy {path} --versions N"
         );
         plan.advise(path, advice);
     }
