@@ -8,7 +8,7 @@ use symbolon_wire::v1::{AuditGap, AuditLeaf, StatusReply};
 
 use crate::follow::{Entry, decode};
 use crate::gap::{Gap, GapCause};
-use crate::scan::{Archives, first_index_since};
+use crate::scan::{Archives, CLOCK_SKEW_MAX_MS, first_index_since};
 
 /// The maximum number of pages of archived entries that become one gap.
 const ARCHIVED_PAGES_MAX: usize = 100;
@@ -34,6 +34,8 @@ pub struct Position {
     last_hash: Option<String>,
     /// The boot counter in the last entry that was read. A restored node continues with a higher one.
     boot: Option<u64>,
+    /// The latest time in the entries that were read, by the node's clock. A rollback repeats boot counters, but not this.
+    latest_ms: Option<u64>,
     /// The time of the node's last restore that has been reported, in Unix milliseconds.
     restored_ms: Option<u64>,
     /// Whether the node has left the roster, and that has been reported.
@@ -54,6 +56,7 @@ impl Position {
             next: entry.index,
             last_hash: None,
             boot: Some(entry.leaf.boot_counter),
+            latest_ms: self.latest_ms,
             restored_ms: self.restored_ms,
             is_closed: false,
             is_frozen: self.is_frozen,
@@ -72,6 +75,7 @@ enum StoredPosition {
         next: u64,
         last_hash: Option<String>,
         boot: Option<u64>,
+        latest_ms: Option<u64>,
         restored_ms: Option<u64>,
         is_closed: bool,
         #[serde(default)]
@@ -92,6 +96,7 @@ impl From<StoredPosition> for Position {
                 next,
                 last_hash,
                 boot,
+                latest_ms,
                 restored_ms,
                 is_closed,
                 is_frozen,
@@ -101,6 +106,7 @@ impl From<StoredPosition> for Position {
                 next,
                 last_hash,
                 boot,
+                latest_ms,
                 restored_ms,
                 is_closed,
                 is_frozen,
@@ -352,12 +358,15 @@ impl Reader<'_> {
                 .gaps
                 .push(Gap::new(node, first_index, GapCause::Archived { end }));
         }
+        let plausible_ms = self.client.now_ms().saturating_add(CLOCK_SKEW_MAX_MS);
         for (index, leaf) in (fetched.from..end)
             .zip(fetched.leaves)
             .filter(|(index, _)| *index >= next)
         {
             let leaf = decode(node, index, leaf)?;
             self.page.position.boot = Some(leaf.boot_counter);
+            let time_ms = Some(leaf.local_time_ms).filter(|time_ms| *time_ms <= plausible_ms);
+            self.page.position.latest_ms = self.page.position.latest_ms.max(time_ms);
             self.report_recorded_gaps(&leaf);
             self.page.entries.push(Entry { node, index, leaf });
         }
@@ -392,7 +401,8 @@ impl Reader<'_> {
     /// Finds where a restored log stops being the one that was read: at the first entry of a later boot, or at a gap
     /// that is newer than `reported_ms`.
     async fn first_unknown_index(&self, reported_ms: Option<u64>) -> Result<u64, Error> {
-        let end = self.length().await?.min(self.page.position.next);
+        let length = self.length().await?;
+        let end = length.min(self.page.position.next);
         let Some(known_boot) = self.page.position.boot else {
             return Ok(end.saturating_sub(AUDIT_PAGE_MAX.into()));
         };
@@ -401,17 +411,38 @@ impl Reader<'_> {
         let mut gaps = self.recorded_gaps().await?;
         gaps.extend(unrecorded);
         let new_gaps = gaps.iter().filter(|gap| Some(gap.until_ms) > reported_ms);
-        let (mut low, mut high) = (0, new_gaps.map(|gap| gap.surviving_size).fold(end, u64::min));
-        while low < high {
-            let middle = low + (high - low) / 2;
-            let leaf = self.fetch(middle, 1).await?.leaves.into_iter().next();
+        let surviving_size = new_gaps.map(|gap| gap.surviving_size).min();
+        let mut new_boot = known_boot.saturating_add(1);
+        // A node that was rolled back may not know it yet.
+        if let Some(latest_ms) = self.page.position.latest_ms {
+            let (_, newer) = self
+                .first_entry_where(length, |leaf| leaf.local_time_ms > latest_ms)
+                .await?;
+            new_boot = newer.map_or(new_boot, |leaf| leaf.boot_counter.min(new_boot));
+        }
+        let end = surviving_size.map_or(end, |size| size.min(end));
+        Ok(self
+            .first_entry_where(end, |leaf| leaf.boot_counter >= new_boot)
+            .await?
+            .0)
+    }
 
+    /// Finds by binary search the first entry before `end` for which `is_late` holds. Without one, the index is `end`.
+    async fn first_entry_where(
+        &self,
+        end: u64,
+        is_late: impl Fn(&AuditLeaf) -> bool,
+    ) -> Result<(u64, Option<Box<AuditLeaf>>), Error> {
+        let (mut low, mut high, mut first) = (0, end, None);
+        while low < high {
+            let middle = low.midpoint(high);
+            let leaf = self.fetch(middle, 1).await?.leaves.into_iter().next();
             match leaf.map(|leaf| decode(self.node, middle, leaf)).transpose()? {
-                Some(leaf) if leaf.boot_counter > known_boot => high = middle,
+                Some(leaf) if is_late(&leaf) => (high, first) = (middle, Some(leaf)),
                 _ => low = middle + 1,
             }
         }
-        Ok(low)
+        Ok((low, first))
     }
 }
 
@@ -446,6 +477,7 @@ mod tests {
             next: 9,
             last_hash: Some("ab".to_owned()),
             boot: Some(2),
+            latest_ms: Some(7),
             restored_ms: Some(5),
             is_closed: true,
             is_frozen: true,

@@ -141,10 +141,21 @@ async fn a_backup_from_a_rehearsal_freezes_only_its_own_node() {
 #[ignore = "long: make test-restores"]
 async fn a_skipped_node_shows_two_others_that_they_were_rolled_back() {
     let mut world = World::with_a_bot().await;
+    world.back_up(2);
+    world.restore_and_start(2).await;
+    world.wait_for_warning("symbolon audit gap record 2").await;
+    world.expect_exit(0, "symbolon audit gap record 2");
+    world.wait_for_replication();
     continue_after_copies(&mut world).await;
+    let siem_export = "symbolon audit export --format ocsf --cursor cursor";
+    (0..10).for_each(|_| world.put("prod/key", b"lost"));
+    world.expect_exit(0, siem_export);
     world.cluster.kill(1).unwrap();
     [2, 3].into_iter().for_each(|node| world.put_old_disk_back(node));
     world.continue_without(1, &[2, 3]).await;
+    world.put("prod/after", b"value");
+    world.ok(&["get", "prod/after"]);
+    world.expect_output(0, &format!("{siem_export} || true"), "prod/after");
     world.cluster.start(1).unwrap();
     let record = "symbolon audit gap record 2 3";
     world.wait_for_warning(record).await;
@@ -153,7 +164,8 @@ async fn a_skipped_node_shows_two_others_that_they_were_rolled_back() {
         !world.status().contains("audit gap record")
     })
     .await;
-    world.expect_output(0, "symbolon audit verify --node 2", "gap 1, signed by");
+    world.expect_output(0, "symbolon audit verify --node 2", "gap 2, signed by");
+    world.expect_output(0, "symbolon audit verify --node 3", "gap 1, signed by");
 }
 
 #[tokio::test(flavor = "multi_thread")]

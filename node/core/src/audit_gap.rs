@@ -4,6 +4,8 @@
 use crate::cosign::{self, RoundError};
 use crate::machine::ViewAdapter;
 use crate::member::{Member, ServingState};
+use crate::own_boots;
+use crate::succession::check_boot;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use symbolon_consensus::{Durability, StoreFault};
@@ -19,6 +21,26 @@ const REUSED_BOOT_KEY: &[u8] = &[0x0f, 3];
 /// Notes that another boot had the counter of this one, so that the entries of this one have followed a rollback.
 pub(crate) async fn note_reused_boot(member: &Member) -> Result<(), StoreFault> {
     note_rollback_before(member, member.boot.signer.boot_counter).await
+}
+
+/// Notes a rollback if a skipped node's `answer` shows a boot that this node has forgotten. A restore or a gap explains such a
+/// boot, unless that node's history already had it.
+pub(crate) async fn note_lost_boot(member: &Member, answer: &v1::AdmissionAnswer) -> Result<(), RoundError> {
+    let own = &member.boot.statement;
+    let is_own = |statement: &&v1::BootKeys| {
+        statement.node == own.node && check_boot(&member.rosters, member.provider.as_ref(), statement).is_some()
+    };
+    let Some(statement) = answer.fences.first().filter(is_own) else {
+        return Ok(());
+    };
+    let last_loss_ms = last_gap_ms(member, member.node)?.max(member.restore.time_ms());
+    let counter = statement.boot_counter.min(own.boot_counter);
+    let boots = own_boots::all(&member.local, &ViewAdapter::new(&member.store.reader()), member.node)?;
+    let remembered = boots.iter().chain([own]).rfind(|boot| boot.boot_counter == counter);
+    if last_loss_ms <= answer.last_gap_ms && remembered.is_some_and(|boot| boot.signing_key != statement.signing_key) {
+        note_rollback_before(member, counter).await.map_err(AuditFault::from)?;
+    }
+    Ok(())
 }
 
 /// Notes a rollback if this node has signed one of `checkpoints` for entries that it no longer has, and no gap explains
@@ -78,6 +100,16 @@ fn is_of_surviving_boot(member: &Member, gap: &v1::AuditGap) -> Result<bool, Aud
 pub(crate) fn recorded(member: &Member) -> Result<Vec<v1::AuditGap>, Fault> {
     let gaps = restores::gaps(&ViewAdapter::new(&member.store.reader()), member.node)?;
     Ok(gaps.into_iter().filter_map(|recorded| recorded.gap).collect())
+}
+
+/// Returns when the last recorded gap of `node` has ended, or 0.
+pub(crate) fn last_gap_ms(member: &Member, node: u16) -> Result<u64, Fault> {
+    let gaps = restores::gaps(&ViewAdapter::new(&member.store.reader()), node)?;
+    Ok(gaps
+        .into_iter()
+        .filter_map(|recorded| Some(recorded.gap?.until_ms))
+        .max()
+        .unwrap_or_default())
 }
 
 /// Returns the gap that operators have not recorded yet, if this node's disk was restored or rolled back.

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use symbolon_consensus::{StoreFault, TermAndLogEnd};
+use symbolon_consensus::TermAndLogEnd;
 use symbolon_custody::admission::Admission;
 use symbolon_wire::Code;
 use symbolon_wire::v1::{self, peer_request, peer_response};
@@ -214,8 +214,8 @@ async fn wait_for_same_history(member: Arc<Member>, node: u16) {
         let question = admission_question(&member).await;
         let applied = question.applied;
         let answer = ask(&member, node, question).await;
-        if let Some(statement) = answer.as_ref().and_then(|answer| answer.fences.first())
-            && let Err(fault) = note_lost_boot(&member, node, statement).await
+        if let Some(answer) = answer.as_ref().filter(|_| member.skipped_nodes().contains(&node))
+            && let Err(fault) = audit_gap::note_lost_boot(&member, answer).await
         {
             tracing::error!(%fault, "failed to record that this node's disk was rolled back");
         }
@@ -239,22 +239,6 @@ async fn wait_for_same_history(member: Arc<Member>, node: u16) {
         }
         tokio::time::sleep(NOT_ADMITTED_RETRY_DELAY).await;
     }
-}
-
-/// Gives this node's audit log a gap if `node`, which it has skipped, shows a boot that this node has forgotten. A restore
-/// or an earlier gap may already explain such a boot.
-async fn note_lost_boot(member: &Member, node: u16, statement: &v1::BootKeys) -> Result<(), StoreFault> {
-    let own = &member.boot.statement;
-    let is_forgotten = statement.node == own.node
-        && statement.boot_counter >= own.boot_counter
-        && statement.signing_key != own.signing_key
-        && check_boot(&member.rosters, member.provider.as_ref(), statement).is_some();
-    let is_explained =
-        || member.restore.time_ms() != 0 || audit_gap::recorded(member).is_ok_and(|gaps| !gaps.is_empty());
-    if is_forgotten && !is_explained() && member.skipped_nodes().contains(&node) {
-        audit_gap::note_reused_boot(member).await?;
-    }
-    Ok(())
 }
 
 /// The reason for not serving that a node reports after it has joined consensus, until this boot's public keys are in

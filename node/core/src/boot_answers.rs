@@ -85,6 +85,10 @@ async fn build_answer(
         tracing::error!(node, %fault, "failed to read the checkpoints of a node's audit log");
         Vec::new()
     });
+    let last_gap_ms = crate::audit_gap::last_gap_ms(member, node).unwrap_or_else(|fault| {
+        tracing::error!(node, %fault, "failed to read the gaps of a node's audit log");
+        0
+    });
     let sign = |report: LogReport| {
         let boot = &member.boot;
         admission::answer(&boot.signer, &boot.statement, requester, &report, |message| {
@@ -105,6 +109,7 @@ async fn build_answer(
             // A node never fences itself, but this may show it a rollback. A backup may be from a rehearsal.
             fences: logged_boot.into_iter().collect(),
             checkpoints,
+            last_gap_ms,
             ..sign(LogReport::default())?
         });
     }
@@ -129,6 +134,7 @@ async fn build_answer(
     Ok(progress.add_to(v1::AdmissionAnswer {
         fences,
         checkpoints,
+        last_gap_ms,
         rejoining: member.is_rejoining(),
         chain,
         operator_changes: overrides::operator_changes(member, &question.operators_head)
