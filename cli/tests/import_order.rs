@@ -334,3 +334,43 @@ async fn changes_before_the_confirmation_neither_save_a_revoked_value_nor_cost_a
     assert_eq!(new.ok(&["get", "prod/kept"]), "value");
     new.expect_exit(7, "symbolon get prod/leaked");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_outdated_plan_destroys_nothing_and_writes_no_value_that_has_got_an_expiry() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/kept", b"value");
+    new.expect_exit(0, IMPORT);
+    new.put("prod/kept", b"value");
+    old.put("prod/ending", b"value");
+    old.expect_exit(0, "symbolon destroy prod/kept --all --yes");
+    new.expect_exit(
+        8,
+        "{ timeout 120 sh -c 'until grep -qs \"Write \" terminal; do sleep 0.1; done'
+           symbolon metadata set prod/kept import-keep=2 >&2
+           printf value | symbolon --context old put prod/ending - --ttl 1h >&2; echo yes
+         } | script -qefc 'symbolon import --from old --access -o json' terminal",
+    );
+    new.expect_exit(7, "symbolon get prod/ending");
+    new.expect_exit(7, "symbolon get prod/kept");
+    new.expect_output(0, IMPORT, "destroy version 1");
+    new.expect_exit(0, "symbolon undelete prod/kept --versions 2");
+    assert_eq!(new.ok(&["get", "prod/kept"]), "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn the_mark_of_a_leak_does_not_wait_for_an_unreadable_secret() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"value");
+    old.put("hr/key", b"value");
+    new.expect_exit(0, IMPORT);
+    apply(
+        &new,
+        "hr",
+        r#"forbid(principal, action == Action::"read", resource in Folder::"hr");"#,
+    );
+    old.expect_exit(0, "symbolon metadata set prod/key leaked=1");
+    new.expect_exit(4, IMPORT);
+    new.expect_output(0, "symbolon metadata get prod/key", "leaked");
+}

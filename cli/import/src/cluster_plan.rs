@@ -298,7 +298,10 @@ impl Planner<'_> {
             Ok(())
         };
         let compared = compare_secrets.await;
-        let differences = &plan.secret_differences;
+        let differences = &mut plan.secret_differences;
+        if compared.is_err() {
+            differences.metadata_restrictions = std::mem::take(&mut differences.restrictions_with_leaks);
+        }
         let has_restrictions = !differences.revocations.is_empty()
             || !differences.metadata_restrictions.is_empty()
             || !plan.items.is_empty();

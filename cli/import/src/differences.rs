@@ -24,6 +24,8 @@ pub(super) struct Differences {
     pub(super) agent_changes: Vec<AgentChange>,
     /// The metadata that restricts imported values, by path. The secrets' own writes include it.
     pub(super) metadata_restrictions: Vec<(String, MetadataChange)>,
+    /// The same together with the marks of leaks, for an import that writes nothing else.
+    pub(super) restrictions_with_leaks: Vec<(String, MetadataChange)>,
     /// The records of origin that must be written before the revocations, by path.
     pub(super) origins: Vec<(String, String)>,
     /// The path and the version in the other cluster of each value that may be written, by its path here.

@@ -36,6 +36,7 @@ pub(super) async fn add_to_origin(
     differences: &mut Differences,
 ) {
     let (path, before) = (secret.target.as_str(), origin.clone());
+    release_kept_versions((path, stored), origin, differences);
     keep_current_value(client, (secret, stored), origin).await;
     let mut copies = revoked_copies(&secret.metadata, stored, origin);
     let own = own_versions(stored, origin);
@@ -102,6 +103,31 @@ pub(super) async fn add_to_origin(
             confirmation(path, *last, &secret.metadata, origin)
         );
         differences.restriction_conflict(path, text);
+    }
+}
+
+/// Treats a version as this cluster's own again if an import has deleted it for its value, and an operator has then marked
+/// it as kept.
+fn release_kept_versions(
+    (path, stored): (&str, &v1::MetadataReply),
+    origin: &mut Origin,
+    differences: &mut Differences,
+) {
+    let last_kept = origin::marked_version(stored, KEEP_KEY);
+    for version in stored.versions.iter().filter(|version| {
+        !version.destroyed && version.version == last_kept || !version.deleted && version.version < last_kept
+    }) {
+        let number = version.version;
+        let original = origin.source_versions.get(&number).filter(|original| **original != 0);
+        let is_first_copy = |copy: &v1::VersionInfo| {
+            copy.version < number && copy.deleted && origin.source_versions.get(&copy.version) == original
+        };
+        if original.is_some() && origin.has_handled(number) && stored.versions.iter().any(is_first_copy) {
+            origin.source_versions.remove(&number);
+            differences.note(format!(
+                "version {number} of {path} has a revoked value, and stays as it is because of {KEEP_KEY}"
+            ));
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use symbolon_cli_common::bulk_write::{Change, ImportItem, fetch_metadata};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_client::Client;
+use symbolon_client::{Client, v1};
 use symbolon_data::erase::{is_erased, values_folder_of_key};
 use symbolon_recovery::revocation::Revocation;
 
@@ -75,23 +75,29 @@ async fn skip_revoked_values(
         .zip(&mut plan.changes)
         .filter(|(_, change)| change.writes_value());
     let mut writes: Vec<_> = writes
-        .filter_map(|(item, change)| Some((originals.get(item.path.as_str())?, item.path.as_str(), change)))
+        .filter_map(|(item, change)| Some((originals.get(item.path.as_str())?, item, change)))
         .collect();
     for batch in writes.chunks_mut(BATCH_SIZE) {
         let paths: Vec<&str> = batch.iter().map(|((path, _), ..)| path.as_str()).collect();
         let results = fetch_metadata(old, &paths).await;
-        for ((original, target, change), secret) in batch.iter_mut().zip(results) {
+        for ((original, item, change), secret) in batch.iter_mut().zip(results) {
             let (path, version) = *original;
             let secret = secret?;
-            if secret
-                .versions
-                .iter()
-                .all(|info| info.version != *version || info.deleted)
+            let target = item.path.as_str();
+            let ends_earlier = |latest: &v1::VersionInfo| {
+                latest.version > *version
+                    && (latest.deleted || latest.expires_ms != 0 && !(1..=latest.expires_ms).contains(&item.expires_ms))
+            };
+            if secret.versions.last().is_some_and(ends_earlier)
+                || secret
+                    .versions
+                    .iter()
+                    .all(|info| info.version != *version || info.deleted)
             {
                 **change = Change::None;
-                people.extend(values_folder_of_key(target).map(|_| ((*target).to_owned(), is_erased(&secret))));
+                people.extend(values_folder_of_key(target).map(|_| (target.to_owned(), is_erased(&secret))));
                 conflicts.push(format!(
-                    "{path} is skipped, because the other cluster has just revoked that value"
+                    "{path} is skipped, because the other cluster has just revoked that value, or shortened its life"
                 ));
             }
         }

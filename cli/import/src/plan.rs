@@ -7,6 +7,7 @@ use symbolon_cli_common::output::{Record, format_count, printable, say};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::timestamp_json;
 use symbolon_client::{Client, Code};
+use symbolon_recovery::revocation::Revocation;
 
 use crate::Import;
 use crate::access::AccessImport;
@@ -75,16 +76,15 @@ impl Plan {
         )
     }
 
-    /// Returns the secrets that lose versions, and that have got another version or other metadata since the comparison.
+    /// Returns the secrets that lose versions, and that may have got another version or other metadata since the comparison.
     async fn changed_paths(&self, client: &Client) -> Vec<String> {
         let compared = &self.secret_differences.compared_versions;
         let paths: Vec<&str> = compared.keys().map(String::as_str).collect();
         let current = compared.iter().zip(fetch_metadata(client, &paths).await);
-        // A failure must not delay the revocations.
         let changed = current.filter(|((_, versions), stored)| {
-            stored
+            !stored
                 .as_ref()
-                .is_ok_and(|stored| (stored.latest, stored.metadata_version) != **versions)
+                .is_ok_and(|stored| (stored.latest, stored.metadata_version) == **versions)
         });
         changed.map(|((path, _), _)| path.clone()).collect()
     }
@@ -148,13 +148,18 @@ pub(super) async fn run(
     for path in plan.changed_paths(client).await {
         if may_retry {
             say(&format!(
-                "note: {path} has changed here meanwhile, so the import compares the clusters again"
+                "note: {path} may have changed here meanwhile, so the import compares the clusters again"
             ));
             return Ok(None);
         }
         let text = format!(
-            "{path} has changed here meanwhile, but is revoked as planned; check that no new version has that value"
+            "{path} may have changed here meanwhile, so its versions are only deleted until the next import; check that no \
+             new version has such a value"
         );
+        let revocations = plan.secret_differences.revocations.iter_mut();
+        revocations
+            .filter(|revocation| revocation.subject == path)
+            .for_each(Revocation::make_reversible);
         say(&format!("warning: {text}"));
         plan.secret_differences.restriction_conflict(&path, text);
     }

@@ -63,6 +63,17 @@ pub(super) fn note_restrictions(
     origin: &Origin,
     differences: &mut Differences,
 ) {
+    // Somebody may withdraw another host meanwhile.
+    change.cas = Some(stored.metadata_version);
+    let mut with_leaks = change.clone();
+    // A mark that does not fit must not keep a host from being withdrawn.
+    let is_crowded = stored.custom.len() + 3 > METADATA_ENTRIES_MAX;
+    with_leaks
+        .set
+        .retain(|key, _| !is_crowded || key == HOSTS_KEY || key == RULE_SET_KEY);
+    if !origin.source_versions.is_empty() && keep_restrictions(stored, &mut with_leaks, origin) {
+        differences.restrictions_with_leaks.push((path.to_owned(), with_leaks));
+    }
     change.set.retain(|key, _| key == HOSTS_KEY || key == RULE_SET_KEY);
     let rule_sets = comparable_entries(stored)
         .remove(RULE_SET_KEY)
@@ -77,8 +88,6 @@ pub(super) fn note_restrictions(
     if origin.source_versions.is_empty() {
         differences.changed_rules.insert(path.to_owned());
     } else {
-        // Somebody may withdraw another host meanwhile.
-        change.cas = Some(stored.metadata_version);
         differences.metadata_restrictions.push((path.to_owned(), change));
     }
 }

@@ -257,10 +257,13 @@ impl Selection {
             set: metadata::copy_of(&secret.metadata).set,
             ..MetadataChange::default()
         };
+        let mut source_change = change.clone();
         if let Some(stored) = stored.filter(|_| secret.read_error.is_some() && !origin.source_versions.is_empty())
             && restrictions::keep_source_restrictions((&secret.metadata, stored), &mut change, origin)
         {
-            restrictions::note_restrictions((path, stored), change.clone(), origin, differences);
+            // The marks of leaks must not be renumbered twice.
+            source_change.set.retain(|key, _| change.set.contains_key(key));
+            restrictions::note_restrictions((path, stored), source_change, origin, differences);
             self.metadata_items.push(ImportItem {
                 metadata: Some(change),
                 precondition: Some(precondition(path, stored, differences)),
