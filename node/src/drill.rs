@@ -72,6 +72,7 @@ impl From<symbolon_state::Fault> for DrillError {
 /// `scratch`, or else beside the node's data, and reads every fragment and audit entry.
 pub(crate) async fn drill(mut config: Config, source: Source, scratch: Option<&Path>) -> Result<String, DrillError> {
     backup::marks::require_not_replaced(&config.data)?;
+    let is_frozen = backup::marks::is_frozen(&config.data);
     // The nodes may share `scratch`, and their processes may have the same id.
     let name = format!("{SCRATCH_DIR}-{}", config.node);
     let (directory, _removal) = backup::working_directory(scratch.unwrap_or(&config.data), &name)?;
@@ -80,13 +81,18 @@ pub(crate) async fn drill(mut config: Config, source: Source, scratch: Option<&P
     let _claim = backup::claim_working_directory(&directory)?;
     config.data = directory;
     let watch = room.cancel_when_needed();
-    let report = restore_and_verify(&config, source, &room).await;
+    let report = restore_and_verify(&config, source, &room, is_frozen).await;
     drop(watch);
     backup::remove_working_directory(&config.data)?;
     report
 }
 
-async fn restore_and_verify(config: &Config, source: Source, room: &Room) -> Result<String, DrillError> {
+async fn restore_and_verify(
+    config: &Config,
+    source: Source,
+    room: &Room,
+    is_frozen: bool,
+) -> Result<String, DrillError> {
     let started = Instant::now();
     let taken = backup::restore_data(config, source, room)?.map(backup::format_time);
     let restore_time = started.elapsed();
@@ -108,12 +114,16 @@ async fn restore_and_verify(config: &Config, source: Source, room: &Room) -> Res
     let audit = store.audit().map_err(RunError::from)?;
     let root = audit.verify().map_err(RunError::from)?;
     Ok(format!(
-        "node {node} would come back from this backup, unless operators have declared it lost or replaced it\n\
+        "node {node} would come back from this backup, unless {exception}\n\
          log        up to entry {applied}\n\
          fragments  {opened} opened with this node's token{without}\n\
          audit log  {size} entries, {completeness}; root {root}\n\
          time       {restored:.1} s to restore, {all:.1} s in all\n",
         node = config.node,
+        exception = match is_frozen {
+            true => "it has the history that has frozen the node: docs/operations/frozen-node.md, step 4",
+            false => "operators have declared it lost or replaced it",
+        },
         applied = store.reader().applied_index()?,
         opened = fragments.opened,
         without = match fragments.missing {

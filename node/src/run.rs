@@ -539,7 +539,7 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     let rosters = newest_rosters(&store, &genesis_chain, loaded_rosters)?;
     let roster = rosters.newest();
     if roster.node(config.node).is_none() {
-        return Err(StartError::Replaced.into());
+        return Err(StartError::Replaced.into()).inspect_err(|error| backup::marks::note_exit(&config.data, error));
     }
 
     let (boot, leaf) = next_boot(&store, roster, &token, config.node).await?;

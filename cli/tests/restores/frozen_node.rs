@@ -78,6 +78,7 @@ async fn recover_from_a_false_leader(is_node_2_leader: bool) {
     world.wait_for_warning(export).await;
     assert_eq!(world.cluster.http(1, "/health").await.unwrap().status, 503);
     world.expect_output(1, &world.node_line(1, "backup --into backups --keep 1"), "is frozen");
+    world.expect_output(0, &world.node_line(1, "drill --from backups"), "has frozen the node");
     world.expect_exit(0, &format!("{export} || test $? = 9"));
     world.cluster.stop_all().await.unwrap();
     world.expect_output(1, &world.node_line(1, "backup --into backups --keep 1"), "is frozen");
@@ -394,4 +395,18 @@ async fn a_second_machine_with_an_invitation_that_the_lost_history_has_used_is_s
         &format!("{export} || test $? = 9; symbolon recover --frozen frozen-1 --yes"),
     );
     world.expect_output(3, &format!("{} get prod/key --reveal", on("second")), "suspended");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn the_log_of_a_healthy_cluster_leads_to_no_step() {
+    let world = World::with_a_bot().await;
+    world.expect_exit(0, "symbolon ca setup; mkdir hourly");
+    world.wait_for_replication();
+    world.expect_exit(
+        0,
+        "symbolon audit export --node 1 --to log; symbolon audit export --to hourly/10",
+    );
+    assert!(world.records(&["recover", "--frozen", "log"]).is_empty());
+    world.expect_output(2, "symbolon recover --from hourly --since 1h", "is a folder of exports");
 }

@@ -151,10 +151,11 @@ fn suspension_item(snapshot: &Snapshot, name: &str) -> Option<Item> {
     if last_attempt.is_none() && suspensions.iter().all(|suspension| suspension.until_ms == 0) {
         return None;
     }
-    let descriptions: Vec<String> = suspensions
+    let mut descriptions: Vec<String> = suspensions
         .iter()
         .map(|suspension| describe_suspension(suspension, snapshot.now_ms))
         .collect();
+    descriptions.dedup();
     let mut item = Item::new(Kind::Suspended)
         .principal(name)
         .report(format!(" is suspended {}.", descriptions.join(", and ")))
