@@ -374,3 +374,47 @@ async fn the_mark_of_a_leak_does_not_wait_for_an_unreadable_secret() {
     new.expect_exit(4, IMPORT);
     new.expect_output(0, "symbolon metadata get prod/key", "leaked");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_grant_waits_for_the_change_of_its_lease_role() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["intern"]);
+    old.put("prod/key", b"value");
+    old.put("leases/main/reports", b"wide");
+    new.expect_exit(0, IMPORT);
+    old.put("leases/main/reports", b"narrow");
+    apply(&old, "intern", &permit("intern", "leases"));
+    new.expect_exit(8, &format!("{IMPORT} prod"));
+    new.put("leases/main/reports", b"own");
+    new.expect_output(8, IMPORT, "until the change of leases/main/reports is imported");
+    assert!(!new.can_read(&old.path("intern"), "leases/main/reports"));
+    new.expect_exit(0, "symbolon metadata set leases/main/reports import-replace=2");
+    new.expect_exit(0, IMPORT);
+    assert_order(&new, &["write", "applyPolicies"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_agent_leaves_a_renamed_group_last_and_a_short_renewal_arrives() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["bot"]);
+    for (group, change, ttl) in [("first", "", 3_600), ("second", "--leave first", 3_610)] {
+        apply(
+            &old,
+            "team",
+            &format!(r#"permit(principal in Group::"{group}", action, resource in Folder::"team");"#),
+        );
+        old.expect_exit(
+            0,
+            &format!(
+                "symbolon agent change bot --join {group} {change}; printf value | symbolon put team/key - --ttl {ttl}s"
+            ),
+        );
+        new.expect_exit(0, IMPORT);
+    }
+    assert_order(&new, &["applyPolicies", "changeAgent"]);
+    assert!(new.can_read(&old.path("bot"), "team/key"));
+    new.ok(&["get", "team/key", "--version", "2"]);
+    new.expect_output(0, IMPORT, "already up to date");
+}

@@ -11,11 +11,11 @@ use symbolon_recovery::revocation::{Revocation, active_suspensions, describe_sus
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1::command_body::Payload;
 
+use crate::agent_changes::AgentChange;
 use crate::agent_parts::{Part, change_command, names_of};
 use crate::comparison::{Comparison, revoked};
 use crate::last_import::{Changed, LastImport};
 use crate::namesakes;
-use crate::permissions::AgentChange;
 use crate::recent_changes::undone_parts;
 use crate::source_cluster::in_other_cluster;
 

@@ -250,9 +250,10 @@ fn report_hidden(secret: &SourceSecret, differences: &mut Differences) {
         true => differences.revocations.push(Revocation::erase(path)),
         false => {
             let has_revoked_version = secret.metadata.versions.iter().any(|version| version.deleted);
-            differences
-                .unprotected_paths
-                .extend(has_revoked_version.then(|| path.to_owned()));
+            differences.unprotected_paths.extend(
+                (has_revoked_version || restrictions::is_lease_role(path) && secret.metadata.latest > 1)
+                    .then(|| path.to_owned()),
+            );
             differences.conflict(format!(
             "{path} is skipped, because you may not see it in this cluster; once the policies allow that, import again"
         ));
@@ -267,8 +268,8 @@ fn decide_write(
     candidate: Candidate,
     differences: &mut Differences,
 ) -> bool {
-    // The stored version has the right value, but it is about to be deleted or destroyed, or would expire too late.
-    if (candidate.is_latest_revoked || outlasts_new_version(&candidate, item))
+    // The stored version has the right value, but it is about to be deleted or destroyed, or would expire at the wrong time.
+    if (candidate.is_latest_revoked || has_outdated_expiry(&candidate, item))
         && matches!(change, Change::None | Change::Metadata)
     {
         *change = Change::Changed {
@@ -316,17 +317,22 @@ fn decide_write(
         *change = Change::Metadata;
         return was_imported && item.metadata.as_mut().is_some_and(prepare);
     }
+    let path = item.path.as_str();
+    if differences.changed_roles.contains_key(path)
+        || restrictions::is_lease_role(path) && writes_value && candidate.stored.is_some()
+    {
+        differences.changed_roles.insert(path.to_owned(), true);
+    }
     record_origin((item, change), candidate, differences);
     true
 }
 
-/// Returns whether the latest version is the copy of an earlier one than `item`, and expires after it.
-fn outlasts_new_version(candidate: &Candidate, item: &ImportItem) -> bool {
+/// Returns whether the latest version is the copy of an earlier one than `item`, and expires at another time.
+fn has_outdated_expiry(candidate: &Candidate, item: &ImportItem) -> bool {
     let latest = candidate.stored.as_ref().and_then(|stored| stored.versions.last());
     latest.is_some_and(|copy| {
         let original = candidate.origin.source_versions.get(&copy.version);
-        original.is_some_and(|original| *original != candidate.source_version)
-            && (1..copy.expires_ms).contains(&item.expires_ms)
+        original.is_some_and(|original| *original != candidate.source_version) && copy.expires_ms != item.expires_ms
     })
 }
 

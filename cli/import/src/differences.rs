@@ -8,8 +8,8 @@ use symbolon_client::MetadataChange;
 use symbolon_recovery::revocation::Revocation;
 use symbolon_wire::Code;
 
+use crate::agent_changes::AgentChange;
 use crate::origin::KnownCopy;
-use crate::permissions::AgentChange;
 
 /// The differences between two clusters that writing new data does not remove.
 #[derive(Clone, Default)]
@@ -40,6 +40,8 @@ pub(super) struct Differences {
     pub(super) tokenized_paths: Option<Vec<String>>,
     /// The rules and keys of existing rule sets that have changed, and the API keys that only their whole write restricts.
     pub(super) changed_rules: BTreeSet<String>,
+    /// The existing lease roles that have changed, each with whether the import may update it.
+    pub(super) changed_roles: BTreeMap<String, bool>,
     /// The secrets that may keep a revoked value or lack a restriction, because of a conflict.
     pub(super) unprotected_paths: BTreeSet<String>,
     /// The folders of the rule sets that must not be imported a second time.

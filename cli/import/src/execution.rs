@@ -257,7 +257,12 @@ async fn add_agents(
         plan.items.iter().any(has_rules) || !plan.secret_differences.metadata_restrictions.is_empty();
     let is_incomplete = !is_written || plan.secrets_error.is_some();
     let failed_write = (is_incomplete && has_restrictions).then(|| "every key has its hosts and rule set".to_owned());
-    if let Some(obstacle) = protection::find_obstacle(plan, &SecretScope::everything()).or(failed_write) {
+    let failed_role = (is_incomplete && !plan.secret_differences.changed_roles.is_empty())
+        .then(|| "the lease roles are imported".to_owned());
+    if let Some(obstacle) = protection::find_obstacle(plan, &SecretScope::everything())
+        .or(failed_write)
+        .or(failed_role)
+    {
         say(&format!("warning: new agents and issuers wait until {obstacle}"));
         return Ok(());
     }

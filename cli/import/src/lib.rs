@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod agent_changes;
 mod agent_parts;
 mod agents;
 mod authorities;

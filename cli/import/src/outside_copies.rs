@@ -17,7 +17,7 @@ use crate::metadata::comparable_entries;
 use crate::missing_originals::{describe_hidden_original, lost_versions};
 use crate::origin::{self, Origin};
 use crate::possible_copies::report_possible_copies;
-use crate::restrictions::{defines_rule_set, has_withdrawn_hosts, is_personal, lacks_rule_set};
+use crate::restrictions::{defines_rule_set, has_withdrawn_hosts, is_outdated_role, is_personal, lacks_rule_set};
 use crate::source_cluster::{Source, short_id};
 use crate::versions::is_displaced;
 
@@ -271,6 +271,7 @@ fn describe_outdated(
     let mut possible_copies = Differences::default();
     report_possible_copies(path, (original, copy), &origin, &mut possible_copies);
     let may_lack_restriction = lacks_rule_set(original, Some(copy))
+        || is_outdated_role(path, (original, copy))
         || has_withdrawn_hosts(&comparable_entries(copy), &comparable_entries(original), &origin)
         || !uncompared_versions(original, copy, &origin).is_empty()
         || possible_copies.has_conflicts();

@@ -7,86 +7,18 @@ use symbolon_cli_common::output::{printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, Code, v1};
 use symbolon_monitor::access::compile_active;
-use symbolon_policy::{AccessChange, PolicySet, PrincipalAttributes, SecretScope};
-use symbolon_recovery::revocation::{self, Revocation};
-use symbolon_wire::v1::command_body::Payload;
+use symbolon_policy::{AccessChange, AccessState, PolicySet, SecretScope};
+use symbolon_recovery::revocation;
 
+use crate::agent_changes::{AgentChange, Stage};
+use crate::agent_parts::Part;
 use crate::agents::agents_of;
 use crate::comparison::Comparison;
-use crate::differences::Differences;
 use crate::issuers::issuers_of;
 use crate::last_import::LastImport;
 use crate::permits::{forbids_in, permits_in};
 use crate::plan::first_error;
 use crate::policy_history::{VersionId, files};
-
-/// A change of an imported agent's groups or description, or its renewal after it has expired.
-#[derive(Clone)]
-pub(super) struct AgentChange {
-    pub(super) before: v1::Principal,
-    pub(super) command: v1::ChangePrincipal,
-    /// What the plan calls it.
-    pub(super) action: String,
-    pub(super) may_restrict: bool,
-}
-
-impl AgentChange {
-    fn effect_under(&self, policies: &PolicySet) -> AccessChange {
-        let (agent, command) = (&self.before, &self.command);
-        let before = PrincipalAttributes {
-            groups: &agent.groups,
-            owner: &agent.owner,
-            purpose: &agent.purpose,
-        };
-        let after = PrincipalAttributes {
-            groups: command.groups.as_ref().map_or(before.groups, |groups| &groups.names),
-            owner: if command.owner.is_empty() {
-                before.owner
-            } else {
-                &command.owner
-            },
-            purpose: if command.purpose.is_empty() {
-                before.purpose
-            } else {
-                &command.purpose
-            },
-        };
-        let mut effect = policies.access_change_of(before, after);
-        if command.expires_ms != 0 {
-            effect.gained = SecretScope::everything();
-        }
-        effect
-    }
-
-    /// Returns the command for the agent as it is now. This import may have rekeyed or suspended it, but if somebody has
-    /// changed the same attributes, the nodes must reject the command.
-    fn for_current(&self, agent: Option<&v1::Principal>) -> Revocation {
-        let before = &self.before;
-        let is_unchanged = |agent: &&v1::Principal| {
-            (&agent.groups, &agent.owner, &agent.purpose) == (&before.groups, &before.owner, &before.purpose)
-                && (self.command.expires_ms == 0 || agent.expires_ms == before.expires_ms)
-        };
-        let previous = agent.filter(is_unchanged).unwrap_or(before).revision;
-        let command = v1::ChangePrincipal {
-            previous,
-            ..self.command.clone()
-        };
-        Revocation::command(&before.name, &self.action, Payload::Change(command))
-    }
-
-    fn suspension(&self) -> Option<Revocation> {
-        Revocation::suspend(&self.before, &v1::Suspension::default(), 0)
-    }
-}
-
-/// When an agent is changed. In between, it must have no access that it has neither before nor after the import.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    /// Before any secret is touched, because the change lets the agent read nothing new, and needs no new policy.
-    First,
-    BeforePolicies,
-    AfterPolicies,
-}
 
 /// The changes of what existing agents and jobs may do.
 #[derive(Default)]
@@ -125,25 +57,28 @@ impl PermissionChanges {
             ..Self::default()
         };
         for change in comparison.differences.agent_changes.clone() {
-            changes.plan_agent(change, [&before, &after], &mut comparison.differences);
+            changes.plan_agent(change, [&before, &after], comparison);
         }
         let policy_effect = before.access_change_to(&after);
-        // Without policies, nobody has stored a secret.
-        changes.are_policies_first =
-            current.version == 0 || policy_effect.gained.is_empty() && changes.effect.gained.is_empty();
+        let may_be_first = policy_effect.gained.is_empty()
+            && changes.effect.gained.is_empty()
+            && changes.agents.iter().all(|(_, stage)| *stage != Stage::BeforePolicies);
         let mut reconfigured = Vec::new();
         for (issuer, previous) in issuers_of(comparison.new).await? {
             let current = v1::SetIssuer { previous, ..issuer };
             reconfigured.extend(changes.plan_issuer(&current).then_some(current.name));
         }
         let is_for_jobs = |group: &str| reconfigured.iter().any(|name| group.split(':').next() == Some(name));
-        let job_effect = before.access_change_for(&after, is_for_jobs);
-        changes.are_issuers_last = job_effect.gained.is_empty();
-        if !job_effect.gained.is_empty() && !job_effect.lost.is_empty() {
+        let [jobs_before, jobs_after] = [&before, &after].map(|policies| AccessState::of_jobs(policies, is_for_jobs));
+        changes.are_issuers_last = !jobs_after.exceeds(&jobs_before);
+        // Without policies, nobody has stored a secret.
+        changes.are_policies_first =
+            current.version == 0 || may_be_first && (reconfigured.is_empty() || changes.are_issuers_last);
+        if !changes.are_issuers_last && jobs_before.exceeds(&jobs_after) {
             for name in reconfigured {
                 comparison.differences.has_unordered_issuer = true;
                 comparison.differences.conflict(format!(
-                    "issuers/{name} has changed, and its jobs both gain and lose access, so either order would let one read \
+                    "issuers/{name} has changed, and its jobs both gain and lose access, so either order would let one do \
                      too much; import again, and if this repeats, take the grant back there for one import"
                 ));
             }
@@ -155,31 +90,23 @@ impl PermissionChanges {
         Ok(changes)
     }
 
-    fn plan_agent(&mut self, change: AgentChange, [before, after]: [&PolicySet; 2], differences: &mut Differences) {
-        let (early_effect, late_effect) = (change.effect_under(before), change.effect_under(after));
-        if change.may_restrict && early_effect.gained.is_empty() && late_effect == early_effect {
-            return self.agents.push((change, Stage::First));
+    fn plan_agent(&mut self, change: AgentChange, policies: [&PolicySet; 2], comparison: &mut Comparison<'_>) {
+        let steps = change.into_steps(policies, &mut comparison.differences);
+        if let [_, (rest, _)] = &steps[..] {
+            // The next import must not take these two changes for a grant that an operator has taken back.
+            comparison
+                .last_import
+                .plan_own_revision(&Part::Groups.subject(&rest.before), rest.before.revision + 2);
+            comparison
+                .last_import
+                .plan_part(&Part::Groups.subject(&rest.before), &Part::Groups.value(&rest.before));
         }
-        let (name, mut groups) = (&change.before.name, change.before.groups.clone());
-        groups.extend(change.command.groups.iter().flat_map(|groups| groups.names.clone()));
-        let policy_effect = before.access_change_for(after, |other| {
-            other == name || groups.iter().any(|group| group == other)
-        });
-        let is_unsafe_before = early_effect.gained.overlaps(&policy_effect.lost);
-        if is_unsafe_before && late_effect.lost.overlaps(&policy_effect.gained) {
-            differences.revocations.extend(change.suspension());
-            differences.conflict(format!(
-                "{name} is suspended here, because it could read too much between its change and that of the policies; \
-                 afterwards resume it, repeat your own suspensions of it, and import again"
-            ));
+        for (step, _) in steps.iter().filter(|(_, stage)| *stage != Stage::First) {
+            policies
+                .into_iter()
+                .for_each(|policies| self.effect.extend(step.effect_under(policies)));
         }
-        let stage = match change.may_restrict && !is_unsafe_before {
-            true => Stage::BeforePolicies,
-            false => Stage::AfterPolicies,
-        };
-        self.effect.extend(early_effect);
-        self.effect.extend(late_effect);
-        self.agents.push((change, stage));
+        self.agents.extend(steps);
     }
 
     /// Returns whether more than the keys of `current` change.
@@ -258,10 +185,13 @@ impl PermissionChanges {
             warn_of_waiting(&format!("the issuer {}", issuer.name));
         }
         let result = write_issuers(client, &self.issuers_with_new_keys).await;
-        let policies = self
-            .policies
-            .as_ref()
-            .and_then(|policies| without_grants(&self.current_policies, policies));
+        let policies = self.policies.as_ref().and_then(|policies| {
+            without_grants(
+                &self.current_policies,
+                policies,
+                (&self.agents, !self.issuers.is_empty()),
+            )
+        });
         first_error(result, write_policies(client, policies.clone(), new_issuers).await)?;
         let Some((written, target)) = policies.zip(self.policies.as_ref()) else {
             return Ok(self.effect.lost.clone());
@@ -309,7 +239,7 @@ fn warn_of_waiting(subject: &str) {
     ));
 }
 
-fn compile(sources: &[v1::PolicySource]) -> Result<PolicySet, Error> {
+pub(super) fn compile(sources: &[v1::PolicySource]) -> Result<PolicySet, Error> {
     compile_active(&v1::PoliciesReply {
         sources: sources.to_vec(),
         ..v1::PoliciesReply::default()
@@ -317,7 +247,11 @@ fn compile(sources: &[v1::PolicySource]) -> Result<PolicySet, Error> {
 }
 
 /// Reduces `policies` to the changes of files that let nobody read more than `current`. Returns `None` if there are none.
-fn without_grants(current: &[v1::PolicySource], policies: &v1::SetPolicies) -> Option<v1::SetPolicies> {
+fn without_grants(
+    current: &[v1::PolicySource],
+    policies: &v1::SetPolicies,
+    (waiting_agents, has_waiting_issuers): (&[(AgentChange, Stage)], bool),
+) -> Option<v1::SetPolicies> {
     let before = compile(current).ok()?;
     let changed = current.iter().filter(|file| !policies.sources.contains(file));
     let added = policies
@@ -342,7 +276,22 @@ fn without_grants(current: &[v1::PolicySource], policies: &v1::SetPolicies) -> O
         withdraws_permit || !between.is_subset(&before) || between == before || after.is_subset(&between)
     };
     // A wider permit in a file that waits may replace one in another file.
-    let final_loss = before.access_change_to(&compile(&policies.sources).ok()?).lost;
+    let after = compile(&policies.sources).ok()?;
+    let final_loss = before.access_change_to(&after).lost;
+    let [first, last] = [&before, &after].map(AccessState::of_all);
+    let are_principals_outdated = has_waiting_issuers || !waiting_agents.is_empty();
+    let only_restricts = |between: PolicySet| {
+        let (change, state) = (before.access_change_to(&between), AccessState::of_all(&between));
+        // A permit for other actions must not come without its forbids, nor meet a principal whose change waits.
+        let is_unsafe = state.exceeds_both(&first, &last) || are_principals_outdated && state.exceeds(&first);
+        change.gained.is_empty()
+            && final_loss.includes(&change.lost)
+            && !is_unsafe
+            && !waiting_agents
+                .iter()
+                .any(|(change, _)| change.is_needed_with(&between, [&before, &after]))
+            && !state.restricts_more(&first, &last)
+    };
     // New files come first, because a policy may have moved into one.
     for name in added.chain(changed).map(|file| &file.name) {
         let others = sources.iter().filter(|file| file.name != *name);
@@ -350,9 +299,10 @@ fn without_grants(current: &[v1::PolicySource], policies: &v1::SetPolicies) -> O
             .chain(policies.sources.iter().find(|file| file.name == *name))
             .cloned()
             .collect();
-        let change = compile(&candidate).map(|after| before.access_change_to(&after));
-        let only_restricts = change.is_ok_and(|change| change.gained.is_empty() && final_loss.includes(&change.lost));
-        match only_restricts && keeps_lasting_policies(&candidate) && keeps_moved_forbids(&sources, &candidate) {
+        match compile(&candidate).is_ok_and(only_restricts)
+            && keeps_lasting_policies(&candidate)
+            && keeps_moved_forbids(&sources, &candidate)
+        {
             true => sources = candidate,
             false => warn_of_waiting(&format!("the policy file {name}")),
         }
@@ -420,7 +370,30 @@ pub(super) fn with_signature_advice(error: Error) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
     use super::*;
+    use crate::agent_changes::tests::{allowed, file, groups, rules};
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 300, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_part_of_the_files_allows_nothing_that_neither_whole_does(before in [rules(), rules()], after in [rules(), rules()]) {
+            let [current, sources] = [&before, &after].map(|[first, second]| vec![file("a", first), file("b", second)]);
+            if let Some(part) = without_grants(&current, &v1::SetPolicies { previous: 1, sources }, (&[], false)) {
+                let between = [0, 1].map(|number| match part.sources.contains(&current[number]) {
+                    true => before[number].clone(),
+                    false => after[number].clone(),
+                });
+                for groups in (0..8).map(groups) {
+                    let [first, between, last] = [&before, &between, &after].map(|files| allowed(&files.concat(), &groups));
+                    assert!(between.is_subset(&(&first | &last)));
+                }
+            }
+        }
+    }
 
     #[test]
     fn a_forbid_or_a_widened_permit_stays_while_its_new_file_waits() {
@@ -444,7 +417,10 @@ mod tests {
                 previous: 1,
                 sources: vec![file("new", after)],
             };
-            assert_eq!(without_grants(&current, &target).unwrap().sources, current[..1]);
+            assert_eq!(
+                without_grants(&current, &target, (&[], false)).unwrap().sources,
+                current[..1]
+            );
         }
     }
 
@@ -463,6 +439,9 @@ mod tests {
             previous: 1,
             sources: vec![file("renamed", &["kept", "added"])],
         };
-        assert_eq!(without_grants(&current, &target).unwrap().sources, current[..1]);
+        assert_eq!(
+            without_grants(&current, &target, (&[], false)).unwrap().sources,
+            current[..1]
+        );
     }
 }

@@ -53,6 +53,12 @@ pub(super) fn announce(plan: &Plan, effect: &AccessChange) {
         say(&format!("warning: nobody gets more access until {obstacle}"));
         "until then, because the imported one was revoked, and its former readers must not get the new one"
     } else {
+        let roles = plan.secret_differences.changed_roles.keys();
+        for path in roles.filter(|path| is_gained(path) && is_lost(path)) {
+            say(&format!(
+                "warning: {path} changes before its former users lose it, so let no gateway serve it here until an import has succeeded"
+            ));
+        }
         paths.extend(outdated_rules(plan).into_iter().map(|deletion| deletion.subject));
         paths.retain(|path| is_gained(path));
         "while the permissions change, because its new readers must not get the old one, nor its former readers the new one"
@@ -69,12 +75,15 @@ pub(super) fn find_obstacle(plan: &Plan, scope: &SecretScope) -> Option<String> 
     let lacks_rules = differences.has_outdated_rules
         || plan.lacks_rule_set
         || plan.secrets_error.is_some() && !differences.changed_rules.is_empty();
+    let mut roles = differences.changed_roles.iter().filter(|(path, _)| is_covered(path));
     if !differences.is_complete && !scope.is_empty() {
         Some("all secrets can be compared".to_owned())
     } else if plan.access_differences.has_unordered_issuer {
         Some("the jobs of the changed issuer have lost their former access".to_owned())
     } else if lacks_rules && is_covered(RULE_SETS) {
         Some("every key has its rule set, with the current rules".to_owned())
+    } else if let Some((path, _)) = roles.find(|(_, is_updated)| !**is_updated || plan.secrets_error.is_some()) {
+        Some(format!("the change of {path} is imported"))
     } else {
         let path = differences.unprotected_paths.iter().find(|path| is_covered(path))?;
         Some(format!("the conflict about {path} is resolved"))
@@ -144,10 +153,12 @@ pub(super) async fn apply(client: &Client, plan: &mut Plan, effect: &AccessChang
     .await?;
     for (item, change) in plan.items.iter().zip(&mut plan.changes) {
         let path = item.path.as_str();
-        if paths.contains(path) && is_gained(path) && !is_lost(path) {
+        // A role is no secret, and deleting it for a moment would end its leases.
+        let is_role = plan.secret_differences.changed_roles.contains_key(path);
+        if is_gained(path) && (is_role || paths.contains(path) && !is_lost(path)) {
             match write(client, from_ref(item), from_ref(change)).await {
                 Ok(()) => *change = Change::None,
-                Err(error) if plan.secret_differences.changed_rules.contains(path) => return Err(error),
+                Err(error) if is_role || plan.secret_differences.changed_rules.contains(path) => return Err(error),
                 // The new policies may allow it.
                 Err(error) => say(&format!(
                     "warning: {path} has no value until a second attempt: {}",

@@ -207,6 +207,27 @@ pub(super) fn defines_rule_set(path: &str) -> bool {
     matches!(path.split('/').collect::<Vec<_>>()[..], ["data", _, "rules" | "keys"])
 }
 
+/// Returns whether the secret at `path` says which privileges the leases of its readers have.
+pub(super) fn is_lease_role(path: &str) -> bool {
+    path.starts_with("leases/")
+}
+
+/// Returns whether both clusters have a lease role at `path`, and this one never had the other's latest version.
+pub(super) fn is_outdated_role(path: &str, (source, stored): (&v1::MetadataReply, &v1::MetadataReply)) -> bool {
+    let exists = |secret: &v1::MetadataReply| secret.versions.last().is_some_and(|latest| !latest.deleted);
+    is_lease_role(path)
+        && exists(source)
+        && exists(stored)
+        && origin::marked_version(stored, origin::KEEP_KEY) < stored.latest
+        && Origin::of(Some(stored), source)
+            .source_versions
+            .values()
+            .all(|version| *version != source.latest)
+        && !Origin::of(Some(source), stored)
+            .source_versions
+            .contains_key(&source.latest)
+}
+
 /// Returns the rule set of an API key, unless the write only replaces a value that was imported before.
 pub(super) fn rule_set_of_new_key<'a>(item: &'a ImportItem, change: &Change) -> Option<&'a str> {
     let mut entries = item.precondition.iter().flat_map(|stored| &stored.entries);

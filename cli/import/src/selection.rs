@@ -63,6 +63,8 @@ pub(super) struct Selection {
     pub(super) erased_spellings: BTreeSet<String>,
     /// The secrets that have no readable value in the other cluster.
     pub(super) unreadable_paths: Vec<String>,
+    /// The folders of the values that this import's erasures destroy.
+    pub(super) folders_to_erase: BTreeSet<String>,
     /// The secrets that are readable in the other cluster, and whose latest version here is revoked.
     pub(super) revoked_paths: BTreeSet<Path>,
 }
@@ -116,6 +118,12 @@ impl Selection {
             return;
         }
         let mut origin = Origin::of(stored.as_ref(), &secret.metadata);
+        if origin.source_versions.is_empty()
+            && secret.latest.is_none()
+            && self.folders_to_erase.contains(secret.target.split().0)
+        {
+            return;
+        }
         origin.cluster = Some(self.cluster.clone());
         let may_have_expired = |latest: &v1::VersionInfo| !latest.deleted && latest.expires_ms != 0;
         origin.has_source_expired = secret.latest.is_none()
@@ -133,6 +141,12 @@ impl Selection {
             .all(|version| *version != secret.metadata.latest);
         if stored.is_some() && is_changed && restrictions::defines_rule_set(path) {
             differences.changed_rules.insert(path.to_owned());
+        }
+        if stored
+            .as_ref()
+            .is_some_and(|stored| restrictions::is_outdated_role(path, (&secret.metadata, stored)))
+        {
+            differences.changed_roles.insert(path.to_owned(), false);
         }
         let is_latest_revoked = stored
             .as_ref()
@@ -319,7 +333,10 @@ impl Selection {
                 ));
                 self.erased_folders.insert(values_folder);
             }
-            (true, false) => differences.revocations.push(Revocation::erase(path)),
+            (true, false) => {
+                differences.revocations.push(Revocation::erase(path));
+                self.folders_to_erase.insert(values_folder);
+            }
             (true, true) => {}
         }
         true

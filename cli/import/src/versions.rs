@@ -15,7 +15,7 @@ use crate::differences::Differences;
 use crate::metadata;
 use crate::origin::{self, CHECKED_KEY, DIFFERS_KEY, Origin, REPLACE_KEY};
 use crate::possible_copies::{note_deleted_versions, report_missing_expiry, report_possible_copies};
-use crate::restrictions::has_more_hosts;
+use crate::restrictions::{has_more_hosts, is_lease_role};
 use crate::rule_set_keys::has_same_key;
 use crate::source_cluster::{READ_PURPOSE, SourceSecret, in_other_cluster};
 
@@ -330,7 +330,7 @@ pub(super) fn describe_harm(
         return Some(describe_possible_revival(path, revoked.version));
     }
     // Each version of these is an edit of the previous one, so it lacks what a restore has lost.
-    let holds_restrictions = holds_rules(path.as_str()) || path.as_str().starts_with("leases/");
+    let holds_restrictions = holds_rules(path.as_str()) || is_lease_role(path.as_str());
     let is_lost = |original: &u64| holds_restrictions && !(1..=source_version).contains(original);
     let own_latest = stored
         .versions

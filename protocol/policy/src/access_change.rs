@@ -20,7 +20,7 @@ const READING_ACTIONS: [Action; 3] = [Action::Read, Action::Undelete, Action::Ri
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SecretScope {
     /// The paths of secrets, and those of folders with a final slash. The empty path stands for all secrets.
-    paths: BTreeSet<String>,
+    pub(crate) paths: BTreeSet<String>,
 }
 
 impl SecretScope {
@@ -102,39 +102,24 @@ pub struct PrincipalAttributes<'a> {
 }
 
 /// All that a policy says about one action, except for its secrets.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Terms {
-    action: Action,
-    is_permit: bool,
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Terms {
+    pub(crate) action: Action,
+    pub(crate) is_permit: bool,
     /// The id and the points of a risk rule. Points add up, so no such rule covers another.
-    risk_rule: Option<(String, u32)>,
-    principal: String,
-    condition: Option<String>,
+    pub(crate) risk_rule: Option<(String, u32)>,
+    pub(crate) principal: String,
+    pub(crate) condition: Option<String>,
 }
 
 impl PolicySet {
     /// Returns what replacing this set with `after` may do.
     #[must_use]
     pub fn access_change_to(&self, after: &Self) -> AccessChange {
-        self.compare_with(after, |_| true)
-    }
-
-    /// Returns what replacing this set with `after` may do to the principals and groups for whose names `is_named` holds.
-    #[must_use]
-    pub fn access_change_for(&self, after: &Self, is_named: impl Fn(&str) -> bool) -> AccessChange {
-        self.compare_with(after, |policy| match policy.policy.principal_constraint() {
-            PrincipalConstraint::Any | PrincipalConstraint::Is(_) => true,
-            PrincipalConstraint::Eq(uid) | PrincipalConstraint::In(uid) | PrincipalConstraint::IsIn(_, uid) => {
-                is_named(uid.id().unescaped())
-            }
-        })
-    }
-
-    fn compare_with(&self, after: &Self, is_relevant: impl Fn(&CheckedPolicy) -> bool) -> AccessChange {
         let mut change = AccessChange::default();
         for (one, other, begins) in [(after, self, true), (self, after, false)] {
             let scopes = other.scopes_by_terms();
-            for (policy, terms, path) in one.reading_terms().filter(|(policy, ..)| is_relevant(policy)) {
+            for (policy, terms, path) in one.reading_terms() {
                 let is_covered = |terms: &Terms| scopes.get(terms).is_some_and(|scope| scope.contains(&path));
                 let condition = None;
                 if !is_covered(&terms) && !is_covered(&Terms { condition, ..terms }) {
@@ -191,7 +176,7 @@ impl PolicySet {
     }
 }
 
-fn terms_of(policy: &CheckedPolicy, action: Action) -> Terms {
+pub(crate) fn terms_of(policy: &CheckedPolicy, action: Action) -> Terms {
     let syntax: &cedar_policy_core::ast::Policy = policy.policy.as_ref();
     Terms {
         action,
@@ -202,7 +187,7 @@ fn terms_of(policy: &CheckedPolicy, action: Action) -> Terms {
     }
 }
 
-fn has_action(policy: &CheckedPolicy, action: Action) -> bool {
+pub(crate) fn has_action(policy: &CheckedPolicy, action: Action) -> bool {
     let is_action = |uid: &EntityUid| uid.id().unescaped() == action.name();
     match policy.policy.action_constraint() {
         ActionConstraint::Any => action != Action::Risk,
@@ -212,7 +197,7 @@ fn has_action(policy: &CheckedPolicy, action: Action) -> bool {
 }
 
 /// Returns the secrets in a policy's scope as a path of [`SecretScope`], unless there are none.
-fn secret_scope(policy: &CheckedPolicy) -> Option<String> {
+pub(crate) fn secret_scope(policy: &CheckedPolicy) -> Option<String> {
     let is_secret = |name| EntityKind::from_type_name(name) == Some(EntityKind::Secret);
     let inside = |uid: &EntityUid| match kind_of(uid)? {
         EntityKind::Tenant => Some(String::new()),

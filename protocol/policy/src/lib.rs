@@ -41,6 +41,7 @@
 
 mod access_change;
 mod access_review;
+mod access_state;
 mod attributes;
 mod claims;
 mod compile;
@@ -60,6 +61,7 @@ mod set;
 
 pub use access_change::{AccessChange, PrincipalAttributes, SecretScope};
 pub use access_review::Rule;
+pub use access_state::AccessState;
 pub use decision::{Decision, DecisionError, Effect, Miss, NearMiss, PolicyRef, Reason};
 pub use error::{CompileError, LiteralDefect, Problem, Problems, SourceNameDefect};
 pub use position::SourcePosition;

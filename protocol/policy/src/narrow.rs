@@ -236,7 +236,7 @@ pub(crate) fn is_for_operators(policy: &Policy) -> bool {
 }
 
 /// Returns the actions that a permit grants.
-fn granted_actions(policy: &Policy) -> impl Iterator<Item = Action> {
+pub(crate) fn granted_actions(policy: &Policy) -> impl Iterator<Item = Action> {
     let named: Option<Vec<EntityUid>> = match policy.action_constraint() {
         ActionConstraint::Any => None,
         ActionConstraint::Eq(uid) => Some(vec![uid]),
