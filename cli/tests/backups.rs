@@ -547,3 +547,15 @@ async fn a_drill_survives_a_wrong_date_and_names_a_missing_manifest() {
         "use another backup",
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_restore_names_a_dropped_link_and_quotes_no_control_character() {
+    let mut world = World::with(Spec::default()).await;
+    world.cluster.stop(1).await.unwrap();
+    let store = world.cluster.paths().data(1).join("db");
+    world.expect_exit(0, &format!("mv {store:?} linked; ln -s $PWD/linked {store:?}"));
+    world.expect_exit(0, &world.node_line(1, "backup --to 1.tar"));
+    world.expect_output(0, &world.node_line(1, "restore --from 1.tar --replace"), "was a link");
+    world.expect_output(1, &world.node_line(1, "restore --from 'a\u{1b}b'"), "a?b");
+}

@@ -5,7 +5,7 @@
 /// Prints a line to standard error. If its disk is full, the command continues, whereas `eprintln!` would panic.
 macro_rules! say {
     ($($argument:tt)*) => {
-        drop(std::io::Write::write_all(&mut std::io::stderr(), (format!($($argument)*) + "\n").as_bytes()))
+        drop(std::io::Write::write_all(&mut std::io::stderr(), $crate::printable_line(&format!($($argument)*)).as_bytes()))
     };
 }
 
@@ -49,4 +49,12 @@ mod unseal;
 /// Returns the message with which `check-config` rejects the configuration.
 pub fn check_config(path: &std::path::Path, text: &str) -> Result<String, String> {
     config::Config::effective_settings_of(path, text).map_err(|error| error.to_string())
+}
+
+/// Replaces control characters, which messages may quote from a damaged file, and ends the line.
+fn printable_line(text: &str) -> String {
+    text.replace(
+        |character: char| character.is_control() && !matches!(character, '\n' | '\t'),
+        "?",
+    ) + "\n"
 }

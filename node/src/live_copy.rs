@@ -158,7 +158,7 @@ async fn serve_copy(
     };
     let loan = (!was_in_reserve).then(|| member.store.lend_reserve());
     let store = Arc::clone(&member.store);
-    let copy = data.join(COPY_DIR);
+    let copy = copy_directory(data);
     // A copy may flush the database's memory to disk, and a failed flush would stop the node until it is restarted.
     let make_copy = move || {
         store
@@ -203,9 +203,21 @@ async fn wait_until_space_runs_short(member: &Member, was_in_reserve: bool) {
     }
 }
 
+/// Returns where the copy is made. It can share the database's files only on the same disk.
+fn copy_directory(data: &Path) -> PathBuf {
+    let (store, device) = (data.join(STORE_DIR), |path: &Path| {
+        path.metadata().ok().map(|metadata| metadata.dev())
+    });
+    // A running node of an earlier build always makes it in `data`.
+    match device(data) == device(&store) || data.join(COPY_DIR).exists() {
+        true => data.join(COPY_DIR),
+        false => store.join(COPY_DIR),
+    }
+}
+
 /// Removes the temporary copy of the node's database, if there is one.
 fn remove(data: &Path) -> io::Result<()> {
-    std::fs::remove_dir_all(data.join(COPY_DIR)).or_else(ignore_not_found)
+    std::fs::remove_dir_all(copy_directory(data)).or_else(ignore_not_found)
 }
 
 fn ignore_not_found(error: io::Error) -> io::Result<()> {
@@ -248,7 +260,7 @@ pub(crate) fn request_copy(config: &Config) -> io::Result<Option<DatabaseCopy>> 
     }
     match reply.as_str() {
         "made" => Ok(Some(DatabaseCopy {
-            store: config.data.join(COPY_DIR),
+            store: copy_directory(&config.data),
             _connection: connection,
         })),
         "" => Err(io::Error::other(

@@ -200,7 +200,12 @@ pub(crate) fn create_owned_directory(directory: &Path, (user, group): (Uid, Gid)
         for parent in missing_parents {
             std::fs::set_permissions(parent, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
         }
-        Ok(chown(directory, Some(user), Some(group))?)
+        // A failing disk may have become read-only.
+        let current = nix::sys::stat::stat(directory)?;
+        if (current.st_uid, current.st_gid) != (user.as_raw(), group.as_raw()) {
+            chown(directory, Some(user), Some(group))?;
+        }
+        Ok(())
     });
     owned.map_err(|reason| ServiceError::File {
         path: directory.to_owned(),

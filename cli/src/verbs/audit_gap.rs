@@ -119,7 +119,14 @@ async fn unrecorded_gap(client: &Client, node: u16) -> Result<v1::AuditGap, Erro
     if client.roster().node(node).is_none() {
         return Err(usage(format!("the cluster has no node {node}")).next("symbolon status"));
     }
-    let status = while_waiting("querying the node", client.node_status(node)).await?;
+    let status = match while_waiting("querying the node", client.node_status(node)).await {
+        // The others know its address if it was restored on a machine with a new one.
+        Err(error) => {
+            let answers = while_waiting("querying every node", client.status()).await;
+            answers.into_iter().find(|(other, _)| *other == node).ok_or(error)?.1?
+        }
+        Ok(status) => status,
+    };
     // The node corrects the date of a restore that it has a record of, once its clock is right.
     let is_misdated = |gap: &v1::AuditGap| {
         let is_correctable = status

@@ -87,10 +87,6 @@ pub(crate) fn note_exit(data: &Path, error: &RunError) {
     }
 }
 
-pub(crate) fn is_frozen(data: &Path) -> bool {
-    Mark::Frozen.is_set(data)
-}
-
 /// Fails if the node has learned that it was replaced.
 pub(crate) fn require_not_replaced(data: &Path) -> Result<(), BackupCommandError> {
     match Mark::Replaced.is_set(data) {

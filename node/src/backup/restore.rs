@@ -71,6 +71,10 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: OldData<'_>) ->
     if data.join(STORE_DIR).exists() && !old_data.may_replace {
         return Err(BackupCommandError::HasData { data: data.clone() });
     }
+    let (old_bytes, link) = (
+        super::space::bytes_in(&data.join(STORE_DIR)),
+        data.join(STORE_DIR).read_link(),
+    );
     let mut fragment_count = None;
     let use_old_data = |backup: &Path| {
         if let Some(directory) = old_data.directory {
@@ -84,6 +88,21 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: OldData<'_>) ->
         Ok(())
     };
     let taken_ms = restore_with(config, source, &Room::at(data, config)?, use_old_data)?;
+    if let Ok(target) = link {
+        say!(
+            "warning: the restored database is in {}, which was a link to {}. If it needs that disk, move it there and link \
+             it again before you start the node",
+            data.join(STORE_DIR).display(),
+            target.display()
+        );
+    }
+    // Catching up needs room for a snapshot too.
+    if old_bytes > 0 && Room::at(data, config).and_then(|room| room.require(old_bytes)).is_err() {
+        say!(
+            "warning: the disk may fill up while the node catches up; before you start it, move {}/{REPLACED_PREFIX}* to another disk",
+            data.display()
+        );
+    }
     let fragment_note = fragment_count.map(|count| format!(", with {count} fragments from its old disk"));
     let backup = match taken_ms {
         Some(taken_ms) => format!("its backup of {}", format_time(taken_ms)),
@@ -298,6 +317,10 @@ fn move_into_place(backup: &Path, data: &Path, taken_ms: Option<u64>) -> Result<
     let rename = |from: &Path, to: &Path| std::fs::rename(from, to).map_err(file_error(to));
     let now_ms = clocks::wall_ms();
     Event::Restore.record(data, now_ms)?;
+    if Mark::Frozen.is_set(data) {
+        Event::BackupBeforeFreeze.record(data, taken_ms.unwrap_or_default())?;
+        Event::RestoreWhileFrozen.record(data, now_ms)?;
+    }
     Mark::Frozen.remove(data)?;
     Mark::Replaced.remove(data)?;
     Mark::Started.remove(data)?;

@@ -42,6 +42,15 @@ fn share_free_space(first: &Path, second: &Path) -> std::io::Result<bool> {
         || (may_have_subvolumes || may_be_layered) && free_bytes.abs_diff(other_free_bytes) <= FREE_SPACE_DRIFT_BYTES)
 }
 
+/// Estimates the size of the files below `directory`, without the unreadable ones.
+pub(super) fn bytes_in(directory: &Path) -> u64 {
+    let size_of = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => bytes_in(&entry.path()),
+        metadata => metadata.map_or(0, |metadata| metadata.len()),
+    };
+    directory.read_dir().into_iter().flatten().flatten().map(size_of).sum()
+}
+
 impl Room {
     /// Describes the disk of `path`, which need not exist yet. If the node's database is on the same disk, the node's
     /// reserve must stay free.

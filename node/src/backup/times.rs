@@ -15,6 +15,10 @@ pub(crate) enum Event {
     BackedUpData,
     /// The data was restored.
     Restore,
+    /// The node was restored while it was frozen.
+    RestoreWhileFrozen,
+    /// The backup for that restore was taken.
+    BackupBeforeFreeze,
 }
 
 impl Event {
@@ -23,6 +27,8 @@ impl Event {
             Self::Backup => "backed-up",
             Self::BackedUpData => "backed-up-data",
             Self::Restore => "restored",
+            Self::RestoreWhileFrozen => "restored-while-frozen",
+            Self::BackupBeforeFreeze => "backed-up-before-freeze",
         }
     }
 
@@ -43,6 +49,14 @@ pub(crate) fn backed_up_ms(data: &Path) -> u64 {
     match Event::BackedUpData.time_ms(data) {
         0 => Event::Backup.time_ms(data),
         time_ms => time_ms,
+    }
+}
+
+/// Returns the times of the backups that may have the history which has frozen the node.
+pub(crate) fn frozen_history_ms(data: &Path) -> std::ops::Range<u64> {
+    match super::marks::Mark::Frozen.is_set(data) {
+        true => 0..u64::MAX,
+        false => Event::BackupBeforeFreeze.time_ms(data).saturating_add(1)..Event::RestoreWhileFrozen.time_ms(data),
     }
 }
 
