@@ -418,3 +418,48 @@ async fn an_agent_leaves_a_renamed_group_last_and_a_short_renewal_arrives() {
     new.ok(&["get", "team/key", "--version", "2"]);
     new.expect_output(0, IMPORT, "already up to date");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_further_key_waits_for_conflicts_and_a_replacement_for_its_suspension() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["bot", "thief"]);
+    old.put("prod/key", b"value");
+    new.expect_exit(0, IMPORT);
+    old.rekey_bot("thief");
+    old.create_second_key("bot");
+    old.expect_exit(
+        0,
+        "symbolon agent suspend thief prod; symbolon agent suspend thief --for 1h
+         symbolon agent rekey bot bot.pub bot-2.pub; symbolon agent change bot --join first",
+    );
+    new.expect_exit(0, "symbolon agent change bot --join second");
+    new.expect_exit(8, IMPORT);
+    assert_order(&new, &["suspendAgent", "changeAgent"]);
+    assert_eq!(
+        ["bot", "bot-2"].map(|key| new.can_read(&old.path(key), "prod/key")),
+        [true, false]
+    );
+    new.expect_exit(0, "symbolon agent change bot --join first");
+    new.expect_exit(0, IMPORT);
+    assert!(new.can_read(&old.path("bot-2"), "prod/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_key_whose_agent_is_suspended_before_the_confirmation_never_works() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["first", "second"]);
+    old.put("prod/key", b"value");
+    new.expect_exit(0, IMPORT);
+    for (agent, options, code) in [("first", "", 0), ("second", "-o json", 8)] {
+        old.rekey_bot(agent);
+        let line = format!(
+            "{{ timeout 120 sh -c 'until grep -qs \"Write \" {agent}; do sleep 0.1; done'
+                symbolon --context old agent suspend {agent} >&2; echo yes; echo yes
+             }} | script -qefc 'symbolon import --from old --access {options}' {agent}"
+        );
+        new.expect_exit(code, &line);
+        assert!(!new.can_read(&old.path(&format!("{agent}-2")), "prod/key"));
+    }
+}

@@ -74,7 +74,7 @@ async fn a_value_without_a_recorded_copy_does_not_return() {
     }
     old.ok(&["destroy", "prod/leaked", "--all", "--yes"]);
     new.expect_exit(0, IMPORT);
-    new.put("other/key", b"current");
+    (0..14).for_each(|_| new.put("other/key", b"current"));
     new.ok(&["metadata", "set", "other/key", "--remove", "imported-from"]);
     new.expect_output(8, IMPORT, "has replaced the same value");
 

@@ -1,7 +1,7 @@
 //! Imports the policies, issuers and agents of another cluster. Agents keep their identities, so only the cluster's
 //! address changes for them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use symbolon_cli_common::failure::Error;
@@ -12,12 +12,14 @@ use symbolon_recovery::revocation;
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 
+use crate::agent_changes::Timing;
 use crate::agent_parts::Part;
 use crate::comparison::{Comparison, revoked};
 use crate::differences::Differences;
 use crate::last_import::LastImport;
 use crate::permissions::{PermissionChanges, with_signature_advice, write_issuers};
-use crate::{agents, authorities, issuers, policies, removed_ids};
+use crate::plan::first_error;
+use crate::{agent_changes, agents, authorities, issuers, policies, removed_ids};
 
 /// The policies, OIDC issuers and agents to import: those that the source cluster has and the destination cluster
 /// lacks.
@@ -27,6 +29,7 @@ pub(super) struct AccessImport {
     pub(super) issuers: Vec<v1::SetIssuer>,
     agents: Vec<v1::RegisterPrincipal>,
     pub(super) last_import: LastImport,
+    source_policy_version: u64,
 }
 
 impl AccessImport {
@@ -48,6 +51,7 @@ impl AccessImport {
     }
 
     async fn compare_once(mut comparison: Comparison<'_>) -> Result<(Self, Differences), Error> {
+        let source_policy_version = comparison.old.policies().await?.version;
         let agents = while_waiting("comparing the agents", agents::compare(&mut comparison)).await?;
         let policies = policies::compare(&mut comparison, &agents.namesakes);
         let policies = while_waiting("comparing the policies", policies).await?;
@@ -67,6 +71,7 @@ impl AccessImport {
             issuers,
             agents: agents.registrations,
             last_import: comparison.last_import,
+            source_policy_version,
         };
         Ok((access, comparison.differences))
     }
@@ -76,7 +81,7 @@ impl AccessImport {
     }
 
     pub(super) fn has_additions(&self) -> bool {
-        !self.agents.is_empty() || !self.issuers.is_empty()
+        !self.agents.is_empty() || !self.issuers.is_empty() || !self.permissions.further_keys.is_empty()
     }
 
     pub(super) fn records(&self) -> Vec<Record> {
@@ -95,16 +100,46 @@ impl AccessImport {
         policies.into_iter().chain(issuers).chain(agents).collect()
     }
 
-    /// Leaves out the new agents that `old` no longer has as they were planned.
+    /// Returns whether `old` is known to have changed the policies or an agent that this import changes.
+    pub(super) async fn is_outdated(&self, old: &Client, differences: &Differences) -> bool {
+        let changes = &differences.agent_changes;
+        let has_other_agents = !changes.is_empty()
+            && agents::agents_of(old)
+                .await
+                .is_ok_and(|originals| changes.iter().any(|change| change.is_outdated(&originals)));
+        let may_grant = self.count() > 0 || !changes.is_empty();
+        has_other_agents
+            || may_grant
+                && old
+                    .policies()
+                    .await
+                    .is_ok_and(|policies| policies.version != self.source_policy_version)
+    }
+
+    /// Leaves out the new agents and keys that `old` no longer has as they were planned.
     pub(super) async fn skip_changed_agents(
         &mut self,
         old: &Client,
         differences: &mut Differences,
     ) -> Result<(), Error> {
-        if self.agents.is_empty() {
+        if self.agents.is_empty() && differences.agent_changes.is_empty() {
             return Ok(());
         }
         let (originals, now_ms) = (agents::agents_of(old).await?, revocation::cluster_time_ms(old).await?);
+        suspend_outdated_agents(&originals, differences);
+        for change in self
+            .permissions
+            .further_keys
+            .extract_if(.., |change| change.is_outdated(&originals))
+        {
+            self.last_import.cancel(&Part::Keys.subject(&change.before));
+            let text = format!(
+                "{} gets no further key, because the other cluster has just changed it",
+                change.before.name
+            );
+            say(&format!("warning: {text}"));
+            differences.conflict(text);
+        }
         for planned in std::mem::take(&mut self.agents) {
             let original = originals
                 .get(&planned.id)
@@ -159,9 +194,13 @@ impl AccessImport {
         self.last_import.save();
         // Commands expire by log time, which lags after an outage.
         client.ask_node_clocks().await;
-        match revocation::apply_all(client, &differences.revocations).await {
+        let result = revocation::apply_all(client, &differences.revocations).await;
+        match first_error(
+            result,
+            agent_changes::apply(client, &self.permissions.keys_and_expiries).await,
+        ) {
             Ok(()) => self.permissions.write_restrictions(client, &self.issuers).await,
-            failure => crate::plan::first_error(failure, self.permissions.write_only_keys(client).await),
+            failure => first_error(failure, self.permissions.write_only_keys(client).await),
         }
     }
 
@@ -171,6 +210,7 @@ impl AccessImport {
         for issuer in &self.issuers {
             self.last_import.missing_issuers().remove(&issuer.name);
         }
+        agent_changes::apply(client, &self.permissions.further_keys).await?;
         register(client, self.agents).await?;
         self.last_import.finish();
         Ok(())
@@ -180,6 +220,27 @@ impl AccessImport {
     pub(super) async fn register_people(mut self, client: &Client) -> Result<(), Error> {
         self.agents.retain(|agent| agent.kind == PrincipalKind::Person as u32);
         register(client, self.agents).await
+    }
+}
+
+/// Suspends the agents whose planned change cannot wait, but may give them what the other cluster has just taken back.
+fn suspend_outdated_agents(originals: &BTreeMap<Bytes, v1::Principal>, differences: &mut Differences) {
+    let mut changes = differences.agent_changes.clone();
+    // Programs may renew agents all the time.
+    changes.retain(|change| {
+        let grants = change.timing == Timing::WithPolicies
+            || change.timing == Timing::AfterSuspensions && !change.command.keys.is_empty();
+        grants && change.is_outdated(originals)
+    });
+    changes.dedup_by_key(|change| change.before.id.clone());
+    for change in changes {
+        differences.revocations.extend(change.suspension());
+        let text = format!(
+            "{} is suspended here, because the other cluster has just changed it again; import again, resume it, and import once more",
+            change.before.name
+        );
+        say(&format!("warning: {text}"));
+        differences.conflict(text);
     }
 }
 

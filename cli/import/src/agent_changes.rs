@@ -1,21 +1,38 @@
 //! Orders the change of an agent and that of the policies. In between, the agent must have no access that it has neither
 //! before nor after the import, and should keep the access that it has at both times.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_client::v1;
+use bytes::Bytes;
+use symbolon_cli_common::failure::Error;
+use symbolon_client::{Client, v1};
 use symbolon_policy::{AccessChange, AccessState, PolicySet, PrincipalAttributes, SecretScope};
-use symbolon_recovery::revocation::Revocation;
+use symbolon_recovery::revocation::{self, Revocation};
 use symbolon_wire::limits::GROUPS_MAX;
 use symbolon_wire::v1::command_body::Payload;
 
 use crate::agent_parts::Part;
+use crate::agents::agents_of;
 use crate::differences::Differences;
 
-/// A change of an imported agent's groups or description, or its renewal after it has expired.
+/// Where a change of an agent belongs in an import.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Timing {
+    /// A replaced key, or the expiry of a valid agent. A new key must not work before the suspensions do.
+    AfterSuspensions,
+    /// Groups, the description, or the renewal of an expired agent. These get a [`Stage`].
+    WithPolicies,
+    /// A further key, which is added together with the new agents.
+    Last,
+}
+
+/// A change of an imported agent.
 #[derive(Clone)]
 pub(super) struct AgentChange {
     pub(super) before: v1::Principal,
+    /// The agent in the other cluster.
+    pub(super) original: v1::Principal,
+    pub(super) timing: Timing,
     pub(super) command: v1::ChangePrincipal,
     /// What the plan calls it.
     pub(super) action: String,
@@ -23,6 +40,14 @@ pub(super) struct AgentChange {
 }
 
 impl AgentChange {
+    /// Returns whether the other cluster, which has `originals` now, has changed the agent since the comparison.
+    pub(super) fn is_outdated(&self, originals: &BTreeMap<Bytes, v1::Principal>) -> bool {
+        let planned = &self.original;
+        originals
+            .get(&planned.id)
+            .is_none_or(|agent| (agent.revision, &agent.suspensions) != (planned.revision, &planned.suspensions))
+    }
+
     /// Returns the attributes before and after the change.
     fn attributes(&self) -> [PrincipalAttributes<'_>; 2] {
         let (agent, command) = (&self.before, &self.command);
@@ -150,12 +175,14 @@ impl AgentChange {
 
     /// Returns the command for the agent as it is now. This import may have rekeyed or suspended it, but if somebody has
     /// changed the same attributes, the nodes must reject the command.
-    pub(super) fn for_current(&self, agent: Option<&v1::Principal>) -> Revocation {
+    fn for_current(&self, agent: Option<&v1::Principal>) -> Revocation {
         let before = &self.before;
+        let parts: &[Part] = match self.timing {
+            Timing::WithPolicies => &[Part::Groups, Part::Description],
+            _ => &[Part::Keys],
+        };
         let is_unchanged = |agent: &&v1::Principal| {
-            [Part::Groups, Part::Description]
-                .iter()
-                .all(|part| part.value(agent) == part.value(before))
+            parts.iter().all(|part| part.value(agent) == part.value(before))
                 && (self.command.expires_ms == 0 || agent.expires_ms == before.expires_ms)
         };
         let previous = agent.filter(is_unchanged).unwrap_or(before).revision;
@@ -169,6 +196,18 @@ impl AgentChange {
     pub(super) fn suspension(&self) -> Option<Revocation> {
         Revocation::suspend(&self.before, &v1::Suspension::default(), 0)
     }
+}
+
+pub(super) async fn apply(client: &Client, changes: &[AgentChange]) -> Result<(), Error> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    // Without them, the nodes still accept each command for an unchanged agent, and reject the others.
+    let agents = agents_of(client).await.unwrap_or_default();
+    let commands = changes
+        .iter()
+        .map(|change| change.for_current(agents.get(&change.before.id)));
+    revocation::apply_all(client, &commands.collect::<Vec<_>>()).await
 }
 
 /// When an agent is changed.
@@ -249,6 +288,8 @@ pub(super) mod tests {
                 groups: Some(v1::Groups { names: new_groups }),
                 ..Default::default()
             },
+            original: v1::Principal::default(),
+            timing: Timing::WithPolicies,
             action: String::new(),
             may_restrict,
         };

@@ -9,10 +9,9 @@ use symbolon_client::{Client, v1};
 use symbolon_crypto::enc::sha256;
 use symbolon_recovery::revocation::{Revocation, active_suspensions, describe_suspension};
 use symbolon_wire::ids::PrincipalKind;
-use symbolon_wire::v1::command_body::Payload;
 
-use crate::agent_changes::AgentChange;
-use crate::agent_parts::{Part, change_command, names_of};
+use crate::agent_changes::{AgentChange, Timing};
+use crate::agent_parts::{Part, change_command, names_of, with_changes};
 use crate::comparison::{Comparison, revoked};
 use crate::last_import::{Changed, LastImport};
 use crate::namesakes;
@@ -170,6 +169,10 @@ pub(super) fn id_and_key_hashes(principal: &v1::Principal) -> impl Iterator<Item
     principal.keys.iter().map(key_hash).chain([principal.id.clone()])
 }
 
+fn keeps_all_keys(agent: &v1::Principal, keys: &[Bytes]) -> bool {
+    agent.keys.iter().all(|key| keys.contains(key))
+}
+
 fn key_hash(key: &Bytes) -> Bytes {
     Bytes::copy_from_slice(&sha256(key))
 }
@@ -319,8 +322,10 @@ impl AgentComparison<'_, '_> {
         {
             return Changed::Both;
         }
-        if matches!(changed, Changed::Nowhere | Changed::There) {
-            self.shared.last_import.note_own_revision(&subject, agent.revision);
+        match changed {
+            Changed::Nowhere => self.shared.last_import.note_own_revision(&subject, agent.revision),
+            Changed::There => self.shared.last_import.advance_own_revision(&subject, agent.revision),
+            _ => {}
         }
         if matches!(changed, Changed::Nowhere | Changed::Here) {
             self.shared.last_import.note_revision(&subject, original.revision);
@@ -346,7 +351,7 @@ impl AgentComparison<'_, '_> {
             self.policy_files.iter().any(has_all)
         };
         match part {
-            Part::Keys => true,
+            Part::Keys => !keeps_all_keys(agent, &original.keys),
             Part::Expiry => original.expires_ms < agent.expires_ms,
             Part::Description => {
                 // An owner cannot approve for their own agent.
@@ -406,7 +411,11 @@ impl AgentComparison<'_, '_> {
                 Changed::There if !self.may_change || self.may_take(part, agent, original) => parts.push(part),
                 Changed::There => needs_full_suspension |= self.may_restrict(part, agent, original),
                 changed => {
-                    needs_full_suspension |= self.may_restrict(part, agent, original);
+                    // What only this cluster has added is nothing that the other one has taken away.
+                    let is_plain = changed == Changed::Both && !self.undone_there.contains(&part.subject(agent));
+                    let shared = self.shared.last_import.last_shared(part, agent, original).filter(|_| is_plain);
+                    let combined = shared.map(|shared| with_changes(agent, [&shared, original]));
+                    needs_full_suspension |= self.may_restrict(part, agent, combined.as_ref().unwrap_or(original));
                     self.shared.differences.permission_conflict(format!(
                         "{text}, and {}; make it the same in both: symbolon agent change",
                         changed.describe_conflict()
@@ -422,16 +431,17 @@ impl AgentComparison<'_, '_> {
                     "each key of {name} may have been replaced in one of the clusters; give it the same new one in both: symbolon agent rekey"
                 ));
             }
-            Some(_) if self.shared.may_have_lost_rekeys => needs_full_suspension = true,
+            // A further key takes nothing away.
+            Some(keys)
+                if keeps_all_keys(agent, &keys) && self.may_change && !self.may_take(Part::Keys, agent, original) => {}
+            Some(keys) if self.shared.may_have_lost_rekeys => needs_full_suspension |= !keeps_all_keys(agent, &keys),
             Some(keys) => {
                 parts.push(Part::Keys);
                 target.keys = keys;
             }
         }
 
-        if self.may_change {
-            self.plan_change((agent, original), target, parts);
-        } else if !parts.is_empty() {
+        if !self.may_change && !parts.is_empty() {
             let names = names_of(&parts);
             needs_full_suspension |= parts.iter().any(|part| self.may_restrict(*part, agent, original));
             self.shared.differences.permission_conflict(format!(
@@ -440,6 +450,9 @@ impl AgentComparison<'_, '_> {
             ));
         }
         self.follow_suspensions(agent, original, needs_full_suspension);
+        if self.may_change {
+            self.plan_change((agent, original), target, parts);
+        }
     }
 
     /// Gives `agent` these `parts` of `target`.
@@ -455,25 +468,23 @@ impl AgentComparison<'_, '_> {
             last_import.plan_revision(&subject, original.revision);
         }
         let is_valid = agent.expires_ms == 0 || agent.expires_ms > self.shared.now_ms;
-        let grants_nothing = |part: &Part| *part == Part::Keys || *part == Part::Expiry && is_valid;
-        let (first_parts, later_parts): (Vec<Part>, Vec<Part>) = parts.into_iter().partition(grants_nothing);
-        let action = |parts: &[Part]| format!("change its {}", names_of(parts));
-        if !first_parts.is_empty() {
-            let payload = Payload::Change(change_command(target.clone(), &first_parts));
-            // This comes before any suspension, because it names the agent's current revision.
-            self.shared
-                .differences
-                .revocations
-                .push(Revocation::command(&agent.name, action(&first_parts), payload));
-        }
-        if !later_parts.is_empty() {
-            let change = AgentChange {
+        let timing_of = |part: &Part| match part {
+            Part::Keys if keeps_all_keys(agent, &target.keys) => Timing::Last,
+            Part::Keys => Timing::AfterSuspensions,
+            Part::Expiry if is_valid => Timing::AfterSuspensions,
+            _ => Timing::WithPolicies,
+        };
+        for timing in [Timing::AfterSuspensions, Timing::WithPolicies, Timing::Last] {
+            let parts: Vec<Part> = parts.iter().copied().filter(|part| timing_of(part) == timing).collect();
+            let change = (!parts.is_empty()).then(|| AgentChange {
                 before: agent.clone(),
-                command: change_command(target, &later_parts),
-                action: action(&later_parts),
-                may_restrict: later_parts.iter().any(|part| self.may_restrict(*part, agent, original)),
-            };
-            self.shared.differences.agent_changes.push(change);
+                original: original.clone(),
+                command: change_command(target.clone(), &parts),
+                action: format!("change its {}", names_of(&parts)),
+                may_restrict: parts.iter().any(|part| self.may_restrict(*part, agent, original)),
+                timing,
+            });
+            self.shared.differences.agent_changes.extend(change);
         }
     }
 

@@ -358,7 +358,7 @@ fn record_origin((item, change): (&mut ImportItem, &mut Change), candidate: Cand
     };
     if is_own_version && version > stored.latest {
         differences.note(format!(
-            "{} has another value in this cluster, which stays as version {}",
+            "{} has another value in this cluster, which stays as version {}, even if only its expiry differs",
             item.path, stored.latest
         ));
     }

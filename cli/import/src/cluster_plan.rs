@@ -67,8 +67,13 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
         .map_err(in_other_cluster)?;
     let mut plan = Plan::default();
     let own_statuses = while_waiting("querying every node", client.status()).await;
-    let own_position = Position::check(client, &own_statuses, record_file("own-position.json")).await?;
-    let own_restored_ms = own_position.last_loss_ms();
+    let mut own_position = Position::check(client, &own_statuses, record_file("own-position.json")).await?;
+    // What was lost before the other cluster existed cannot have come from there.
+    let created_ms = symbolon_audit::scan::known_rosters(&old)?.genesis().created_ms;
+    own_position.ignore_restore_before(created_ms);
+    let own_restored_ms = Some(own_position.last_loss_ms())
+        .filter(|time_ms| *time_ms >= created_ms)
+        .unwrap_or_default();
     if own_position.has_lost_changes() {
         position.known_copies().clear();
     }
@@ -98,7 +103,7 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
         }
         is_first = planner.add_access(&mut plan, old_settings).await?;
         // Imported agents join groups even without --access.
-        let grants = |access: &AccessImport| !access.permissions.effect.gained.is_empty();
+        let grants = |access: &AccessImport| !access.permissions.effect.gained.is_empty() || access.has_additions();
         if !import.access && !to.unwrap_or(folder).is_empty() && plan.access.as_ref().is_some_and(grants) {
             plan.access_differences = earlier_differences;
             planner

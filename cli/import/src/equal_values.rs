@@ -308,10 +308,7 @@ pub(super) async fn describe_rollback(
         .iter()
         .rev()
         .filter(|version| !version.deleted && version.version > checked);
-    for number in readable
-        .map(|version| version.version)
-        .take(origin::VERSIONS_RECORDED_MIN)
-    {
+    for number in readable.map(|version| version.version) {
         if client
             .get(path, Some(number), READ_PURPOSE)
             .await

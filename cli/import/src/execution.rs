@@ -263,13 +263,15 @@ async fn add_agents(
         .or(failed_write)
         .or(failed_role)
     {
-        say(&format!("warning: new agents and issuers wait until {obstacle}"));
+        say(&format!(
+            "warning: further keys, new agents and issuers wait until {obstacle}"
+        ));
         return Ok(());
     }
     let Err(error) = revocation_result else {
         return access.finish(client).await;
     };
-    say("warning: new agents and issuers wait until the revoked values are revoked here too");
+    say("warning: further keys, new agents and issuers wait until the revoked values are revoked here too");
     match error.code {
         Code::ApprovalMissing => access.register_people(client).await,
         _ => Ok(()),

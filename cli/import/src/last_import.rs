@@ -252,6 +252,15 @@ impl LastImport {
             .insert(subject.to_owned(), (revision, self.now_ms));
     }
 
+    /// Keeps the time of the last agreement, because the other cluster's change since then may not be applied.
+    pub(super) fn advance_own_revision(&mut self, subject: &str, revision: u64) {
+        self.record
+            .own_revisions
+            .entry(subject.to_owned())
+            .or_insert((revision, self.now_ms))
+            .0 = revision;
+    }
+
     pub(super) fn note_counterpart(&mut self, subject: String) {
         self.record.counterparts.insert(subject);
     }
@@ -373,6 +382,29 @@ impl LastImport {
         if is_certain && shared.iter().chain(&original.groups).all(is_settled) {
             self.note_shared(&subject, hash(&Part::Groups.value(original)));
         }
+    }
+
+    /// Returns `agent` with the `part` that both clusters last had, if that is known and `original` has changed it since.
+    pub(super) fn last_shared(
+        &self,
+        part: Part,
+        agent: &v1::Principal,
+        original: &v1::Principal,
+    ) -> Option<v1::Principal> {
+        let subject = part.subject(agent);
+        let last = self.record.shared.get(&subject)?.last()?;
+        if self.may_be_restored(&subject) || self.may_be_lost(&subject) || *last == hash(&part.value(original)) {
+            return None;
+        }
+        let candidates = [(agent, original), (original, agent)].map(|(first, second)| v1::Principal {
+            groups: self.record.group_lists.get(last).unwrap_or(&agent.groups).clone(),
+            owner: first.owner.clone(),
+            purpose: second.purpose.clone(),
+            ..agent.clone()
+        });
+        candidates
+            .into_iter()
+            .find(|candidate| hash(&part.value(candidate)) == *last)
     }
 
     fn note_shared(&mut self, subject: &str, hash: String) {

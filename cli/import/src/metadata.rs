@@ -325,6 +325,19 @@ pub(super) fn renumber_leak_marks(metadata: &mut MetadataChange, origin: &Origin
     }
 }
 
+/// Names a mark of a leak that cannot be renumbered, such as a date.
+pub(super) fn note_invalid_leak_mark(path: &str, source: &v1::MetadataReply, differences: &mut Differences) {
+    let mark = source.custom.iter().find(|entry| entry.key == LEAKED_KEY);
+    if let Some(number) = mark
+        .and_then(|mark| mark.text.parse::<u64>().ok())
+        .filter(|number| *number > source.latest)
+    {
+        differences.note(format!(
+            "the metadata {LEAKED_KEY}={number} of {path} is left out, because it names no version"
+        ));
+    }
+}
+
 /// Returns the change that copies the custom metadata and the settings in `metadata` to a new secret.
 pub(super) fn copy_of(metadata: &v1::MetadataReply) -> MetadataChange {
     let settings = metadata.settings.unwrap_or_default();

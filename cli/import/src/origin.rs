@@ -33,7 +33,7 @@ pub(super) const KEEP_KEY: &str = "import-keep";
 pub(super) const REPLACE_KEY: &str = "import-replace";
 
 /// The number of versions that always fit into the metadata entry. One with as many may have lost older ones.
-pub(super) const VERSIONS_RECORDED_MIN: usize = 13;
+const VERSIONS_RECORDED_MIN: usize = 13;
 
 /// What the importing machine remembers of a copy. Earlier clients remove the metadata entry when they replace all entries,
 /// and the next import must not take itself for the first one then.

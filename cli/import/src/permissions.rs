@@ -10,9 +10,8 @@ use symbolon_monitor::access::compile_active;
 use symbolon_policy::{AccessChange, AccessState, PolicySet, SecretScope};
 use symbolon_recovery::revocation;
 
-use crate::agent_changes::{AgentChange, Stage};
+use crate::agent_changes::{self, AgentChange, Stage, Timing};
 use crate::agent_parts::Part;
-use crate::agents::agents_of;
 use crate::comparison::Comparison;
 use crate::issuers::issuers_of;
 use crate::last_import::LastImport;
@@ -30,6 +29,10 @@ pub(super) struct PermissionChanges {
     /// Those whose keys are replaced, without their other changes.
     issuers_with_new_keys: Vec<v1::SetIssuer>,
     agents: Vec<(AgentChange, Stage)>,
+    /// They are written even if a revocation fails.
+    pub(super) keys_and_expiries: Vec<AgentChange>,
+    /// They are added last, like new agents.
+    pub(super) further_keys: Vec<AgentChange>,
     /// Whether the policies let nobody read more, and no agent needs another change to keep its access.
     are_policies_first: bool,
     /// Whether the policies only restrict the jobs of `issuers`, which may admit more jobs afterwards.
@@ -57,7 +60,11 @@ impl PermissionChanges {
             ..Self::default()
         };
         for change in comparison.differences.agent_changes.clone() {
-            changes.plan_agent(change, [&before, &after], comparison);
+            match change.timing {
+                Timing::AfterSuspensions => changes.keys_and_expiries.push(change),
+                Timing::Last => changes.further_keys.push(change),
+                Timing::WithPolicies => changes.plan_agent(change, [&before, &after], comparison),
+            }
         }
         let policy_effect = before.access_change_to(&after);
         let may_be_first = policy_effect.gained.is_empty()
@@ -205,15 +212,8 @@ impl PermissionChanges {
     }
 
     async fn change_agents(&self, client: &Client, stage: Stage) -> Result<(), Error> {
-        let mut changes = self.agents.iter().filter(|(_, other)| *other == stage).peekable();
-        if changes.peek().is_none() {
-            return Ok(());
-        }
-        let agents = agents_of(client).await?;
-        let commands: Vec<_> = changes
-            .map(|(change, _)| change.for_current(agents.get(&change.before.id)))
-            .collect();
-        revocation::apply_all(client, &commands).await
+        let changes = self.agents.iter().filter(|(_, other)| *other == stage);
+        agent_changes::apply(client, &changes.map(|(change, _)| change.clone()).collect::<Vec<_>>()).await
     }
 
     /// Handles a failure. An agent may still be in a group, or have joined one that only the new policies restrict.

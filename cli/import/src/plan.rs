@@ -145,6 +145,17 @@ pub(super) async fn run(
         ));
     }
     confirm(&plan, import.yes)?;
+    if let Some((access, old)) = plan.access.as_ref().zip(plan.source.as_ref())
+        && access.is_outdated(old, &plan.access_differences).await
+    {
+        let text = "the other cluster has changed its permissions meanwhile";
+        if may_retry {
+            say(&format!("note: {text}, so the import compares the clusters again"));
+            return Ok(None);
+        }
+        say(&format!("warning: {text}; import again at once"));
+        plan.access_differences.conflict(text);
+    }
     for path in plan.changed_paths(client).await {
         if may_retry {
             say(&format!(

@@ -115,6 +115,10 @@ impl Position {
         ))
     }
 
+    pub(super) fn ignore_restore_before(&mut self, time_ms: u64) {
+        self.has_new_restore &= self.record.restored_ms >= Some(time_ms);
+    }
+
     /// Returns whether the cluster was restored or rolled back since the record was saved.
     pub(super) fn has_lost_changes(&self) -> bool {
         self.has_new_rollback || self.has_new_restore

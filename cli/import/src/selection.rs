@@ -188,6 +188,7 @@ impl Selection {
         }
         self.revoked_paths
             .extend(is_latest_revoked.then(|| secret.target.clone()));
+        metadata::note_invalid_leak_mark(path, &secret.metadata, differences);
         let source_settings = secret.metadata.settings.unwrap_or_default();
         let versions = (&secret.metadata, stored.as_ref());
         let merged = metadata::merge(&secret.target, versions, (&mut origin, self.restored_ms), differences);

@@ -36,15 +36,18 @@ impl World {
 
     /// Gives an agent the new identity file `NAME-2`.
     pub(crate) fn rekey_bot(&self, name: &str) {
+        self.create_second_key(name);
+        self.expect_exit(0, &format!("symbolon agent rekey {name} {name}-2.pub"));
+    }
+
+    /// Creates the identity file `NAME-2`, with the id of that agent.
+    pub(crate) fn create_second_key(&self, name: &str) {
         let agents = self.records(&["agent", "list"]);
         let is_agent = |agent: &&Value| agent["name"] == format!("spiffe://acme/{name}");
         let id = &agents.iter().find(is_agent).unwrap()["principal"];
         self.expect_exit(
             0,
-            &format!(
-                "symbolon identity new spiffe://acme/{name} --principal {id} --out {name}-2; \
-                 symbolon agent rekey {name} {name}-2.pub"
-            ),
+            &format!("symbolon identity new spiffe://acme/{name} --principal {id} --out {name}-2"),
         );
     }
 
