@@ -27,7 +27,7 @@ pub(crate) struct Exports {
     /// The same changes, for each exported log.
     pub(crate) changes_by_log: Vec<BTreeSet<Change>>,
     /// The last change that was not wanted.
-    last_ignored: Option<Change>,
+    pub(crate) last_ignored: Option<Change>,
     /// The indices that each log has skipped with snapshots.
     pub(crate) skipped: Vec<Vec<RangeInclusive<u64>>>,
     /// The earliest log time at which these logs may have parted from the cluster's history.
@@ -276,7 +276,7 @@ fn longest_logs(mut ends: Vec<(u64, u16)>) -> Vec<u64> {
         .collect()
 }
 
-fn unseal_generation_in(leaf: &AuditLeaf) -> Option<u64> {
+pub(crate) fn unseal_generation_in(leaf: &AuditLeaf) -> Option<u64> {
     let generation = leaf.resource.strip_prefix("keys/")?.parse().ok();
     generation.filter(|_| leaf.action == "unseal" && leaf.allowed)
 }

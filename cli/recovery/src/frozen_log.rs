@@ -12,7 +12,7 @@ use symbolon_data::erase::is_personal;
 use symbolon_monitor::nodes::frozen_nodes;
 
 use crate::cluster_settings::BOOKKEEPING_ACTIONS;
-use crate::exports::{WHOLE_LOG, warn_of_missing_entries};
+use crate::exports::{WHOLE_LOG, unseal_generation_in, warn_of_missing_entries};
 use crate::lost_changes::{LostChanges, lifts_revocation, read_logs};
 use crate::secrets::is_rotation_record;
 
@@ -34,11 +34,14 @@ pub(crate) async fn find_lost_changes(
         );
     }
     let (mut exported, mut skipped) = (Tally::default(), Vec::new());
-    let mut used_keys = BTreeMap::new();
+    let (mut used_keys, mut unseal_generation) = (BTreeMap::new(), 0);
     let (frozen, counts) = scan_export(export, client.endpoint().genesis(), WHOLE_LOG, |entry| {
         if entry.leaf.allowed && !entry.leaf.source.is_empty() {
             used_keys.insert(entry.leaf.principal.clone(), entry.leaf.client_key.clone());
         }
+        unseal_generation = unseal_generation_in(&entry.leaf)
+            .unwrap_or_default()
+            .max(unseal_generation);
         exported.add(&entry, |_| true);
         skipped.extend(skipped_indices(&entry.leaf));
         Ok(())
@@ -135,6 +138,7 @@ pub(crate) async fn find_lost_changes(
     Ok(LostChanges {
         skipped,
         used_keys,
+        unseal_generation,
         ..sort_out(compared, threshold)
     })
 }

@@ -164,9 +164,10 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
             first.log_index
         ));
     }
-    if changes.is_empty() && recover.frozen.is_none() {
+    if changes.is_empty() {
         say(
-            "warning: these logs have no change that the cluster lacks; check that this is the last export from before the loss",
+            "warning: these logs have no change that the cluster lacks; check that this is the last export from before the loss, \
+             or that of the frozen node from before its restore",
         );
     }
     if !plan.revocations.is_empty() && !recover.dry_run {

@@ -102,6 +102,7 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
         exports.warn_of_skipped_changes(surviving_index);
         exports.add_changes_of_other_histories(client).await?;
     } else {
+        exports.warn_of_skipped_changes(exports.last_ignored.as_ref().map_or(0, |change| change.log_index));
         exports.warn_of_late_start(client).await;
     }
     let exported: Vec<_> = exports.changes.into_changes().collect();

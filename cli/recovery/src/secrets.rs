@@ -45,6 +45,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
     let lost_metadata: BTreeSet<&str> = metadata_changes.map(|change| change.subject.as_str()).collect();
     let mut erased_folders = BTreeSet::new();
     let rotated_paths = rotated_paths(&changes.lost);
+    let creations = lost_creations(changes);
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
     for (path, lost) in by_path(&changes.lost) {
         let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
@@ -192,8 +193,23 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                                   undelete); destroy them once the rule set works";
                     plan.advise(path, advice);
                 }
+                let new_path = stored
+                    .as_ref()
+                    .filter(|stored| {
+                        changes.is_certain
+                            && !lost.iter().chain(later).any(is_write)
+                            && stored.versions.last().is_some_and(|latest| !latest.destroyed)
+                    })
+                    .and_then(|stored| find_new_path((&lost, stored.latest), &creations));
+                if let Some(new_path) = new_path {
+                    let advice = format!(
+                        "it was destroyed, and is only deleted now, because it may have been moved to {new_path}, which is lost. \
+                         If so, undelete and move it again. In either case, then destroy it"
+                    );
+                    plan.advise(path, advice);
+                }
                 let certainty = Certainty {
-                    of_changes: changes.is_certain && !may_be_needed,
+                    of_changes: changes.is_certain && !may_be_needed && new_path.is_none(),
                     of_limit: !reconfigured.contains(path),
                     has_lost_metadata: lost_metadata.contains(path),
                     is_rotated: is_value_lost && rotated_paths.contains(path),
@@ -201,6 +217,17 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 plan_versions(path, (&lost, later), stored, certainty, plan);
             }
         }
+    }
+    let is_write = |change: &Change| matches!(change.effect(), Effect::Written(_));
+    if changes.lost.iter().any(is_write)
+        && plan
+            .revocations
+            .iter()
+            .any(|revocation| revocation.action.starts_with("destroy"))
+    {
+        let reminder = "if a value that this destroys had been moved to another path, and is lost there (also: symbolon list \
+             --lost-fragments), move it again first";
+        plan.reminders.push(reminder.to_owned());
     }
     advise_on_lost_storing(client, changes, plan).await;
     advise_on_removed_rotations(&by_path(&changes.lost), plan);
@@ -228,6 +255,46 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         plan.advise("data", advice);
     }
     Ok(())
+}
+
+fn last_segment(path: &str) -> &str {
+    path.rsplit_once('/').map_or(path, |(_, name)| name)
+}
+
+/// Returns the first writes of the ordinary secrets that are lost and were not stored again, by the last segment of their paths.
+fn lost_creations(changes: &LostChanges) -> BTreeMap<&str, Vec<&Change>> {
+    let (later, mut creations) = (by_path(&changes.later), BTreeMap::<_, Vec<_>>::new());
+    for (path, lost) in by_path(&changes.lost) {
+        let is_missing = !holds_settings(path)
+            && !later.contains_key(path)
+            && newest_write(&lost).is_some_and(|(_, is_readable)| is_readable);
+        if let Some(first) = lost
+            .first()
+            .filter(|first| is_missing && first.effect() == Effect::Written(1))
+        {
+            creations.entry(last_segment(path)).or_default().push(*first);
+        }
+    }
+    creations
+}
+
+/// Returns the path of a secret of the same name that was created before a `lost` change destroyed the `latest` version.
+fn find_new_path<'a>(
+    (lost, latest): (&[&Change], u64),
+    creations: &BTreeMap<&str, Vec<&'a Change>>,
+) -> Option<&'a str> {
+    let destroys_latest =
+        |change: &&&Change| matches!(change.effect(), Effect::Destroyed(versions) if versions.includes(latest));
+    let destruction = lost
+        .iter()
+        .find(destroys_latest)
+        .filter(|change| !holds_settings(&change.subject))?;
+    let creation = creations
+        .get(last_segment(&destruction.subject))?
+        .iter()
+        .filter(|creation| *creation < destruction)
+        .max()?;
+    Some(&creation.subject)
 }
 
 /// Names the rule sets that may have lost `--store`.
@@ -484,6 +551,34 @@ pub(crate) mod tests {
             ..v1::AuditLeaf::default()
         };
         Change::of(&leaf).unwrap()
+    }
+
+    #[test]
+    fn a_destroyed_secret_may_have_moved_to_an_earlier_namesake() {
+        let change = |action: &str, path: &str, state_index| {
+            let (action, resource, request_hash) = (action.to_owned(), path.to_owned(), vec![1].into());
+            Change::of(&v1::AuditLeaf {
+                state_index,
+                action,
+                resource,
+                request_hash,
+                version: 1,
+                allowed: true,
+                ..Default::default()
+            })
+            .unwrap()
+        };
+        let destruction = change("destroy", "shop/key", 5);
+        for (path, index, is_found) in [("prod/key", 4, true), ("prod/key", 6, false), ("prod/other", 4, false)] {
+            let changes = LostChanges {
+                lost: vec![change("write", path, index)],
+                ..LostChanges::default()
+            };
+            assert_eq!(
+                find_new_path((&[&destruction], 1), &lost_creations(&changes)),
+                is_found.then_some(path)
+            );
+        }
     }
 
     #[test]
