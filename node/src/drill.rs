@@ -72,7 +72,7 @@ impl From<symbolon_state::Fault> for DrillError {
 /// `scratch`, or else beside the node's data, and reads every fragment and audit entry.
 pub(crate) async fn drill(mut config: Config, source: Source, scratch: Option<&Path>) -> Result<String, DrillError> {
     backup::marks::require_not_replaced(&config.data)?;
-    let frozen_history_ms = backup::times::frozen_history_ms(&config.data);
+    let doubtful_backups_ms = backup::times::doubtful_backups_ms(&config.data);
     // The nodes may share `scratch`, and their processes may have the same id.
     let name = format!("{SCRATCH_DIR}-{}", config.node);
     let (directory, _removal) = backup::working_directory(scratch.unwrap_or(&config.data), &name)?;
@@ -81,7 +81,7 @@ pub(crate) async fn drill(mut config: Config, source: Source, scratch: Option<&P
     let _claim = backup::claim_working_directory(&directory)?;
     config.data = directory;
     let watch = room.cancel_when_needed();
-    let report = restore_and_verify(&config, source, &room, frozen_history_ms).await;
+    let report = restore_and_verify(&config, source, &room, doubtful_backups_ms).await;
     drop(watch);
     backup::remove_working_directory(&config.data)?;
     report
@@ -91,7 +91,7 @@ async fn restore_and_verify(
     config: &Config,
     source: Source,
     room: &Room,
-    frozen_history_ms: std::ops::Range<u64>,
+    doubtful_backups_ms: std::ops::Range<u64>,
 ) -> Result<String, DrillError> {
     let started = Instant::now();
     let taken_ms = backup::restore_data(config, source, room)?;
@@ -121,8 +121,9 @@ async fn restore_and_verify(
          audit log  {size} entries, {completeness}; root {root}\n\
          time       {restored:.1} s to restore, {all:.1} s in all\n",
         node = config.node,
-        exception = match frozen_history_ms.contains(&taken_ms.unwrap_or_default()) {
-            true => "it has the history that has frozen the node: docs/operations/frozen-node.md, step 4",
+        exception = match doubtful_backups_ms.contains(&taken_ms.unwrap_or_default()) {
+            true =>
+                "it has changes that the cluster has lost, which would freeze it: docs/operations/frozen-node.md, step 4",
             false => "operators have declared it lost or replaced it",
         },
         applied = store.reader().applied_index()?,

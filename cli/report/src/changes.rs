@@ -197,7 +197,22 @@ impl PolicyHistory<'_> {
     /// Returns whether a request was decided by other policies than the first `length` changes have left, because all logs
     /// lack a change.
     pub(crate) fn lacks_change_to(&self, policy_hash: &[u8], length: usize) -> bool {
-        let last = length.checked_sub(1).and_then(|position| self.0.get(position));
+        let mut changes = self.0.iter().take(length);
+        // Two changes have the same version if a frozen node has another history, to which the certain ones do not belong.
+        let is_rival = |(change, _): &(&Change, bool)| {
+            self.0
+                .iter()
+                .any(|(other, is_certain)| *is_certain && other.subject == change.subject)
+        };
+        let last = match changes
+            .clone()
+            .rev()
+            .take_while(|(_, is_certain)| !is_certain)
+            .any(is_rival)
+        {
+            true => changes.rfind(|(_, is_certain)| *is_certain),
+            false => changes.next_back(),
+        };
         !policy_hash.is_empty()
             && last.is_some_and(|(change, is_certain)| {
                 let hashes = &change.policy_hashes;

@@ -78,7 +78,7 @@ async fn recover_from_a_false_leader(is_node_2_leader: bool) {
     world.wait_for_warning(export).await;
     assert_eq!(world.cluster.http(1, "/health").await.unwrap().status, 503);
     world.expect_output(1, &world.node_line(1, "backup --into backups --keep 1"), "is frozen");
-    world.expect_output(0, &world.node_line(1, "drill --from backups"), "has frozen the node");
+    world.expect_output(0, &world.node_line(1, "drill --from backups"), "would freeze it");
     world.expect_exit(0, &format!("{export} || test $? = 9"));
     world.cluster.stop_all().await.unwrap();
     world.expect_output(1, &world.node_line(1, "backup --into backups --keep 1"), "is frozen");

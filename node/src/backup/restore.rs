@@ -317,10 +317,7 @@ fn move_into_place(backup: &Path, data: &Path, taken_ms: Option<u64>) -> Result<
     let rename = |from: &Path, to: &Path| std::fs::rename(from, to).map_err(file_error(to));
     let now_ms = clocks::wall_ms();
     Event::Restore.record(data, now_ms)?;
-    if Mark::Frozen.is_set(data) {
-        Event::BackupBeforeFreeze.record(data, taken_ms.unwrap_or_default())?;
-        Event::RestoreWhileFrozen.record(data, now_ms)?;
-    }
+    Event::RestoredBackup.record(data, taken_ms.unwrap_or_default())?;
     Mark::Frozen.remove(data)?;
     Mark::Replaced.remove(data)?;
     Mark::Started.remove(data)?;

@@ -15,10 +15,8 @@ pub(crate) enum Event {
     BackedUpData,
     /// The data was restored.
     Restore,
-    /// The node was restored while it was frozen.
-    RestoreWhileFrozen,
     /// The backup for that restore was taken.
-    BackupBeforeFreeze,
+    RestoredBackup,
 }
 
 impl Event {
@@ -27,8 +25,7 @@ impl Event {
             Self::Backup => "backed-up",
             Self::BackedUpData => "backed-up-data",
             Self::Restore => "restored",
-            Self::RestoreWhileFrozen => "restored-while-frozen",
-            Self::BackupBeforeFreeze => "backed-up-before-freeze",
+            Self::RestoredBackup => "restored-from",
         }
     }
 
@@ -52,11 +49,16 @@ pub(crate) fn backed_up_ms(data: &Path) -> u64 {
     }
 }
 
-/// Returns the times of the backups that may have the history which has frozen the node.
-pub(crate) fn frozen_history_ms(data: &Path) -> std::ops::Range<u64> {
-    match super::marks::Mark::Frozen.is_set(data) {
-        true => 0..u64::MAX,
-        false => Event::BackupBeforeFreeze.time_ms(data).saturating_add(1)..Event::RestoreWhileFrozen.time_ms(data),
+/// Returns the times of the backups that may have a lost history: all while the node is frozen, and otherwise those that its
+/// last restore has passed over.
+pub(crate) fn doubtful_backups_ms(data: &Path) -> std::ops::Range<u64> {
+    match (
+        super::marks::Mark::Frozen.is_set(data),
+        Event::RestoredBackup.time_ms(data),
+    ) {
+        (true, _) => 0..u64::MAX,
+        (false, 0) => 0..0,
+        (false, taken_ms) => taken_ms.saturating_add(1)..Event::Restore.time_ms(data),
     }
 }
 
