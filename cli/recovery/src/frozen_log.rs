@@ -13,6 +13,7 @@ use symbolon_monitor::nodes::frozen_nodes;
 
 use crate::cluster_settings::BOOKKEEPING_ACTIONS;
 use crate::exports::{WHOLE_LOG, unseal_generation_in, warn_of_missing_entries};
+use crate::lineage::subject_of;
 use crate::lost_changes::{LostChanges, lifts_revocation, read_logs};
 use crate::secrets::is_rotation_record;
 
@@ -188,6 +189,10 @@ pub(crate) fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostC
         .iter()
         .filter(|compared| is_common(compared) || compared.is_skipped);
     let common: BTreeSet<Change> = common.map(|compared| compared.change.clone()).collect();
+    let unseen = compared
+        .iter()
+        .filter(|compared| !compared.is_exported && !compared.is_skipped);
+    let unseen: Vec<Change> = unseen.map(|compared| compared.change.clone()).collect();
     let mut changes = LostChanges::default();
     let mut only_in_cluster = Vec::new();
     let clock_times: BTreeMap<Change, u64> = compared
@@ -237,7 +242,22 @@ pub(crate) fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostC
     changes.later.splice(..0, only_in_cluster);
 
     set_aside_older_changes(&mut changes, &clock_times);
+    changes.parallel = endangered_changes(unseen, &changes.lost);
     changes
+}
+
+/// Returns those of the cluster's `own` changes that may have taken away what repeating a `lost` one would give back.
+fn endangered_changes(mut own: Vec<Change>, lost: &[Change]) -> Vec<Change> {
+    let may_grant = |change: &&Change| {
+        is_addition(change)
+            || matches!(
+                change.effect(),
+                Effect::AgentChanged(_) | Effect::OperatorsSet(_) | Effect::Other
+            )
+    };
+    let subjects: BTreeSet<&str> = lost.iter().filter(may_grant).map(subject_of).collect();
+    own.retain(|change| !is_addition(change) && !is_personal(&change.subject) && subjects.contains(subject_of(change)));
+    own
 }
 
 /// Allows for a serving history that is the older one, so that its changes were no answer to the lost ones.
@@ -290,11 +310,11 @@ fn set_aside_older_changes(changes: &mut LostChanges, clock_times: &BTreeMap<Cha
     }
 }
 
+/// Returns whether `change` takes nothing away.
 fn is_addition(change: &Change) -> bool {
-    matches!(
-        change.effect(),
-        Effect::Written(_) | Effect::Undeleted(_) | Effect::AgentRegistered
-    )
+    matches!(change.effect(), Effect::Written(_) | Effect::AgentRegistered)
+        || lifts_revocation(change)
+        || BOOKKEEPING_ACTIONS.contains(&change.action.as_str())
 }
 
 #[cfg(test)]
@@ -348,6 +368,15 @@ mod tests {
         let mut changes = compared(&[("delete", 0), ("write", 2), ("destroy", 0)], false);
         (changes[1].is_exported, changes[1].is_skipped) = (false, true);
         assert!(sort_out(changes, 2).later.is_empty());
+    }
+
+    #[test]
+    fn a_restriction_that_the_frozen_node_lacked_is_named_beside_a_lost_grant() {
+        for (lost, expected_count) in [("write", 1), ("delete", 0)] {
+            let mut changes = compared(&[("destroy", 2), (lost, 0)], false);
+            changes[0].is_exported = false;
+            assert_eq!(sort_out(changes, 2).parallel.len(), expected_count);
+        }
     }
 
     #[test]

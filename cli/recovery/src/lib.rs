@@ -264,7 +264,8 @@ fn report_uncertain_changes(changes: &LostChanges, principals: &[v1::Principal],
         .filter(|change| !secrets::is_rotation_record(&change.subject))
     {
         let advice = format!(
-            "a lost history lacked this cluster's {} at {}. If that took access away, do not give it back; if it \
+            "a lost history lacked this cluster's {} at {}. If an operator meant that to take access away, do not \
+             give it back; if it \
              reused the name or version, check that the steps above were not meant for the earlier one",
             plan::describe(change),
             format_timestamp(change.log_time_ms)

@@ -19,7 +19,7 @@ pub(crate) struct Lineage<'a> {
     pub(crate) parting_ms: u64,
 }
 
-fn subject_of(change: &Change) -> &str {
+pub(crate) fn subject_of(change: &Change) -> &str {
     match change.effect() {
         Effect::OperatorsSet(_) => &change.action,
         _ => &change.subject,

@@ -417,7 +417,12 @@ fn advise_on_lost_value(path: &str, (lost, later): (&[&Change], &[&Change]), pla
             ));
         }
     };
-    plan.advise(path, format!("its newest version is lost, {advice}"));
+    let removes = |change: &&Change| matches!(change.effect(), Effect::Deleted(_) | Effect::Destroyed(_));
+    let caveat = match later.last().is_some_and(removes) {
+        true => ". Versions were removed here since, so skip this if the whole secret was meant to go",
+        false => "",
+    };
+    plan.advise(path, format!("its newest version is lost, {advice}{caveat}"));
 }
 
 /// Returns whether `changes` may have left `version` deleted or destroyed.
