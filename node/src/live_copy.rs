@@ -121,6 +121,7 @@ pub(crate) async fn serve(member: Arc<Member>, config: Config) {
             continue;
         }
         crate::backup::marks::note_stall(&member, &data);
+        crate::backup::marks::note_missing_fragments(&member, &data);
         if let Err(reason) = serve_copy(&member, (&data, keys_at_start.as_ref()), stream).await {
             tracing::warn!(%reason, "serving a copy of the database failed");
         }

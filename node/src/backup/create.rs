@@ -96,6 +96,11 @@ fn write_backup(
     marks::require_not_replaced(&config.data)?;
     // This may wait for another backup, so the date is taken afterwards.
     let live_copy = live_copy::request_copy(config).map_err(file_error(&config.data))?;
+    if live_copy.is_some() && Mark::LacksFragments.is_set(&config.data) {
+        say!(
+            "warning: this backup may lack fragments that a restore of the whole cluster needs; take another once they are repaired (symbolon status)"
+        );
+    }
     // Restored data is as old as its backup.
     let restored_backup_ms = Mark::Restored
         .is_set(&config.data)

@@ -1,5 +1,6 @@
 //! Marks data that is not fit for a new backup. The marks are files, so they also apply while the node is stopped.
 
+use super::times::Event;
 use super::{BackupCommandError, file_error};
 use crate::run::RunError;
 use std::io::ErrorKind;
@@ -23,6 +24,8 @@ pub(super) enum Mark {
     Stalled,
     /// It has opened its store.
     Started,
+    /// It may have lacked fragments when it last made a copy for a backup.
+    LacksFragments,
 }
 
 impl Mark {
@@ -33,6 +36,7 @@ impl Mark {
             Self::Replaced => "was-replaced",
             Self::Stalled => "stalled",
             Self::Started => "started-unused",
+            Self::LacksFragments => "lacks-fragments",
         })
     }
 
@@ -128,6 +132,19 @@ pub(crate) fn note_stall(member: &Member, data: &Path) {
     };
     if let Err(reason) = result {
         tracing::warn!(%reason, "failed to record for backups whether the log advances");
+    }
+}
+
+/// Notes whether a backup that is taken now may lack fragments.
+pub(crate) fn note_missing_fragments(member: &Member, data: &Path) {
+    let status = symbolon_node_core::status(member);
+    let is_first_after_restore = Event::Backup.time_ms(data) < Event::Restore.time_ms(data);
+    let result = match status.fragments_missing > 0 || status.counting && is_first_after_restore {
+        true => Mark::LacksFragments.set(data),
+        false => Mark::LacksFragments.remove(data),
+    };
+    if let Err(reason) = result {
+        tracing::warn!(%reason, "failed to record for backups whether fragments are missing");
     }
 }
 

@@ -68,7 +68,8 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: OldData<'_>) ->
     let _lock = DataLock::for_restore(data).map_err(|_| BackupCommandError::Running)?;
     crate::ownership::require_own_store(data).map_err(file_error(data))?;
     require_stopped(config)?;
-    if data.join(STORE_DIR).exists() && !old_data.may_replace {
+    require_movable_store(data)?;
+    if data.join(STORE_DIR).symlink_metadata().is_ok() && !old_data.may_replace {
         return Err(BackupCommandError::HasData { data: data.clone() });
     }
     let (old_bytes, link) = (
@@ -114,6 +115,21 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: OldData<'_>) ->
         config.node,
         fragment_note.unwrap_or_default()
     ))
+}
+
+/// Fails if the store is a mount point, which cannot be renamed.
+fn require_movable_store(data: &Path) -> Result<(), BackupCommandError> {
+    let store = data.join(STORE_DIR);
+    let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    if mounts
+        .lines()
+        .any(|mount| mount.split(' ').nth(1).map(Path::new) == Some(&store))
+    {
+        let reason = "this is a mount point, so nothing was changed; unmount it, restore with --replace, and then move \
+                      its new content to that disk";
+        return Err(file_error(&store)(io::Error::other(reason)));
+    }
+    Ok(())
 }
 
 /// Fails if the node runs. Earlier builds do not lock the data directory, and its data may have been moved away.
@@ -186,7 +202,7 @@ fn move_aside(data: &Path) -> Result<(), BackupCommandError> {
     let paths = |data: &Path| [data.join(STORE_DIR), data.join(KEY_FILE), rosters::path(data)];
     let mut directories = (1..).map(|number: u32| data.join(format!("{REPLACED_PREFIX}{number}")));
     let directory = directories.find(|directory| !directory.exists());
-    let Some(directory) = directory.filter(|_| paths(data).iter().any(|path| path.exists())) else {
+    let Some(directory) = directory.filter(|_| paths(data).iter().any(|path| path.symlink_metadata().is_ok())) else {
         return Ok(());
     };
     token::create_data_directory(&directory).map_err(file_error(&directory))?;
