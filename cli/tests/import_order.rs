@@ -263,7 +263,7 @@ async fn changes_of_agents_before_the_confirmation_cost_neither_a_value_nor_a_re
 
     old.rekey_bot("rekeyed");
     old.put("prod/key", b"third");
-    new.expect_exit(8, &import_around("symbolon agent change rekeyed --owner security"));
+    new.expect_exit(0, &import_around("symbolon agent change rekeyed --owner security"));
     assert!(!new.can_read(&old.path("rekeyed"), "prod/key"));
 }
 
@@ -462,4 +462,22 @@ async fn a_key_whose_agent_is_suspended_before_the_confirmation_never_works() {
         new.expect_exit(code, &line);
         assert!(!new.can_read(&old.path(&format!("{agent}-2")), "prod/key"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_permit_that_is_withdrawn_before_the_confirmation_is_not_imported() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["bot"]);
+    old.put("team/key", b"value");
+    new.expect_exit(0, IMPORT);
+    apply(&old, "team", &permit("bot", "team"));
+    let line = format!(
+        "{{ timeout 120 sh -c 'until grep -qs \"Write \" terminal; do sleep 0.1; done'
+            rm {policies:?}/team.cedar; symbolon --context old policy apply {policies:?} >&2; echo yes
+         }} | script -qefc 'symbolon import --from old --access -o json' terminal",
+        policies = old.path("policies")
+    );
+    new.expect_output(8, &line, "only revocations are applied");
+    assert!(!new.can_read(&old.path("bot"), "team/key"));
 }

@@ -19,6 +19,7 @@ use crate::differences::Differences;
 use crate::last_import::LastImport;
 use crate::permissions::{PermissionChanges, with_signature_advice, write_issuers};
 use crate::plan::first_error;
+use crate::source_cluster::in_other_cluster;
 use crate::{agent_changes, agents, authorities, issuers, policies, removed_ids};
 
 /// The policies, OIDC issuers and agents to import: those that the source cluster has and the destination cluster
@@ -30,6 +31,9 @@ pub(super) struct AccessImport {
     agents: Vec<v1::RegisterPrincipal>,
     pub(super) last_import: LastImport,
     source_policy_version: u64,
+    source_issuers: Vec<(v1::SetIssuer, u64)>,
+    /// Whether the other cluster has changed those two since the comparison.
+    is_outdated: bool,
 }
 
 impl AccessImport {
@@ -51,7 +55,8 @@ impl AccessImport {
     }
 
     async fn compare_once(mut comparison: Comparison<'_>) -> Result<(Self, Differences), Error> {
-        let source_policy_version = comparison.old.policies().await?.version;
+        let source_policy_version = comparison.old.policies().await.map_err(in_other_cluster)?.version;
+        let source_issuers = issuers::issuers_of(comparison.old).await.map_err(in_other_cluster)?;
         let agents = while_waiting("comparing the agents", agents::compare(&mut comparison)).await?;
         let policies = policies::compare(&mut comparison, &agents.namesakes);
         let policies = while_waiting("comparing the policies", policies).await?;
@@ -72,6 +77,8 @@ impl AccessImport {
             agents: agents.registrations,
             last_import: comparison.last_import,
             source_policy_version,
+            source_issuers,
+            is_outdated: false,
         };
         Ok((access, comparison.differences))
     }
@@ -100,20 +107,27 @@ impl AccessImport {
         policies.into_iter().chain(issuers).chain(agents).collect()
     }
 
-    /// Returns whether `old` is known to have changed the policies or an agent that this import changes.
-    pub(super) async fn is_outdated(&self, old: &Client, differences: &Differences) -> bool {
+    /// Returns whether `old` is known to have changed the policies, or an issuer or agent that this import changes. After
+    /// either of the first two, this import grants nothing.
+    pub(super) async fn check_source(&mut self, old: &Client, differences: &Differences) -> bool {
         let changes = &differences.agent_changes;
         let has_other_agents = !changes.is_empty()
             && agents::agents_of(old)
                 .await
                 .is_ok_and(|originals| changes.iter().any(|change| change.is_outdated(&originals)));
-        let may_grant = self.count() > 0 || !changes.is_empty();
-        has_other_agents
-            || may_grant
-                && old
-                    .policies()
-                    .await
-                    .is_ok_and(|policies| policies.version != self.source_policy_version)
+        let has_other_issuers = !self.permissions.issuers.is_empty()
+            && issuers::issuers_of(old)
+                .await
+                .is_ok_and(|issuers| issuers != self.source_issuers);
+        if has_other_issuers {
+            self.permissions.issuers_with_new_keys.clear();
+        }
+        self.is_outdated = has_other_issuers
+            || old
+                .policies()
+                .await
+                .is_ok_and(|policies| policies.version != self.source_policy_version);
+        self.is_outdated || has_other_agents
     }
 
     /// Leaves out the new agents and keys that `old` no longer has as they were planned.
@@ -194,7 +208,14 @@ impl AccessImport {
         self.last_import.save();
         // Commands expire by log time, which lags after an outage.
         client.ask_node_clocks().await;
-        let result = revocation::apply_all(client, &differences.revocations).await;
+        let mut result = revocation::apply_all(client, &differences.revocations).await;
+        if self.is_outdated {
+            let error = Error::new(
+                Code::Conflict,
+                "the other cluster has just changed its permissions, so only revocations are applied",
+            );
+            result = first_error(result, Err(error.next("import again at once")));
+        }
         match first_error(
             result,
             agent_changes::apply(client, &self.permissions.keys_and_expiries).await,
@@ -230,7 +251,10 @@ fn suspend_outdated_agents(originals: &BTreeMap<Bytes, v1::Principal>, differenc
     changes.retain(|change| {
         let grants = change.timing == Timing::WithPolicies
             || change.timing == Timing::AfterSuspensions && !change.command.keys.is_empty();
-        grants && change.is_outdated(originals)
+        let is_revoked = originals
+            .get(&change.before.id)
+            .is_none_or(|original| original.suspended);
+        (grants || is_revoked) && change.is_outdated(originals)
     });
     changes.dedup_by_key(|change| change.before.id.clone());
     for change in changes {

@@ -384,7 +384,7 @@ impl LastImport {
         }
     }
 
-    /// Returns `agent` with the `part` that both clusters last had, if that is known and `original` has changed it since.
+    /// Returns `agent` with the `part` that both clusters last had, if that is known.
     pub(super) fn last_shared(
         &self,
         part: Part,
@@ -393,7 +393,7 @@ impl LastImport {
     ) -> Option<v1::Principal> {
         let subject = part.subject(agent);
         let last = self.record.shared.get(&subject)?.last()?;
-        if self.may_be_restored(&subject) || self.may_be_lost(&subject) || *last == hash(&part.value(original)) {
+        if self.may_be_restored(&subject) || self.may_be_lost(&subject) {
             return None;
         }
         let candidates = [(agent, original), (original, agent)].map(|(first, second)| v1::Principal {

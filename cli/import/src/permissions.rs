@@ -27,7 +27,7 @@ pub(super) struct PermissionChanges {
     /// The issuers that this cluster already has.
     pub(super) issuers: Vec<v1::SetIssuer>,
     /// Those whose keys are replaced, without their other changes.
-    issuers_with_new_keys: Vec<v1::SetIssuer>,
+    pub(super) issuers_with_new_keys: Vec<v1::SetIssuer>,
     agents: Vec<(AgentChange, Stage)>,
     /// They are written even if a revocation fails.
     pub(super) keys_and_expiries: Vec<AgentChange>,

@@ -145,16 +145,13 @@ pub(super) async fn run(
         ));
     }
     confirm(&plan, import.yes)?;
-    if let Some((access, old)) = plan.access.as_ref().zip(plan.source.as_ref())
-        && access.is_outdated(old, &plan.access_differences).await
+    if plan.counts() != [0; 3]
+        && let Some((access, old)) = plan.access.as_mut().zip(plan.source.as_ref())
+        && access.check_source(old, &plan.access_differences).await
+        && may_retry
     {
-        let text = "the other cluster has changed its permissions meanwhile";
-        if may_retry {
-            say(&format!("note: {text}, so the import compares the clusters again"));
-            return Ok(None);
-        }
-        say(&format!("warning: {text}; import again at once"));
-        plan.access_differences.conflict(text);
+        say("note: the other cluster has changed its permissions meanwhile, so the import compares the clusters again");
+        return Ok(None);
     }
     for path in plan.changed_paths(client).await {
         if may_retry {
