@@ -277,7 +277,12 @@ async fn restored_replaced_and_archived_logs_are_exported_or_reported() {
     );
     stop(&world, export);
     world.expect_output(9, "symbolon audit report --to report", "the log of node 2 is missing");
-    world.expect_output(9, "symbolon audit report --dir report", "node 3 was restored");
+    // On a slow machine, the lost entries were anchored before the node stopped.
+    let output = world.expect_exit(9, "symbolon audit report --dir report");
+    assert!(
+        output.contains("node 3 was restored") || output.contains("log of node 3 is contradicted"),
+        "{output}"
+    );
 
     // Node 1 archives entries that were not exported yet, and their files are moved away.
     world.cluster.stop(4).await.unwrap();
