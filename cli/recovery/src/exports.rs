@@ -233,8 +233,8 @@ pub(crate) fn read(
     let Some(end_ms) = ends.get(threshold - 1) else {
         if let Some(error) = first_damage {
             return Err(error.next(
-                "copy the export again, byte for byte; if the original is damaged too, add an earlier one with \
-                 another --from. Nothing was changed",
+                "check that it is this cluster's (--context), and copy the export again, byte for byte; if the original is \
+                 damaged too, add an earlier one with another --from. Nothing was changed",
             ));
         }
         let found = format_count(ends.len(), "node", "nodes");
