@@ -32,7 +32,7 @@ pub(super) struct AccessImport {
     pub(super) last_import: LastImport,
     source_policy_version: u64,
     source_issuers: Vec<(v1::SetIssuer, u64)>,
-    /// Whether the other cluster has changed those two since the comparison.
+    /// Whether the other cluster has changed its policies or issuers since the comparison.
     is_outdated: bool,
 }
 
@@ -108,7 +108,7 @@ impl AccessImport {
     }
 
     /// Returns whether `old` is known to have changed the policies, or an issuer or agent that this import changes. After
-    /// either of the first two, this import grants nothing.
+    /// a change of policies or issuers, this import applies only revocations, replaced keys and expiries.
     pub(super) async fn check_source(&mut self, old: &Client, differences: &Differences) -> bool {
         let changes = &differences.agent_changes;
         let has_other_agents = !changes.is_empty()

@@ -94,7 +94,7 @@ pub(super) fn change_command(target: v1::Principal, parts: &[Part]) -> v1::Chang
 
 /// Returns `agent` with the changes of groups and description that have led from `before` to `after`.
 pub(super) fn with_changes(agent: &v1::Principal, [before, after]: [&v1::Principal; 2]) -> v1::Principal {
-    let kept = agent
+    let remaining_groups = agent
         .groups
         .iter()
         .filter(|group| after.groups.contains(group) || !before.groups.contains(group));
@@ -104,7 +104,7 @@ pub(super) fn with_changes(agent: &v1::Principal, [before, after]: [&v1::Princip
         .filter(|group| !before.groups.contains(group) && !agent.groups.contains(group));
     let source = |is_changed| if is_changed { after } else { agent };
     v1::Principal {
-        groups: kept.chain(joined).cloned().collect(),
+        groups: remaining_groups.chain(joined).cloned().collect(),
         owner: source(before.owner != after.owner).owner.clone(),
         purpose: source(before.purpose != after.purpose).purpose.clone(),
         ..after.clone()

@@ -85,7 +85,7 @@ impl PermissionChanges {
             for name in reconfigured {
                 comparison.differences.has_unordered_issuer = true;
                 comparison.differences.conflict(format!(
-                    "issuers/{name} has changed, and its jobs both gain and lose access, so either order would let one do \
+                    "issuers/{name} has changed, and its jobs both gain and lose access, so either order would let a job do \
                      too much; import again, and if this repeats, take the grant back there for one import"
                 ));
             }
@@ -246,7 +246,7 @@ pub(super) fn compile(sources: &[v1::PolicySource]) -> Result<PolicySet, Error> 
     })
 }
 
-/// Reduces `policies` to the changes of files that let nobody read more than `current`. Returns `None` if there are none.
+/// Reduces `policies` to the changes of files that are safe without the others. Returns `None` if there are none.
 fn without_grants(
     current: &[v1::PolicySource],
     policies: &v1::SetPolicies,
