@@ -28,6 +28,14 @@ fn permit(agent: &str, folder: &str) -> String {
     )
 }
 
+/// Returns a script that runs `change` while an import waits for its confirmation.
+fn import_around(change: &str, options: &str) -> String {
+    let wait = "timeout 120 sh -c 'until grep -qs \"Write \" screen; do sleep 0.1; done'";
+    format!(
+        "rm -f screen; {{ {wait}; {change} >&2; echo yes; echo yes; }} | script -qefc 'symbolon import --from old --access {options}' screen"
+    )
+}
+
 /// Asserts that the last uses of these actions were in this order.
 #[track_caller]
 fn assert_order(world: &World, actions: &[&str]) {
@@ -250,20 +258,14 @@ async fn changes_of_agents_before_the_confirmation_cost_neither_a_value_nor_a_re
     old.add_bots(&["removed", "rekeyed"]);
     old.put("prod/key", b"first");
     new.expect_exit(0, IMPORT);
-    let import_around = |change: &str| {
-        let wait = "timeout 120 sh -c 'until grep -qs \"Write \" screen; do sleep 0.1; done'";
-        format!(
-            "rm -f screen; {{ {wait}; {change} >&2; echo yes; }} | script -qefc 'symbolon import --from old --access' screen"
-        )
-    };
     old.ok(&["agent", "remove", "removed"]);
     old.put("prod/key", b"second");
-    new.expect_exit(0, &import_around("symbolon agent remove removed"));
+    new.expect_exit(0, &import_around("symbolon agent remove removed", ""));
     assert_eq!(new.ok(&["get", "prod/key"]), "second");
 
     old.rekey_bot("rekeyed");
     old.put("prod/key", b"third");
-    new.expect_exit(0, &import_around("symbolon agent change rekeyed --owner security"));
+    new.expect_exit(0, &import_around("symbolon agent change rekeyed --owner security", ""));
     assert!(!new.can_read(&old.path("rekeyed"), "prod/key"));
 }
 
@@ -480,4 +482,84 @@ async fn a_permit_that_is_withdrawn_before_the_confirmation_is_not_imported() {
     );
     new.expect_output(8, &line, "only revocations are applied");
     assert!(!new.can_read(&old.path("bot"), "team/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_agent_that_is_restricted_before_the_confirmation_gets_no_new_value() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["first", "second", "third"]);
+    new.expect_exit(0, IMPORT);
+    for (agent, change, options, code) in [
+        ("first", "remove", "", 0),
+        ("second", "remove", "-o json", 8),
+        ("third", "change --leave bots", "-o json", 8),
+    ] {
+        let path = format!("prod/{agent}");
+        old.put(&path, b"value");
+        new.expect_exit(
+            code,
+            &import_around(&format!("symbolon --context old agent {change} {agent}"), options),
+        );
+        assert!(!new.can_read(&old.path(agent), &path), "{agent}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_interrupted_import_leaves_no_new_secret_without_its_origin() {
+    let (old, new) = old_and_new().await;
+    new.expect_exit(0, IMPORT);
+    old.expect_exit(0, "seq -f K%03g=first 200 >keys.env; symbolon import keys.env --to prod --yes; symbolon metadata set prod/K001 --max-versions 7");
+    new.expect_exit(
+        0,
+        &format!("{IMPORT} & timeout 120 sh -c 'until symbolon history prod/K001; do :; done'; kill -9 $! || true"),
+    );
+    old.put("prod/K001", b"second");
+    old.ok(&["destroy", "prod/K002", "--all", "--yes"]);
+    new.expect_exit(0, IMPORT);
+    new.expect_exit(7, "symbolon get prod/K002");
+    assert_eq!(new.ok(&["get", "prod/K001"]), "second");
+    new.expect_output(0, "symbolon metadata get prod/K001 -o json", r#""max_versions":7"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_new_agent_meets_no_secret_that_is_restricted_before_the_confirmation() {
+    let (old, new) = old_and_new().await;
+    old.add_patient();
+    old.put("prod/key", b"value");
+    old.put("prod/leaked", b"value");
+    for (agent, change) in [
+        ("first", "destroy prod/leaked --all --yes"),
+        ("second", "metadata set prod/key data=clinic"),
+        ("third", "data erase clinic 55 --yes"),
+    ] {
+        new.expect_exit(0, IMPORT);
+        old.add_bots(&[agent]);
+        new.expect_output(
+            8,
+            &import_around(&format!("symbolon --context old {change}"), "-o json"),
+            "needs another import",
+        );
+        assert!(!new.can_read(&old.path(agent), "prod/key"), "{agent}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_suspension_and_a_registration_that_end_before_the_confirmation_hold_nothing_back() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["ending", "paused"]);
+    new.expect_exit(0, IMPORT);
+    old.put("prod/key", b"value");
+    old.expect_exit(
+        0,
+        "symbolon agent change ending --expires 1m; symbolon agent suspend paused --for 1m",
+    );
+    new.expect_exit(0, &import_around("sleep 65", ""));
+    assert_eq!(
+        ["ending", "paused"].map(|agent| new.can_read(&old.path(agent), "prod/key")),
+        [false, true]
+    );
 }

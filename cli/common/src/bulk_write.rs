@@ -1,6 +1,7 @@
 //! Writes many secrets: checks them, compares them with the stored values, and writes only those that differ.
 
 use futures::{StreamExt as _, stream};
+use symbolon_client::limits::BATCH_IN_FLIGHT;
 use symbolon_client::{Client, MetadataChange, Opened, PutOptions, v1};
 use symbolon_crypto::limits::VALUE_BYTES_MAX;
 use symbolon_wire::Code;
@@ -28,6 +29,9 @@ pub struct ImportItem {
     pub expires_ms: u64,
     /// The metadata to set, if any.
     pub metadata: Option<MetadataChange>,
+    /// The metadata entries with which a new secret is created, so that an interruption cannot leave it without them. They
+    /// ascend by key.
+    pub initial_entries: Vec<v1::MetadataEntry>,
     /// Whether even an existing secret gets the settings in `metadata`.
     pub replaces_settings: bool,
     /// The version that must still be the latest when the value is written, if the caller depends on it.
@@ -55,6 +59,7 @@ impl ImportItem {
             content_type: None,
             expires_ms: 0,
             metadata: None,
+            initial_entries: Vec::new(),
             replaces_settings: false,
             expected_version: None,
             precondition: None,
@@ -116,6 +121,14 @@ impl Change {
 const EXPIRY_TOLERANCE_MS: u64 = 60_000;
 /// The number of secrets that are written in one batch. The remaining TTLs are computed again for each batch.
 const WRITE_BATCH_SIZE: usize = 256;
+/// The errors of a write that only its metadata may have caused, because of an earlier build, a size limit or a policy.
+const METADATA_REFUSALS: [Code; 5] = [
+    Code::UnknownVersion,
+    Code::Malformed,
+    Code::TooLarge,
+    Code::Denied,
+    Code::ApprovalMissing,
+];
 
 /// Checks the secrets of an import before any is written. Fails if there are none, if two have the same path, or if a
 /// size limit is exceeded.
@@ -278,19 +291,34 @@ pub async fn check_precondition(client: &Client, item: &ImportItem) -> Result<Op
 
 /// Writes the values that differ, and returns the failures with their paths.
 async fn write_values<'a>(client: &Client, batch: &[(&'a ImportItem, &Change)], now_ms: u64) -> Vec<(&'a str, Error)> {
-    let (mut writes, mut failures) = (Vec::new(), Vec::new());
-    for (item, change) in batch {
-        match (write_request(item, change, now_ms), item.rule_set()) {
-            (Some((path, _, options)), Some(rule_set)) => {
-                let result = write_with_rule_set(client, item, options, rule_set).await;
-                failures.extend(result.err().map(|error| (path, error)));
-            }
-            (request, _) => writes.extend(request),
+    let write = async |item: &'a ImportItem, options| {
+        let result = write_value(client, item, options).await;
+        result.err().map(|error| (item.path.as_str(), error))
+    };
+    let writes = batch
+        .iter()
+        .filter_map(|(item, change)| Some(write(item, write_options(item, change, now_ms)?)));
+    let writes: Vec<_> = writes.collect();
+    let failures: Vec<_> = stream::iter(writes).buffered(BATCH_IN_FLIGHT).collect().await;
+    failures.into_iter().flatten().collect()
+}
+
+/// Writes one value, together with its initial entries if the nodes accept them.
+async fn write_value(client: &Client, item: &ImportItem, options: PutOptions) -> Result<(), Error> {
+    let path = item.path.as_str();
+    if !item.initial_entries.is_empty() {
+        match client
+            .put_with_metadata(path, &item.value, options.clone(), &item.initial_entries)
+            .await
+        {
+            Err(error) if METADATA_REFUSALS.contains(&error.code) => {}
+            result => return result.map(drop),
         }
     }
-    let results = writes.iter().zip(client.put_many(&writes).await);
-    failures.extend(results.filter_map(|((path, ..), result)| Some((*path, result.err()?))));
-    failures
+    match item.rule_set() {
+        Some(rule_set) => write_with_rule_set(client, item, options, rule_set).await,
+        None => client.put(path, &item.value, options).await.map(drop),
+    }
 }
 
 /// Writes an API key so that no agent finds it without its rule set, even if the import is interrupted. Below feature
@@ -388,13 +416,8 @@ async fn write_metadata<'a>(
     Err((path, error.because(format!("its value was written, but {missing}"))))
 }
 
-/// Returns the path, value and options with which to write an imported secret. Returns `None` if `change` says that the
-/// cluster already has this value.
-fn write_request<'a>(
-    item: &'a ImportItem,
-    change: &Change,
-    now_ms: u64,
-) -> Option<(&'a str, &'a Zeroizing<Vec<u8>>, PutOptions)> {
+/// Returns the options with which to write an imported secret, unless `change` says that the cluster already has its value.
+fn write_options(item: &ImportItem, change: &Change, now_ms: u64) -> Option<PutOptions> {
     let defaults = PutOptions::default();
     let (cas, fallback_type) = match change {
         // A deleted secret has versions too, so a new value is written without an expected version.
@@ -402,13 +425,12 @@ fn write_request<'a>(
         Change::Changed { version, content_type } => (Some(*version), content_type.clone()),
         Change::Metadata | Change::None => return None,
     };
-    let options = PutOptions {
+    Some(PutOptions {
         content_type: item.content_type.clone().unwrap_or(fallback_type),
         ttl_ms: item.ttl_ms(now_ms),
         cas: item.expected_version.or(cas),
         level: defaults.level,
-    };
-    Some((item.path.as_str(), &item.value, options))
+    })
 }
 
 /// Combines the failures of a batch into one error: the first failure, with a line for each of the others.

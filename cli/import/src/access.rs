@@ -1,7 +1,7 @@
 //! Imports the policies, issuers and agents of another cluster. Agents keep their identities, so only the cluster's
 //! address changes for them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use symbolon_cli_common::failure::Error;
@@ -12,11 +12,10 @@ use symbolon_recovery::revocation;
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 
-use crate::agent_changes::Timing;
-use crate::agent_parts::Part;
 use crate::comparison::{Comparison, revoked};
 use crate::differences::Differences;
 use crate::last_import::LastImport;
+use crate::late_access_changes::AccessSnapshot;
 use crate::permissions::{PermissionChanges, with_signature_advice, write_issuers};
 use crate::plan::first_error;
 use crate::source_cluster::in_other_cluster;
@@ -28,12 +27,12 @@ pub(super) struct AccessImport {
     pub(super) permissions: PermissionChanges,
     /// The new issuers. Their jobs must not meet the old policies, which may mean another issuer of that name.
     pub(super) issuers: Vec<v1::SetIssuer>,
-    agents: Vec<v1::RegisterPrincipal>,
+    pub(super) agents: Vec<v1::RegisterPrincipal>,
     pub(super) last_import: LastImport,
-    source_policy_version: u64,
-    source_issuers: Vec<(v1::SetIssuer, u64)>,
-    /// Whether the other cluster has changed its policies or issuers since the comparison.
-    is_outdated: bool,
+    /// What the other cluster had when the comparison began.
+    pub(super) source: AccessSnapshot,
+    /// Whether the other cluster has restricted access since, in a way that only another import can follow.
+    pub(super) is_outdated: bool,
 }
 
 impl AccessImport {
@@ -55,8 +54,7 @@ impl AccessImport {
     }
 
     async fn compare_once(mut comparison: Comparison<'_>) -> Result<(Self, Differences), Error> {
-        let source_policy_version = comparison.old.policies().await.map_err(in_other_cluster)?.version;
-        let source_issuers = issuers::issuers_of(comparison.old).await.map_err(in_other_cluster)?;
+        let source = AccessSnapshot::read(comparison.old).await.map_err(in_other_cluster)?;
         let agents = while_waiting("comparing the agents", agents::compare(&mut comparison)).await?;
         let policies = policies::compare(&mut comparison, &agents.namesakes);
         let policies = while_waiting("comparing the policies", policies).await?;
@@ -76,8 +74,7 @@ impl AccessImport {
             issuers,
             agents: agents.registrations,
             last_import: comparison.last_import,
-            source_policy_version,
-            source_issuers,
+            source,
             is_outdated: false,
         };
         Ok((access, comparison.differences))
@@ -89,6 +86,10 @@ impl AccessImport {
 
     pub(super) fn has_additions(&self) -> bool {
         !self.agents.is_empty() || !self.issuers.is_empty() || !self.permissions.further_keys.is_empty()
+    }
+
+    pub(super) fn may_add_readers(&self) -> bool {
+        !self.permissions.effect.gained.is_empty() || self.has_additions()
     }
 
     pub(super) fn records(&self) -> Vec<Record> {
@@ -105,101 +106,6 @@ impl AccessImport {
             record.with("name", issuer.name.as_str())
         });
         policies.into_iter().chain(issuers).chain(agents).collect()
-    }
-
-    /// Returns whether `old` is known to have changed the policies, or an issuer or agent that this import changes. After
-    /// a change of policies or issuers, this import applies only revocations, replaced keys and expiries.
-    pub(super) async fn check_source(&mut self, old: &Client, differences: &Differences) -> bool {
-        let changes = &differences.agent_changes;
-        let has_other_agents = !changes.is_empty()
-            && agents::agents_of(old)
-                .await
-                .is_ok_and(|originals| changes.iter().any(|change| change.is_outdated(&originals)));
-        let has_other_issuers = !self.permissions.issuers.is_empty()
-            && issuers::issuers_of(old)
-                .await
-                .is_ok_and(|issuers| issuers != self.source_issuers);
-        if has_other_issuers {
-            self.permissions.issuers_with_new_keys.clear();
-        }
-        self.is_outdated = has_other_issuers
-            || old
-                .policies()
-                .await
-                .is_ok_and(|policies| policies.version != self.source_policy_version);
-        self.is_outdated || has_other_agents
-    }
-
-    /// Leaves out the new agents and keys that `old` no longer has as they were planned.
-    pub(super) async fn skip_changed_agents(
-        &mut self,
-        old: &Client,
-        differences: &mut Differences,
-    ) -> Result<(), Error> {
-        if self.agents.is_empty() && differences.agent_changes.is_empty() {
-            return Ok(());
-        }
-        let (originals, now_ms) = (agents::agents_of(old).await?, revocation::cluster_time_ms(old).await?);
-        suspend_outdated_agents(&originals, differences);
-        for change in self
-            .permissions
-            .further_keys
-            .extract_if(.., |change| change.is_outdated(&originals))
-        {
-            self.last_import.cancel(&Part::Keys.subject(&change.before));
-            let text = format!(
-                "{} gets no further key, because the other cluster has just changed it",
-                change.before.name
-            );
-            say(&format!("warning: {text}"));
-            differences.conflict(text);
-        }
-        for planned in std::mem::take(&mut self.agents) {
-            let original = originals
-                .get(&planned.id)
-                .filter(|agent| agents::reason_to_skip(agent, now_ms).is_none());
-            let is_unchanged = |agent: &v1::Principal| {
-                self.last_import.source_revision(&Part::Keys.subject(agent)) == Some(agent.revision)
-            };
-            if original.is_some_and(is_unchanged) {
-                self.agents.push(planned);
-                continue;
-            }
-            self.last_import
-                .cancel(&format!("agents/{}/", hex::encode(&planned.id)));
-            let text = format!(
-                "{} is skipped, because it has just expired or changed in the other cluster",
-                planned.name
-            );
-            say(&format!("warning: {text}"));
-            if original.is_some() {
-                differences.conflict(text);
-            }
-        }
-        Ok(())
-    }
-
-    /// Leaves out the new issuers that `old` no longer has as they were planned.
-    pub(super) async fn skip_changed_issuers(
-        &mut self,
-        old: &Client,
-        differences: &mut Differences,
-    ) -> Result<(), Error> {
-        if self.issuers.is_empty() {
-            return Ok(());
-        }
-        let originals = issuers::issuers_of(old).await?;
-        let has_changed = |planned: &mut v1::SetIssuer| originals.iter().all(|(original, _)| original != planned);
-        for issuer in self.issuers.extract_if(.., has_changed) {
-            self.last_import.cancel(&issuers::subject(&issuer));
-            let text = format!(
-                "issuers/{} is skipped, because the other cluster has just changed or removed it",
-                issuer.name
-            );
-            say(&format!("warning: {text}"));
-            differences.conflict(text);
-        }
-        Ok(())
     }
 
     /// Applies the revocations in `differences`, and the changes of permissions that let nobody read more.
@@ -241,30 +147,6 @@ impl AccessImport {
     pub(super) async fn register_people(mut self, client: &Client) -> Result<(), Error> {
         self.agents.retain(|agent| agent.kind == PrincipalKind::Person as u32);
         register(client, self.agents).await
-    }
-}
-
-/// Suspends the agents whose planned change cannot wait, but may give them what the other cluster has just taken back.
-fn suspend_outdated_agents(originals: &BTreeMap<Bytes, v1::Principal>, differences: &mut Differences) {
-    let mut changes = differences.agent_changes.clone();
-    // Programs may renew agents all the time.
-    changes.retain(|change| {
-        let grants = change.timing == Timing::WithPolicies
-            || change.timing == Timing::AfterSuspensions && !change.command.keys.is_empty();
-        let is_revoked = originals
-            .get(&change.before.id)
-            .is_none_or(|original| original.suspended);
-        (grants || is_revoked) && change.is_outdated(originals)
-    });
-    changes.dedup_by_key(|change| change.before.id.clone());
-    for change in changes {
-        differences.revocations.extend(change.suspension());
-        let text = format!(
-            "{} is suspended here, because the other cluster has just changed it again; import again, resume it, and import once more",
-            change.before.name
-        );
-        say(&format!("warning: {text}"));
-        differences.conflict(text);
     }
 }
 

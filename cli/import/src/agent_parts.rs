@@ -54,6 +54,42 @@ impl Part {
             }
     }
 
+    /// Returns whether this part of `original` may take access from `agent`. This searches the policies' texts, so it may
+    /// find a restriction that does not exist.
+    pub(super) fn may_restrict(
+        self,
+        [agent, original]: [&v1::Principal; 2],
+        policy_files: &[v1::PolicySource],
+    ) -> bool {
+        let is_in_a_file = |words: &[&str]| {
+            let has_all = |file: &v1::PolicySource| words.iter().all(|word| file.text.contains(word));
+            policy_files.iter().any(has_all)
+        };
+        match self {
+            Self::Keys => agent.keys.iter().any(|key| !original.keys.contains(key)),
+            Self::Expiry => original.expires_ms < agent.expires_ms,
+            Self::Description => {
+                // An owner cannot approve for their own agent.
+                agent.owner != original.owner
+                    && [".owner", "\"owner\"]", "approvals"]
+                        .iter()
+                        .any(|word| is_in_a_file(&[word]))
+                    || agent.purpose != original.purpose
+                        && (is_in_a_file(&[".purpose"]) || is_in_a_file(&["\"purpose\"]"]))
+            }
+            Self::Groups => {
+                let mut joined = original.groups.iter().filter(|group| !agent.groups.contains(group));
+                let is_excluded = |group: &String| {
+                    let quoted = format!("\"{group}\"");
+                    ["forbid", "unless", "!", "else", "risk"]
+                        .iter()
+                        .any(|negation| is_in_a_file(&[negation, &quoted]))
+                };
+                agent.groups.iter().any(|group| !original.groups.contains(group)) || joined.any(is_excluded)
+            }
+        }
+    }
+
     /// Encodes this part, so that equal ones have the same bytes.
     pub(super) fn value(self, agent: &v1::Principal) -> Vec<u8> {
         let value = match self {

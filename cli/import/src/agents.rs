@@ -344,35 +344,9 @@ impl AgentComparison<'_, '_> {
     }
 
     /// Returns whether a part of `original` may take access from `agent`. If that part cannot be applied, the agent is
-    /// suspended instead. This searches the policies' texts, so it errs on the side of a suspension.
+    /// suspended instead.
     fn may_restrict(&self, part: Part, agent: &v1::Principal, original: &v1::Principal) -> bool {
-        let is_in_a_file = |words: &[&str]| {
-            let has_all = |file: &v1::PolicySource| words.iter().all(|word| file.text.contains(word));
-            self.policy_files.iter().any(has_all)
-        };
-        match part {
-            Part::Keys => !keeps_all_keys(agent, &original.keys),
-            Part::Expiry => original.expires_ms < agent.expires_ms,
-            Part::Description => {
-                // An owner cannot approve for their own agent.
-                agent.owner != original.owner
-                    && [".owner", "\"owner\"]", "approvals"]
-                        .iter()
-                        .any(|word| is_in_a_file(&[word]))
-                    || agent.purpose != original.purpose
-                        && (is_in_a_file(&[".purpose"]) || is_in_a_file(&["\"purpose\"]"]))
-            }
-            Part::Groups => {
-                let mut joined = original.groups.iter().filter(|group| !agent.groups.contains(group));
-                let is_excluded = |group: &String| {
-                    let quoted = format!("\"{group}\"");
-                    ["forbid", "unless", "!", "else", "risk"]
-                        .iter()
-                        .any(|negation| is_in_a_file(&[negation, &quoted]))
-                };
-                agent.groups.iter().any(|group| !original.groups.contains(group)) || joined.any(is_excluded)
-            }
-        }
+        part.may_restrict([agent, original], &self.policy_files)
     }
 
     /// Carries the changes of `original` over to `agent`, its imported copy.

@@ -17,6 +17,7 @@ use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::equal_values::describe_rollback;
+use crate::late_revocations::Original;
 use crate::metadata::{self, renumber_leak_marks};
 use crate::origin::{self, KnownCopy};
 use crate::outside_copies::report_moved_copy;
@@ -63,6 +64,10 @@ pub(super) async fn compare(
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
     for (secret, stored) in secrets.into_iter().zip(stored) {
         let copy = stored.as_ref().map(Option::as_ref);
+        differences.originals.insert(
+            secret.target.to_string(),
+            Original::of(&secret, copy.unwrap_or_default()),
+        );
         let is_crowded = matches!(copy, Ok(Some(copy)) if copy.custom.len() + 2 > METADATA_ENTRIES_MAX);
         differences
             .crowded_paths
@@ -278,9 +283,10 @@ fn decide_write(
         };
     }
     let writes_value = change.writes_value();
+    let has_copy = !writes_value || !candidate.origin.source_versions.is_empty();
     match (&candidate.stored, &mut item.metadata) {
-        // An interrupted import has written only the value.
-        (Some(stored), Some(metadata)) if !writes_value && stored.latest == 1 && stored.metadata_version == 0 => {
+        // An interrupted import has not written the settings.
+        (_, Some(metadata)) if has_copy && candidate.is_just_created => {
             let settings = candidate.source_settings;
             (metadata.max_versions, metadata.cas_required) = (Some(settings.max_versions), Some(settings.cas_required));
             item.replaces_settings = true;
@@ -393,10 +399,20 @@ fn record_origin((item, change): (&mut ImportItem, &mut Change), candidate: Cand
         ));
     }
     let is_current = is_recorded && origin.has_same_entries_hash_as(&stored) && metadata::is_applied(metadata, &stored);
-    if *change == Change::None && !is_current {
+    if *change == Change::None && (!is_current || item.replaces_settings) {
         *change = Change::Metadata;
     }
     metadata.set.insert(origin::METADATA_KEY.to_owned(), origin.to_text());
+    if stored.latest == 0 {
+        // Initial entries do not count as a change of the metadata.
+        origin.own_revision = Some(0);
+        let mut entries = metadata.set.clone();
+        entries.insert(origin::METADATA_KEY.to_owned(), origin.to_text());
+        item.initial_entries = entries
+            .into_iter()
+            .map(|(key, text)| v1::MetadataEntry { key, text })
+            .collect();
+    }
     if !is_personal(item.path.as_str()) {
         let copy = differences.known_copies.entry(origin.copy_key(item.path.as_str()));
         let metadata_version = stored.metadata_version + 1;

@@ -103,8 +103,10 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
         }
         is_first = planner.add_access(&mut plan, old_settings).await?;
         // Imported agents join groups even without --access.
-        let grants = |access: &AccessImport| !access.permissions.effect.gained.is_empty() || access.has_additions();
-        if !import.access && !to.unwrap_or(folder).is_empty() && plan.access.as_ref().is_some_and(grants) {
+        if !import.access
+            && !to.unwrap_or(folder).is_empty()
+            && plan.access.as_ref().is_some_and(AccessImport::may_add_readers)
+        {
             plan.access_differences = earlier_differences;
             planner
                 .check_outside(to.unwrap_or(folder), &mut plan.access_differences)

@@ -9,6 +9,7 @@ use symbolon_recovery::revocation::Revocation;
 use symbolon_wire::Code;
 
 use crate::agent_changes::AgentChange;
+use crate::late_revocations::Original;
 use crate::origin::KnownCopy;
 
 /// The differences between two clusters that writing new data does not remove.
@@ -28,8 +29,8 @@ pub(super) struct Differences {
     pub(super) restrictions_with_leaks: Vec<(String, MetadataChange)>,
     /// The records of origin that must be written before the revocations, by path.
     pub(super) origins: Vec<(String, String)>,
-    /// The path and the version in the other cluster of each value that may be written, by its path here.
-    pub(super) originals: BTreeMap<String, (String, u64)>,
+    /// The secrets of the other cluster as they were compared, by their paths here.
+    pub(super) originals: BTreeMap<String, Original>,
     /// The copies whose originals a restore has lost, and that were stored there again, as versions by path.
     pub(super) restored_originals: BTreeMap<String, u64>,
     /// The secrets that have other copies of lost originals, about which an operator must decide.

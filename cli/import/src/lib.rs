@@ -18,6 +18,7 @@ mod execution;
 mod issuers;
 mod json;
 mod last_import;
+mod late_access_changes;
 mod late_revocations;
 mod loaders;
 mod metadata;

@@ -146,11 +146,10 @@ pub(super) async fn run(
     }
     confirm(&plan, import.yes)?;
     if plan.counts() != [0; 3]
-        && let Some((access, old)) = plan.access.as_mut().zip(plan.source.as_ref())
-        && access.check_source(old, &plan.access_differences).await
-        && may_retry
+        && let Some(old) = plan.source.take()
+        && !late_revocations::check((&old, client), &mut plan, may_retry).await
     {
-        say("note: the other cluster has changed its permissions meanwhile, so the import compares the clusters again");
+        say("note: the other cluster has restricted something meanwhile, so the import compares the clusters again");
         return Ok(None);
     }
     for path in plan.changed_paths(client).await {
@@ -170,9 +169,6 @@ pub(super) async fn run(
             .for_each(Revocation::make_reversible);
         say(&format!("warning: {text}"));
         plan.secret_differences.restriction_conflict(&path, text);
-    }
-    if let Some(old) = plan.source.take() {
-        late_revocations::check(&old, &mut plan).await;
     }
     position.iter().for_each(Position::save);
     if let Some(source) = &mut plan.source_position {

@@ -33,6 +33,8 @@ pub(super) struct Candidate {
     pub(super) stored: Option<v1::MetadataReply>,
     /// Whether this import deletes or destroys the latest version in this cluster.
     pub(super) is_latest_revoked: bool,
+    /// Whether this cluster has only a first version, and has never changed its metadata or settings.
+    pub(super) is_just_created: bool,
     /// The summary of the version, if it is the record of a rotation.
     pub(super) rotation_summary: Option<RotationSummary>,
 }
@@ -124,6 +126,9 @@ impl Selection {
         {
             return;
         }
+        let is_just_created = stored
+            .as_ref()
+            .is_some_and(|stored| stored.latest == 1 && stored.metadata_version == 0);
         origin.cluster = Some(self.cluster.clone());
         let may_have_expired = |latest: &v1::VersionInfo| !latest.deleted && latest.expires_ms != 0;
         origin.has_source_expired = secret.latest.is_none()
@@ -219,9 +224,6 @@ impl Selection {
         }
         self.items
             .push(import_item(secret, latest, stored.as_ref(), metadata, differences));
-        differences
-            .originals
-            .insert(path.to_owned(), (secret.path.to_string(), latest.version));
         let reverse_origin = stored.as_ref().map(|stored| Origin::of(Some(&secret.metadata), stored));
         self.candidates.push(Candidate {
             exported_version: reverse_origin.and_then(|origin| origin.source_versions.into_values().max()),
@@ -231,6 +233,7 @@ impl Selection {
             source_version: latest.version,
             stored,
             is_latest_revoked,
+            is_just_created,
             rotation_summary: RotationSummary::from_metadata(&secret.metadata)
                 .filter(|_| is_rotation_record(path) && latest.version == secret.metadata.latest),
         });
@@ -415,6 +418,7 @@ fn import_item(
         content_type: Some(latest.content_type.clone()),
         expires_ms: version.map_or(0, |version| version.expires_ms),
         metadata: Some(metadata),
+        initial_entries: Vec::new(),
         replaces_settings: false,
         // The recorded origin names the next version, so nobody else may write that one.
         expected_version: Some(stored.map_or(0, |stored| stored.latest)),

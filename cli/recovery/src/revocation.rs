@@ -178,12 +178,23 @@ impl Revocation {
 }
 
 /// Submits a command, which is not needed if somebody has removed its subject meanwhile. If an agent would keep a replaced
-/// key or lack a partial suspension, this at least tries to suspend it.
+/// key, outlast its expiry or lack a partial suspension, this at least tries to suspend it.
 async fn submit_or_suspend(client: &Client, payload: &Payload) -> Result<(), Error> {
     let Err(error) = sign_and_submit(client, payload.clone()).await else {
         return Ok(());
     };
+    let now_ms = client.ask_node_clocks().await.unwrap_or_default();
     let (id, needs_suspension) = match payload {
+        // These two have ended since the plan was made.
+        Payload::Limit(limit)
+            if limit
+                .suspension
+                .as_ref()
+                .is_some_and(|suspension| !suspension.lasts(now_ms)) =>
+        {
+            return Ok(());
+        }
+        Payload::Change(change) if (1..=now_ms).contains(&change.expires_ms) => (&change.id, true),
         Payload::Limit(limit) => (&limit.id, error.code == Code::TooLarge),
         Payload::Change(change) => (&change.id, may_have_replaced_key(client, change).await),
         Payload::Remove(v1::RemovePrincipal { id })
