@@ -32,10 +32,11 @@ pub(crate) async fn plan(
     let mut serials = Vec::new();
     let last_changes: BTreeMap<_, &Change> = lost.iter().map(|change| (topic(change), *change)).collect();
     let later_topics: BTreeSet<_> = later.iter().map(|change| topic(change)).collect();
-    let is_audience_removed_since = |change: &Change| {
-        later
-            .iter()
-            .any(|other| other.action == "removeAudience" && other.subject == change.subject)
+    let is_removed_since = |change: &Change| {
+        later.iter().any(|other| {
+            matches!(other.effect(), Effect::AudienceRemoved(_) | Effect::IssuerRemoved(_))
+                && other.subject == change.subject
+        })
     };
     for change in &lost {
         let sequel = Sequel {
@@ -62,6 +63,9 @@ pub(crate) async fn plan(
                 "permissions that it removed are back until you apply your current policies: symbolon policy apply",
             ),
             Effect::OperatorsSet(_) => plan.report(change, "repeat it, even if it only replaced an operator's key"),
+            Effect::IssuerRemoved(_) if sequel.is_superseded && sequel.is_changed_since && !is_removed_since(change) => {
+                plan.report(change, "permits for the ids of its former jobs may apply again, so remove the issuer, and add it again")
+            }
             Effect::IssuerRemoved(name) => {
                 let issuers = client.issuers().await?.issuers.into_iter();
                 let issuers: Vec<_> = issuers.filter_map(|issuer| issuer.set).collect();
@@ -75,7 +79,7 @@ pub(crate) async fn plan(
                 let removal = issuer.map(|issuer| Payload::RemoveIssuer(v1::RemoveIssuer { id: issuer.id.clone() }));
                 add_removal(change, removal, (sequel, may_change), plan);
             }
-            Effect::AudienceRemoved(_) if sequel.is_superseded && sequel.is_changed_since && !is_audience_removed_since(change) => {
+            Effect::AudienceRemoved(_) if sequel.is_superseded && sequel.is_changed_since && !is_removed_since(change) => {
                 plan.report(change, "the approvals and consents that it ended are back, so remove the audience, and add it again")
             }
             Effect::AudienceRemoved(name) => {
@@ -115,7 +119,7 @@ pub(crate) async fn plan(
                  which also lifts that approver's refusals); otherwise the agent \
                  asks again")
             }
-            _ if change.action == "setAudience" && sequel.is_superseded && !ends_removed && !is_audience_removed_since(change) => plan.report(
+            _ if change.action == "setAudience" && sequel.is_superseded && !ends_removed && !is_removed_since(change) => plan.report(
                 change,
                 "it may have ended approvals and consents that are back now, so remove the audience before you repeat its last change",
             ),
@@ -168,6 +172,9 @@ async fn advise_on_unknown_certificates(client: &Client, changes: &LostChanges, 
     if let Some(key) = authority.as_ref().and_then(|authority| authority.signing_key()) {
         let has_lost_chain = changes.lost.iter().rev().find_map(Change::leaves_ca_chain) == Some(true);
         let commands = match key.chain.is_empty() && !has_lost_chain {
+            true if changes.is_from_frozen_node => {
+                "switch to any key that is waiting, add one with symbolon ca rekey, give its root to every verifier, and then symbolon ca rekey --now --drop-old"
+            }
             true => "symbolon ca rekey --leaked",
             false => {
                 "switch to any key that is waiting, add one with symbolon ca rekey and symbolon ca chain, and then symbolon ca rekey --now --drop-old"

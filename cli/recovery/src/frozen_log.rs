@@ -137,6 +137,7 @@ pub(crate) async fn find_lost_changes(
     let last_common = common.map(|compared| compared.change.log_index).max();
     skipped.retain(|indices| Some(*indices.end()) > last_common);
     Ok(LostChanges {
+        is_from_frozen_node: true,
         skipped,
         used_keys,
         unseal_generation,

@@ -31,7 +31,7 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::suggestions::with_cluster_options;
 use symbolon_cli_common::times::{format_timestamp, now_ms, parse_past};
 use symbolon_client::{Client, Code};
-use symbolon_monitor::nodes::{Answer, contradicted_log_warning};
+use symbolon_monitor::nodes::{Answer, contradicted_log_warning, frozen_nodes};
 use symbolon_monitor::restore::{ClusterRestore, STEP_AFTER_CONFIRMATION, confirmed_ms};
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -136,15 +136,7 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
                       the provider reachable, or remove the issuer";
         plan.advise(&format!("issuers/{name}"), advice);
     }
-    for (node, answer) in answers.iter().filter(|_| recover.frozen.is_some()) {
-        if answer
-            .as_ref()
-            .is_ok_and(|status| status.restore.is_some_and(|restore| !restore.rejoined))
-        {
-            let advice = "its log lacks what followed its backup; repeat those revocations from an earlier export (--from) or your own records";
-            plan.advise(&format!("node {node}"), advice);
-        }
-    }
+    advise_on_other_logs(&answers, recover.frozen.is_some(), &mut plan);
     if (recover.frozen.is_some() || recover.since.is_some()) && !changes.lost.iter().all(secrets::is_about_secret) {
         let reminder = "saved commands that the lost history has used work again. Delete their files, and once a gap is \
                         recorded or the node is replaced, invalidate them: symbolon recover --done. A rollback of all \
@@ -183,6 +175,32 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
         say(&format!("{steps} left to you; they are listed above"));
     }
     Ok(DONE)
+}
+
+/// Names the logs that may have further lost changes.
+fn advise_on_other_logs(answers: &[Answer], has_frozen_log: bool, plan: &mut Plan) {
+    if !has_frozen_log {
+        for node in frozen_nodes(answers) {
+            let advice =
+                "it is frozen, and its log may have revocations that the export lacks: docs/operations/frozen-node.md";
+            plan.advise(&format!("node {node}"), advice);
+        }
+        return;
+    }
+    for (node, answer) in answers {
+        if answer
+            .as_ref()
+            .is_ok_and(|status| status.restore.is_some_and(|restore| !restore.rejoined))
+        {
+            let advice = "its log lacks what followed its backup; repeat those revocations from an earlier export (--from) or your own records";
+            plan.advise(&format!("node {node}"), advice);
+        }
+    }
+    if ClusterRestore::of(answers).is_some_and(|restore| !restore.is_confirmed) {
+        let advice = "it was restored, and this log may lack the last revocations before that, so also do the steps that symbolon \
+                      status lists, before symbolon recover --done";
+        plan.advise("the cluster", advice);
+    }
 }
 
 /// Returns false if all nodes serve, and none has a gap or has replaced another.
@@ -279,10 +297,14 @@ fn report_uncertain_changes(changes: &LostChanges, principals: &[v1::Principal],
         plan.report(change, "repeat it only if it was meant to undo the revocations above");
     }
     for change in &changes.unconfirmed {
-        plan.report(
-            change,
-            "but too few of the logs have it, so check it before you repeat it",
+        let advice = format!(
+            "{} by {} at {} may be lost, but too few of the logs have it. Before you repeat it, check that it is missing, and \
+             that no later change was meant to undo it",
+            plan::describe(change),
+            change.author,
+            format_timestamp(change.log_time_ms)
         );
+        plan.advise(&change.subject, advice);
     }
 }
 
@@ -343,12 +365,13 @@ async fn confirm_restore(
     if let Some((node, _)) = answers.iter().find(awaits_gap).filter(|_| unconfirmed.is_none()) {
         return Err(usage(format!("the gap of node {node} is not recorded yet")).next("symbolon audit gap list"));
     }
-    if let Some(warning) = answers
-        .iter()
-        .find_map(contradicted_log_warning)
-        .filter(|_| unconfirmed.is_none())
-    {
-        return Err(usage(warning).next("first restore or replace it: docs/operations/frozen-node.md"));
+    if let Some(warning) = answers.iter().find_map(contradicted_log_warning) {
+        if unconfirmed.is_none() {
+            return Err(usage(warning).next("first restore or replace it: docs/operations/frozen-node.md"));
+        }
+        say(&format!(
+            "warning: {warning}; repeat its revocations before you let clients back: docs/operations/frozen-node.md"
+        ));
     }
     let mut restored_ms = last_gap_ms(client).await?.max(restore.map(|restore| restore.time_ms));
     let rosters = known_rosters(client)?;

@@ -24,6 +24,8 @@ pub(crate) struct LostChanges {
     /// Whether t logs have each change in `lost`, and it followed the history that has survived. Otherwise one node may have
     /// invented it, or it may be about another agent or version.
     pub(crate) is_certain: bool,
+    /// Whether they are from a frozen node's log, so that programs may be using the cluster.
+    pub(crate) is_from_frozen_node: bool,
     /// Whether no single log has all of `lost`, so that one of them may have lacked or repeated another.
     pub(crate) may_mix_histories: bool,
     /// The changes for which too few logs show whether they happened, or whether they are lost.

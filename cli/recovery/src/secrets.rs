@@ -43,9 +43,9 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
     let (mut new_people, mut has_lost_names) = (0, false);
     let metadata_changes = changes.lost.iter().filter(|change| change.action == "writeMetadata");
     let lost_metadata: BTreeSet<&str> = metadata_changes.map(|change| change.subject.as_str()).collect();
-    let mut erased_folders = BTreeSet::new();
+    let (mut erased_folders, mut hidden_paths) = (BTreeSet::new(), Vec::new());
     let rotated_paths = rotated_paths(&changes.lost);
-    let creations = lost_creations(changes);
+    let (creations, unreadable_paths) = (lost_creations(changes), paths_without_fragments(client).await);
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
     for (path, lost) in by_path(&changes.lost) {
         let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
@@ -94,7 +94,8 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             if written_versions(&lost).contains(&1) && !later.iter().any(is_write) {
                 let advice = "it was added after the backups. If another cluster runs it, only import it again. If it has run \
                               here, the restored password no longer works, and may \
-                              have leaked: have a new one set, store it, add the rotation, and run it with --leaked";
+                              have leaked. After symbolon recover --done, once programs can reach the cluster: have a new one \
+                              set, store it, add the rotation, and run it with --leaked";
                 plan.advise(path, advice);
             }
         } else if path.starts_with(ROTATION_RECORDS) && later.iter().any(is_write) {
@@ -143,7 +144,10 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         let stored = match while_waiting("comparing secrets", client.metadata(path)).await {
             Ok(stored) => Some(stored),
             Err(error) if error.code == Code::NotFound => None,
-            Err(error) if error.code == Code::Denied && has_only_writes => continue,
+            Err(error) if error.code == Code::Denied && has_only_writes => {
+                hidden_paths.push(path);
+                continue;
+            }
             Err(error) if error.code == Code::Denied => {
                 let advice =
                     "versions were deleted or destroyed, but you may not see them; allow that, and run this again";
@@ -200,7 +204,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                             && !lost.iter().chain(later).any(is_write)
                             && stored.versions.last().is_some_and(|latest| !latest.destroyed)
                     })
-                    .and_then(|stored| find_new_path((&lost, stored.latest), &creations));
+                    .and_then(|stored| find_new_path((&lost, stored.latest), &creations, &unreadable_paths));
                 if let Some(new_path) = new_path {
                     let advice = format!(
                         "it was destroyed, and is only deleted now, because it may have been moved to {new_path}, which is lost. \
@@ -218,12 +222,18 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             }
         }
     }
-    let is_write = |change: &Change| matches!(change.effect(), Effect::Written(_));
-    if changes.lost.iter().any(is_write)
-        && plan
-            .revocations
-            .iter()
-            .any(|revocation| revocation.action.starts_with("destroy"))
+    if let Some(first) = hidden_paths.first() {
+        let advice = format!(
+            "you may not see whether --max-versions had destroyed versions of {} with lost writes, such as this one; allow \
+             yourself readMetadata, and run this again",
+            format_count(hidden_paths.len(), "secret", "secrets")
+        );
+        plan.advise(first, advice);
+    }
+    if plan
+        .revocations
+        .iter()
+        .any(|revocation| revocation.action.starts_with("destroy"))
     {
         let reminder = "if a value that this destroys had been moved to another path, and is lost there (also: symbolon list \
              --lost-fragments), move it again first";
@@ -278,10 +288,12 @@ fn lost_creations(changes: &LostChanges) -> BTreeMap<&str, Vec<&Change>> {
     creations
 }
 
-/// Returns the path of a secret of the same name that was created before a `lost` change destroyed the `latest` version.
+/// Returns the path of a secret of the same name that was created before a `lost` change destroyed the `latest` version, or
+/// that is among the `unreadable_paths`.
 fn find_new_path<'a>(
     (lost, latest): (&[&Change], u64),
     creations: &BTreeMap<&str, Vec<&'a Change>>,
+    unreadable_paths: &'a [String],
 ) -> Option<&'a str> {
     let destroys_latest =
         |change: &&&Change| matches!(change.effect(), Effect::Destroyed(versions) if versions.includes(latest));
@@ -289,12 +301,39 @@ fn find_new_path<'a>(
         .iter()
         .find(destroys_latest)
         .filter(|change| !holds_settings(&change.subject))?;
+    let name = last_segment(&destruction.subject);
     let creation = creations
-        .get(last_segment(&destruction.subject))?
+        .get(name)
+        .into_iter()
+        .flatten()
+        .filter(|creation| **creation < *destruction)
+        .max();
+    let unreadable = unreadable_paths
         .iter()
-        .filter(|creation| *creation < destruction)
-        .max()?;
-    Some(&creation.subject)
+        .find(|path| last_segment(path) == name && **path != destruction.subject);
+    creation
+        .map(|creation| &creation.subject)
+        .or(unreadable)
+        .map(String::as_str)
+}
+
+/// Returns the secrets whose first version may have too few fragments, because it was written between the backups.
+async fn paths_without_fragments(client: &Client) -> Vec<String> {
+    let mut lacking_nodes: BTreeMap<String, BTreeSet<u16>> = BTreeMap::new();
+    for (node, answer) in client.lost_fragments().await {
+        // The comparison of the logs has named a node that does not answer.
+        for lost in answer
+            .unwrap_or_default()
+            .versions
+            .into_iter()
+            .filter(|lost| lost.version == 1)
+        {
+            lacking_nodes.entry(lost.path).or_default().insert(node);
+        }
+    }
+    let roster = client.roster();
+    lacking_nodes.retain(|_, nodes| nodes.len() + usize::from(roster.threshold) > roster.nodes.len());
+    lacking_nodes.into_keys().collect()
 }
 
 /// Names the rule sets that may have lost `--store`.
@@ -580,10 +619,15 @@ pub(crate) mod tests {
                 ..LostChanges::default()
             };
             assert_eq!(
-                find_new_path((&[&destruction], 1), &lost_creations(&changes)),
+                find_new_path((&[&destruction], 1), &lost_creations(&changes), &[]),
                 is_found.then_some(path)
             );
         }
+        let unreadable = ["shop/key", "prod/key"].map(str::to_owned);
+        assert_eq!(
+            find_new_path((&[&destruction], 1), &BTreeMap::new(), &unreadable),
+            Some("prod/key")
+        );
     }
 
     #[test]

@@ -143,7 +143,11 @@ pub(crate) fn plan_versions(
         let number = version.version;
         let is_needed_by_rotation = certainty.is_rotated && number == stored.latest;
         match fate_of(version, limit, lost, later) {
-            Fate::Kept if number == stored.latest && is_replaced_by_revoked && !version.deleted => {
+            Fate::Kept
+                if number == stored.latest
+                    && is_replaced_by_revoked
+                    && (!version.deleted || later.iter().any(removes)) =>
+            {
                 let advice = format!(
                     "its newest value was deleted or destroyed, so version {number} is deleted too; if that one is still \
                      good: symbolon undelete {path} --versions {number}"
@@ -209,7 +213,8 @@ pub(crate) fn plan_versions(
             }
             Fate::Destroyed | Fate::PossiblyDestroyed | Fate::Displaced | Fate::Deleted if is_needed_by_rotation => {
                 let advice = format!(
-                    "version {number} is deleted, but its rotation needs it once more, if programs get it from this cluster: \
+                    "version {number} is deleted, but its rotation needs it once more, if programs get it from this cluster. \
+                     After symbolon recover --done, once they can reach it: \
                      symbolon undelete {path} --versions {number}; symbolon rotation run {path} --leaked; and then run this again"
                 );
                 plan.advise(path, advice);

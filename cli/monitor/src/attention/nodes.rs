@@ -102,7 +102,7 @@ fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
     let lost = lost_nodes(answers);
     // A backup with changes that the cluster has lost would freeze its node.
     let backup = match crate::restore::ClusterRestore::of(answers) {
-        None => "any backup".to_owned(),
+        None => "any backup, except one that docs/operations/frozen-node.md has ruled out".to_owned(),
         Some(restore) => format!(
             "a backup that was taken while it served after {}, or one that ends by log entry {}",
             symbolon_cli_common::times::format_timestamp(restore.time_ms),
