@@ -73,6 +73,12 @@ async fn recover_from_a_false_leader(is_node_2_leader: bool) {
     }
     world.cluster.resume(1).unwrap();
 
+    // Node 1 resumes for a moment if it excludes node 3 before it hears from node 2.
+    eventually("node 2 has contradicted node 1", async || {
+        let journal = std::fs::read_to_string(world.cluster.paths().log(2)).unwrap();
+        journal.contains("log differs") || journal.contains("it freezes")
+    })
+    .await;
     // Node 2 stays frozen too if it learns that node 3 has signed both histories.
     let export = "symbolon audit export --node 1 --to frozen-1";
     world.wait_for_warning(export).await;

@@ -349,6 +349,8 @@ fn when_the_only_one_who_contradicts_is_excluded_the_node_goes_on() {
     assert_eq!(heads.take_indices_to_compare(7), [7]);
     assert_eq!(heads.compare(7, &chain(A, 7)), Finding::Nothing);
     assert!(contested(&heads).is_empty());
+    // A node that the excluded one has deceived may answer only now.
+    assert!(matches!(heads.record(head(3, 7, B), on_a), Finding::Freeze { .. }));
 }
 
 #[test]
