@@ -559,3 +559,32 @@ async fn a_restore_names_a_dropped_link_and_quotes_no_control_character() {
     world.expect_output(0, &world.node_line(1, "restore --from 1.tar --replace"), "was a link");
     world.expect_output(1, &world.node_line(1, "restore --from 'a\u{1b}b'"), "a?b");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_backup_by_hand_keeps_a_longer_series_and_a_restore_explains_a_mounted_store() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(1);
+    world.expect_exit(0, "first=$(ls backups/*.tar); for year in $(seq 2001 2009); do cp $first ${first%-*}-${year}0101T000000Z.tar; done");
+    world.expect_exit(0, &world.node_line(1, "backup --into backups"));
+    assert_eq!(world.expect_exit(0, "ls backups").lines().count(), 10);
+
+    if !world
+        .line("unshare -rm mount -t tmpfs none .")
+        .output()
+        .unwrap()
+        .status
+        .success()
+    {
+        return eprintln!("skipped the restore: this user cannot mount");
+    }
+    world.cluster.stop(1).await.unwrap();
+    let store = world.cluster.paths().data(1).join("db");
+    let restore = world.node_line(1, "restore --from backups/*-20090101T* --replace");
+    std::fs::write(
+        world.path("mounted"),
+        format!("mount --bind {store:?} {store:?} && {restore}"),
+    )
+    .unwrap();
+    world.expect_output(0, "! unshare -rm sh mounted", "is a mount point");
+}

@@ -90,7 +90,7 @@ enum Command {
     },
     /// Back up a running or stopped node, and verify the backup
     ///
-    /// Example: symbolon-node backup --to - | ssh vault 'cat > node-1.tar'
+    /// Example: set -o pipefail; symbolon-node backup --to - | ssh vault "cat > node-1-$(date +%s).tar"
     Backup {
         /// Configuration file
         #[arg(long, env = "SYMBOLON_NODE_CONFIG", default_value = "/etc/symbolon/node.toml")]
@@ -101,9 +101,9 @@ enum Command {
         /// Add a dated .tar file to this directory, and then remove this node's oldest ones
         #[arg(long, value_name = "DIRECTORY")]
         into: Option<PathBuf>,
-        /// Number of this node's backups that --into keeps
-        #[arg(long, value_name = "N", default_value = "7")]
-        keep: NonZeroUsize,
+        /// Number of this node's backups that --into keeps [default: 7, or as many as the directory has]
+        #[arg(long, value_name = "N")]
+        keep: Option<NonZeroUsize>,
     },
     /// Restore a stopped node's data from a backup
     Restore {

@@ -81,7 +81,7 @@ pub(crate) async fn drill(mut config: Config, source: Source, scratch: Option<&P
     let _claim = backup::claim_working_directory(&directory)?;
     config.data = directory;
     let watch = room.cancel_when_needed();
-    let report = restore_and_verify(&config, source, &room, doubtful_backups_ms).await;
+    let report = restore_and_verify(&config, source, &room, &doubtful_backups_ms).await;
     drop(watch);
     backup::remove_working_directory(&config.data)?;
     report
@@ -91,7 +91,7 @@ async fn restore_and_verify(
     config: &Config,
     source: Source,
     room: &Room,
-    doubtful_backups_ms: std::ops::Range<u64>,
+    doubtful_backups_ms: &[std::ops::Range<u64>],
 ) -> Result<String, DrillError> {
     let started = Instant::now();
     let taken_ms = backup::restore_data(config, source, room)?;
@@ -121,7 +121,10 @@ async fn restore_and_verify(
          audit log  {size} entries, {completeness}; root {root}\n\
          time       {restored:.1} s to restore, {all:.1} s in all\n",
         node = config.node,
-        exception = match doubtful_backups_ms.contains(&taken_ms.unwrap_or_default()) {
+        exception = match doubtful_backups_ms
+            .iter()
+            .any(|times| times.contains(&taken_ms.unwrap_or_default()))
+        {
             true =>
                 "it has changes that the cluster has lost, which would freeze it: docs/operations/frozen-node.md, step 4",
             false => "operators have declared it lost or replaced it",
@@ -130,7 +133,7 @@ async fn restore_and_verify(
         opened = fragments.opened,
         without = match fragments.missing {
             0 => String::new(),
-            missing => format!("; {missing} versions have none here"),
+            missing => format!("; {missing} versions have none here, or an unproven one, which was not tested"),
         },
         size = audit.size(),
         completeness = match audit.kept_from() {

@@ -101,7 +101,7 @@ pub(crate) enum BackupCommandError {
     NotRejoined,
     /// The destination names another machine.
     #[error(
-        "{} looks like a remote location, which needs a pipe: symbolon-node backup --to - | ssh HOST 'cat >FILE'. For a \
+        "{} looks like a remote location, which needs a pipe: symbolon-node backup --to - | ssh HOST 'cat >NEW-FILE'. For a \
          local path of this name, begin it with ./", path.display()
     )]
     RemoteDestination {

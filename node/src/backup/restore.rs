@@ -13,6 +13,7 @@ use crate::data_lock::DataLock;
 use crate::key_file::KeyFile;
 use crate::token::{self, Token, TokenError};
 use crate::{clocks, live_copy, rosters};
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -120,11 +121,9 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: OldData<'_>) ->
 /// Fails if the store is a mount point, which cannot be renamed.
 fn require_movable_store(data: &Path) -> Result<(), BackupCommandError> {
     let store = data.join(STORE_DIR);
-    let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    if mounts
-        .lines()
-        .any(|mount| mount.split(' ').nth(1).map(Path::new) == Some(&store))
-    {
+    // Unlike the device number, this also shows a bind mount. A store that is missing needs no renaming.
+    let status = statx(CWD, &store, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
+    if status.is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)) {
         let reason = "this is a mount point, so nothing was changed; unmount it, restore with --replace, and then move \
                       its new content to that disk";
         return Err(file_error(&store)(io::Error::other(reason)));
@@ -331,9 +330,7 @@ fn require_own_keys(config: &Config, backup: &Path) -> Result<(), BackupCommandE
 /// Moves the store last, so that an interrupted restore leaves no data that a node could start with.
 fn move_into_place(backup: &Path, data: &Path, taken_ms: Option<u64>) -> Result<(), BackupCommandError> {
     let rename = |from: &Path, to: &Path| std::fs::rename(from, to).map_err(file_error(to));
-    let now_ms = clocks::wall_ms();
-    Event::Restore.record(data, now_ms)?;
-    Event::RestoredBackup.record(data, taken_ms.unwrap_or_default())?;
+    times::record_restore(data, taken_ms.unwrap_or_default(), clocks::wall_ms())?;
     Mark::Frozen.remove(data)?;
     Mark::Replaced.remove(data)?;
     Mark::Started.remove(data)?;

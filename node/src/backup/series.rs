@@ -12,13 +12,20 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The number of backups that are kept at least, unless the user names one.
+const KEEP_DEFAULT: usize = 7;
+
 /// How much older than the node's last backup the newest one in a directory may be. This allows for weekly backups.
 const ABANDONED_AFTER_MS: u64 = 8 * 24 * 3_600_000;
 
 /// Adds a backup to `directory`, and returns a summary for the user. Its name has the node, the start of the genesis hash
 /// and the time. This node's oldest backups there are then removed, so that `keep` remain, or fewer if they crowd the
 /// node's own disk. If that disk has no room for the new backup, some are removed first.
-pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize) -> Result<String, BackupCommandError> {
+pub(crate) fn backup_into(
+    config: &Config,
+    directory: &Path,
+    keep: Option<NonZeroUsize>,
+) -> Result<String, BackupCommandError> {
     if is_stream(directory) {
         return Err(BackupCommandError::BadDestination {
             place: "standard output with --into, only with --to -",
@@ -32,6 +39,9 @@ pub(crate) fn backup_into(config: &Config, directory: &Path, keep: NonZeroUsize)
     token::create_data_directory(directory).map_err(file_error(directory))?;
     let _lock = lock_directory(directory)?;
     let prefix = name_prefix(config)?;
+    // A backup by hand must not shorten a longer series of the timer.
+    let count = NonZeroUsize::new(dated_files(directory, &prefix, "tar")?.len().max(KEEP_DEFAULT));
+    let keep = keep.or(count).unwrap_or(NonZeroUsize::MAX);
     let path_at = |time_ms| dated_path(directory, &prefix, time_ms);
     // A disk that was rolled back does not know of its later backups.
     let last_known = path_at(Event::Backup.time_ms(&config.data));

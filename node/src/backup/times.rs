@@ -3,6 +3,7 @@
 use super::{BackupCommandError, STORE_DIR, file_error, sync};
 use std::fs::File;
 use std::io::Write as _;
+use std::ops::Range;
 use std::path::Path;
 use symbolon_store::backup::store_version;
 
@@ -49,17 +50,37 @@ pub(crate) fn backed_up_ms(data: &Path) -> u64 {
     }
 }
 
+/// The file with the times of the backups that restores before the last one have passed over, as lines of `FROM UNTIL`.
+const PASSED_OVER_FILE: &str = "restores-passed-over";
+
 /// Returns the times of the backups that may have a lost history: all while the node is frozen, and otherwise those that its
-/// last restore has passed over.
-pub(crate) fn doubtful_backups_ms(data: &Path) -> std::ops::Range<u64> {
-    match (
-        super::marks::Mark::Frozen.is_set(data),
-        Event::RestoredBackup.time_ms(data),
-    ) {
-        (true, _) => 0..u64::MAX,
-        (false, 0) => 0..0,
-        (false, taken_ms) => taken_ms.saturating_add(1)..Event::Restore.time_ms(data),
-    }
+/// restores have passed over.
+pub(crate) fn doubtful_backups_ms(data: &Path) -> Vec<Range<u64>> {
+    let mut times = passed_over_ms(data);
+    times.extend(super::marks::Mark::Frozen.is_set(data).then_some(0..u64::MAX));
+    times
+}
+
+fn passed_over_ms(data: &Path) -> Vec<Range<u64>> {
+    let text = std::fs::read_to_string(data.join(PASSED_OVER_FILE)).unwrap_or_default();
+    let parse = |line: &str| {
+        let (from, until) = line.split_once(' ')?;
+        Some(from.parse().ok()?..until.parse().ok()?)
+    };
+    let taken_ms = Event::RestoredBackup.time_ms(data);
+    let last = (taken_ms != 0).then(|| taken_ms.saturating_add(1)..Event::Restore.time_ms(data));
+    text.lines().filter_map(parse).chain(last).collect()
+}
+
+/// Records that the backup from `taken_ms` is restored now.
+pub(super) fn record_restore(data: &Path, taken_ms: u64, now_ms: u64) -> Result<(), BackupCommandError> {
+    let lines: Vec<String> = passed_over_ms(data)
+        .iter()
+        .map(|times| format!("{} {}\n", times.start, times.end))
+        .collect();
+    replace_file(&data.join(PASSED_OVER_FILE), lines.concat().as_bytes())?;
+    Event::Restore.record(data, now_ms)?;
+    Event::RestoredBackup.record(data, taken_ms)
 }
 
 /// The file that marks a restored store until the node has recorded the restore in it. It holds the store's version,
@@ -107,6 +128,14 @@ pub(super) fn replace_file(path: &Path, content: &[u8]) -> Result<(), BackupComm
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_second_restore_forgets_no_doubtful_backup() {
+        let directory = tempfile::tempdir().unwrap();
+        record_restore(directory.path(), 10, 20).unwrap();
+        record_restore(directory.path(), 30, 40).unwrap();
+        assert_eq!(doubtful_backups_ms(directory.path()), [11..20, 31..40]);
+    }
 
     #[test]
     fn an_interrupted_first_start_still_knows_of_the_restore() {
