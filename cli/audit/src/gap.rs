@@ -95,7 +95,8 @@ impl fmt::Display for Gap {
     }
 }
 
-/// Describes what a restore has removed from a log, in a sentence that begins with the node.
+/// Describes what a restore has removed from a log, in a sentence that begins with the node. A gap ends with the node's
+/// last start before it was recorded, which may be later than the restore.
 #[must_use]
 pub fn describe_loss(gap: &AuditGap) -> String {
     let time = |time_ms: u64| {
@@ -108,7 +109,7 @@ pub fn describe_loss(gap: &AuditGap) -> String {
         from_ms => format!(", the last of which is from {}", time(from_ms)),
     };
     format!(
-        "node {} was restored at {}, and its log lacks whatever it had logged after its first {} entries{since}",
+        "node {} was restored at or before {}, and its log lacks whatever it had logged after its first {} entries{since}",
         gap.node,
         time(gap.until_ms),
         gap.surviving_size

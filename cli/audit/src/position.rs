@@ -136,8 +136,10 @@ pub(crate) async fn read_page(
     start: Start,
 ) -> Result<Page, Error> {
     let status = client.node_status(node).await?;
+    let is_frozen = status.state == "frozen" || status.disputed;
+    let has_just_frozen = is_frozen && position.as_ref().is_some_and(|position| !position.is_frozen);
     // A restore is dated when the node rejoins, and two dates would pass for two restores.
-    if status.restore.is_some_and(|restore| !restore.rejoined) {
+    if status.restore.is_some_and(|restore| !restore.rejoined) && !has_just_frozen {
         let message = format!("node {node} was restored, and does not serve yet");
         return Err(Error::new(symbolon_client::Code::Booting, message));
     }
@@ -170,7 +172,6 @@ pub(crate) async fn read_page(
     }
     let position = &mut reader.page.position;
     (position.node_key, position.is_closed) = (node_key, false);
-    let is_frozen = status.state == "frozen" || status.disputed;
     if !std::mem::replace(&mut position.is_frozen, is_frozen) && is_frozen {
         reader.page.gaps.push(Gap::new(node, position.next, GapCause::Frozen));
         // The next read may fail, which must not drop this gap.

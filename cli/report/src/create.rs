@@ -259,7 +259,9 @@ async fn copy_logs(
                 if (lost.is_empty() || status.frozen_with_gap) && status.restored_ms > period.since_ms {
                     let time = format_timestamp(status.restored_ms);
                     add_gap(
-                        format!("node {node} was restored at {time}, and has lost the entries after its backup"),
+                        format!(
+                            "node {node} was restored at or before {time}, and has lost the entries after its backup"
+                        ),
                         0..status.restored_ms,
                     );
                 }

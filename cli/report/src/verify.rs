@@ -85,9 +85,10 @@ pub fn verify(report: &Path, genesis: &Hash, on_step: &dyn Fn(&str)) -> Result<V
         let recorded = audited.gaps.iter().map(|signed| &signed.gap);
         let losses = recorded.filter(|gap| gap.overlaps(period.since_ms, period.until_ms));
         let losses = losses.map(symbolon_audit::gap::describe_loss);
-        verification
-            .gaps
-            .extend(losses.filter(|loss| !stated_gaps.contains(loss)));
+        // Earlier builds have given the end of a gap as the time of the restore.
+        let is_stated =
+            |loss: &String| stated_gaps.contains(loss) || stated_gaps.contains(&loss.replace(" or before", ""));
+        verification.gaps.extend(losses.filter(|loss| !is_stated(loss)));
         // A replaced node's log has no proof, because the other nodes no longer cosign it.
         if !check_proof(report, node, genesis)? && audited.size > 0 && rosters.newest().node(node).is_some() {
             verification

@@ -275,7 +275,7 @@ async fn export_all_logs(
     let nodes = selected_nodes(client, None).await?;
     std::fs::create_dir(to).map_err(|error| file(to, &error))?;
     let (mut results, mut missing) = (Vec::new(), Vec::new());
-    for node in nodes {
+    for &node in &nodes {
         let directory = to.join(format!("node-{node}"));
         let result = match audit_saved_logs::export(client, node, &directory).await {
             Ok((_, Some(unconfirmed))) => {
@@ -295,7 +295,16 @@ async fn export_all_logs(
     }
     if missing.len() == results.len() {
         std::fs::remove_dir(to).map_err(|error| file(to, &error))?;
-    } else if !missing.is_empty() {
+        return Ok(results);
+    }
+    let lost_nodes = client
+        .roster()
+        .indices()
+        .into_iter()
+        .filter(|node| !nodes.contains(node));
+    missing
+        .extend(lost_nodes.map(|node| format!("the export lacks the log of node {node}, which was declared lost\n")));
+    if !missing.is_empty() {
         let path = to.join(MISSING_LOGS_FILE);
         std::fs::write(&path, missing.concat()).map_err(|error| file(&path, &error))?;
     }
