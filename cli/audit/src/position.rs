@@ -13,6 +13,9 @@ use crate::scan::{Archives, CLOCK_SKEW_MAX_MS, first_index_since};
 /// The maximum number of pages of archived entries that become one gap.
 const ARCHIVED_PAGES_MAX: usize = 100;
 
+/// The number of boots whose first entries a position remembers.
+const BOOT_STARTS_MAX: usize = 16;
+
 /// Where to start in a log that has not been read before.
 #[derive(Debug, Clone, Copy)]
 pub enum Start {
@@ -34,6 +37,8 @@ pub struct Position {
     last_hash: Option<String>,
     /// The boot counter in the last entry that was read. A restored node continues with a higher one.
     boot: Option<u64>,
+    /// The index and the hash of the first entry of each recent boot. A later backup replaces the boots after an earlier one.
+    boot_starts: Vec<(u64, String)>,
     /// The latest time in the entries that were read, by the node's clock. A rollback repeats boot counters, but not this.
     latest_ms: Option<u64>,
     /// The time of the node's last restore that has been reported, in Unix milliseconds.
@@ -56,6 +61,12 @@ impl Position {
             next: entry.index,
             last_hash: None,
             boot: Some(entry.leaf.boot_counter),
+            boot_starts: self
+                .boot_starts
+                .iter()
+                .filter(|(index, _)| *index <= entry.index)
+                .cloned()
+                .collect(),
             latest_ms: self.latest_ms,
             restored_ms: self.restored_ms,
             is_closed: false,
@@ -75,6 +86,8 @@ enum StoredPosition {
         next: u64,
         last_hash: Option<String>,
         boot: Option<u64>,
+        #[serde(default)]
+        boot_starts: Vec<(u64, String)>,
         latest_ms: Option<u64>,
         restored_ms: Option<u64>,
         is_closed: bool,
@@ -96,6 +109,7 @@ impl From<StoredPosition> for Position {
                 next,
                 last_hash,
                 boot,
+                boot_starts,
                 latest_ms,
                 restored_ms,
                 is_closed,
@@ -106,6 +120,7 @@ impl From<StoredPosition> for Position {
                 next,
                 last_hash,
                 boot,
+                boot_starts,
                 latest_ms,
                 restored_ms,
                 is_closed,
@@ -328,6 +343,7 @@ impl Reader<'_> {
     async fn continue_at(&mut self, index: u64) -> Result<(), Error> {
         self.page.position.next = index;
         self.page.position.last_hash = None;
+        self.page.position.boot_starts.retain(|(start, _)| *start < index);
         let Some(previous_index) = index.checked_sub(1) else {
             return Ok(());
         };
@@ -360,12 +376,16 @@ impl Reader<'_> {
                 .push(Gap::new(node, first_index, GapCause::Archived { end }));
         }
         let plausible_ms = self.client.now_ms().saturating_add(CLOCK_SKEW_MAX_MS);
-        for (index, leaf) in (fetched.from..end)
+        for (index, encoded) in (fetched.from..end)
             .zip(fetched.leaves)
             .filter(|(index, _)| *index >= next)
         {
-            let leaf = decode(node, index, leaf)?;
-            self.page.position.boot = Some(leaf.boot_counter);
+            let leaf = decode(node, index, encoded.clone())?;
+            let Position { boot, boot_starts, .. } = &mut self.page.position;
+            if boot.replace(leaf.boot_counter) != Some(leaf.boot_counter) {
+                boot_starts.push((index, hex::encode(leaf_hash(&encoded))));
+                boot_starts.drain(..boot_starts.len().saturating_sub(BOOT_STARTS_MAX));
+            }
             let time_ms = Some(leaf.local_time_ms).filter(|time_ms| *time_ms <= plausible_ms);
             self.page.position.latest_ms = self.page.position.latest_ms.max(time_ms);
             self.report_recorded_gaps(&leaf);
@@ -399,11 +419,16 @@ impl Reader<'_> {
         }
     }
 
-    /// Finds where a restored log stops being the one that was read: at the first entry of a later boot, or at a gap
+    /// Finds where a restored log stops being the one that was read: at the first entry of a later or lost boot, or at a gap
     /// that is newer than `reported_ms`.
     async fn first_unknown_index(&self, reported_ms: Option<u64>) -> Result<u64, Error> {
         let length = self.length().await?;
-        let end = length.min(self.page.position.next);
+        let mut end = length.min(self.page.position.next);
+        for (index, hash) in &self.page.position.boot_starts {
+            if *index < end && hashes(&self.fetch(*index, 1).await?).next().as_ref() != Some(hash) {
+                end = *index;
+            }
+        }
         let Some(known_boot) = self.page.position.boot else {
             return Ok(end.saturating_sub(AUDIT_PAGE_MAX.into()));
         };
@@ -475,6 +500,7 @@ mod tests {
             }
         );
         let complete = Position {
+            boot_starts: vec![(3, "cd".to_owned())],
             next: 9,
             last_hash: Some("ab".to_owned()),
             boot: Some(2),

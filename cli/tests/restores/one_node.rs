@@ -641,3 +641,22 @@ async fn an_export_names_a_gap_whose_entry_its_node_has_skipped() {
         "(unverified)",
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn the_siem_export_gets_the_entries_of_a_newer_backup_that_is_restored_second() {
+    let mut world = World::with_a_bot().await;
+    let export = "symbolon audit export --format ocsf --every-entry --cursor cursor --node 3";
+    world.back_up(3);
+    world.put("prod/between", b"value");
+    world.wait_until_logged("write").await;
+    world.expect_exit(0, &world.node_line(3, "backup --to newer.tar"));
+    world.restore_and_start(3).await;
+    (0..10).for_each(|_| world.put("prod/later", b"value"));
+    world.expect_exit(0, export);
+    world.cluster.stop(3).await.unwrap();
+    world.expect_exit(0, &world.node_line(3, "restore --from newer.tar --replace"));
+    world.cluster.start(3).unwrap();
+    world.wait_until_serving(&[3]).await;
+    world.expect_output(0, export, "prod/between");
+}
