@@ -194,6 +194,36 @@ impl PolicyHistory<'_> {
         self.0.partition_point(|(change, _)| change.state_index <= state_index)
     }
 
+    /// Returns how many of the first `length` changes have led to the policies with this hash, if the others can belong to
+    /// another history.
+    pub(crate) fn length_of(&self, policy_hash: &[u8], length: usize) -> Option<usize> {
+        let changes = self.0.get(..length)?;
+        let position = changes
+            .iter()
+            .rposition(|(change, _)| change.policy_hashes.iter().any(|hash| hash == policy_hash))?;
+        let ((_, is_certain), later) = changes.get(position..)?.split_first()?;
+        let is_foreign = |(change, is_other_certain): &(&Change, bool)| {
+            is_other_certain != is_certain && !change.policy_hashes.is_empty()
+        };
+        later.iter().all(is_foreign).then_some(position + 1)
+    }
+
+    /// Returns the first `length` changes. Of two with the same version, it keeps the one from the history of the last.
+    pub(crate) fn branch(&self, length: usize) -> Self {
+        let changes = self.0.iter().copied().take(length);
+        let certainty = changes.clone().next_back().is_some_and(|(_, is_certain)| is_certain);
+        let own: BTreeSet<_> = changes
+            .clone()
+            .filter(|(_, is_certain)| *is_certain == certainty)
+            .map(|(change, _)| &change.subject)
+            .collect();
+        Self(
+            changes
+                .filter(|(change, is_certain)| *is_certain == certainty || !own.contains(&change.subject))
+                .collect(),
+        )
+    }
+
     /// Returns whether a request was decided by other policies than the first `length` changes have left, because all logs
     /// lack a change.
     pub(crate) fn lacks_change_to(&self, policy_hash: &[u8], length: usize) -> bool {
@@ -330,6 +360,11 @@ mod tests {
         });
         let history = PolicyHistory(vec![(&first, true), (&second, true), (&third, false)]);
         assert!(history.lacks_change_to(b"op-1", 2) && !history.lacks_change_to(b"op-2", 2));
+        assert_eq!(
+            [b"op-1", b"op-2", b"op-3"].map(|hash| history.length_of(hash, 3)),
+            [None, Some(2), Some(3)]
+        );
+        assert_eq!(history.branch(3).0, [(&third, false)]);
         let text = history.describe_signers(
             "a.cedar",
             3,

@@ -122,8 +122,9 @@ impl UseTable<'_> {
         }
     }
 
-    /// `signers` caches who signed a policy file, by its name and the number of changes of policies until then.
-    fn add(&self, day: &mut Day, entry: &Entry, signers: &mut HashMap<(String, usize), String>) {
+    /// `signers` caches who signed a policy file, by its name and the numbers of changes of policies until then, in all
+    /// histories and in that of the entry.
+    fn add(&self, day: &mut Day, entry: &Entry, signers: &mut HashMap<(String, usize, Option<usize>), String>) {
         let leaf = &*entry.leaf;
         if is_signed_change(leaf) || leaf.resource == "(cluster)" || leaf.principal_name.is_empty() && leaf.allowed {
             return;
@@ -135,17 +136,28 @@ impl UseTable<'_> {
             .filter(|line| is_policy(line))
             .collect();
         let history_length = self.policy_history.length_at(leaf.state_index);
+        let own_length = self
+            .policy_history
+            .length_of(&leaf.policy_hash, history_length)
+            .filter(|_| !self.is_earlier_form);
         let mut signed_by: Vec<String> = Vec::new();
         for (_, file) in policies.iter().filter_map(|line| parse_permit(line)) {
-            let text = signers.entry((file.to_owned(), history_length)).or_insert_with(|| {
-                match !self.is_earlier_form && self.policy_history.lacks_version_of(file, history_length) {
-                    true => UNKNOWN_SIGNERS.to_owned(),
-                    false => self.policy_history.describe_signers(file, history_length, self.period),
-                }
-            });
+            let text = signers
+                .entry((file.to_owned(), history_length, own_length))
+                .or_insert_with(|| {
+                    let branch = own_length.map(|length| self.policy_history.branch(length));
+                    let history = branch.as_ref().unwrap_or(self.policy_history);
+                    match !self.is_earlier_form && history.lacks_version_of(file, history_length) {
+                        true => UNKNOWN_SIGNERS.to_owned(),
+                        false => history.describe_signers(file, history_length, self.period),
+                    }
+                });
             signed_by.extend((!text.is_empty() && !signed_by.contains(text)).then(|| text.clone()));
         }
-        if !signed_by.is_empty() && self.policy_history.lacks_change_to(&leaf.policy_hash, history_length) {
+        if !signed_by.is_empty()
+            && own_length.is_none()
+            && self.policy_history.lacks_change_to(&leaf.policy_hash, history_length)
+        {
             signed_by = vec![UNKNOWN_SIGNERS.to_owned()];
         }
         let approvers: Vec<&str> = leaf
