@@ -9,7 +9,7 @@ use crate::on_a_cluster::World;
 
 const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/third-party/approvals");
 const BOT: &str = "symbolon --identity bot.identity";
-const APPROVE: &str = "./typing symbolon --identity lead.identity approve";
+pub(crate) const APPROVE: &str = "./typing symbolon --identity lead.identity approve";
 
 /// Returns the code block of docs/approvals.md that has index `number` among the blocks in `language`.
 fn code_block(language: &str, number: usize) -> &'static str {
@@ -21,7 +21,7 @@ fn code_block(language: &str, number: usize) -> &'static str {
 }
 
 /// Starts a cluster with the agent `report-bot`, which may read `prod/db` if `lead` approves.
-async fn set_up() -> World {
+pub(crate) async fn set_up() -> World {
     let world = World::with_a_bot().await;
     write_script(
         &world.path("typing"),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_audit::changes::{AgentChange, Change, Effect};
 use symbolon_cli_common::times::format_timestamp;
+use symbolon_client::{Client, Error};
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use crate::lost_changes::LostChanges;
@@ -444,6 +445,40 @@ fn advise_on_groups(agent: &v1::Principal, lost: &AgentChange, is_changed_since:
     } else {
         advise("", &(leave + &join));
     }
+}
+
+/// Suspends the approvers instead of removing them if that would lift a refusal, because an approval or a permit that was
+/// taken back may count again until operators have done their steps.
+pub(crate) async fn keep_refusals(client: &Client, agents: &[v1::Principal], plan: &mut Plan) -> Result<(), Error> {
+    let holders = match client.holders("").await {
+        // Nodes of an earlier build have no approvals.
+        Err(error) if error.is_unknown_request() => return Ok(()),
+        result => result?,
+    };
+    let refusals = holders
+        .iter()
+        .flat_map(|holder| &holder.approvals)
+        .filter(|approval| approval.refused);
+    for approver in agents
+        .iter()
+        .filter(|agent| refusals.clone().any(|refusal| refusal.approver == agent.id))
+    {
+        let name = &approver.name;
+        if plan
+            .revocations
+            .extract_if(.., |planned| planned.subject == *name && planned.action == "remove")
+            .count()
+            > 0
+        {
+            plan.revocations
+                .extend(Revocation::suspend(approver, &v1::Suspension::default(), 0));
+            plan.advise(name, format!(
+                "this person was removed, and is only suspended now, because that keeps their refusals. After all other steps: \
+                 symbolon agent remove {name}"
+            ));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use symbolon_audit::changes::{Change, Effect, Tally, skipped_indices};
+use symbolon_audit::follow::Entry;
 use symbolon_audit::scan::{find_exports, scan_export};
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{format_count, say};
@@ -36,6 +37,7 @@ pub(crate) async fn find_lost_changes(
     }
     let (mut exported, mut skipped) = (Tally::default(), Vec::new());
     let (mut used_keys, mut unseal_generation) = (BTreeMap::new(), 0);
+    let mut progress = SharedProgress::default();
     let (frozen, counts) = scan_export(export, client.endpoint().genesis(), WHOLE_LOG, |entry| {
         if entry.leaf.allowed && !entry.leaf.source.is_empty() {
             used_keys.insert(entry.leaf.principal.clone(), entry.leaf.client_key.clone());
@@ -43,6 +45,7 @@ pub(crate) async fn find_lost_changes(
         unseal_generation = unseal_generation_in(&entry.leaf)
             .unwrap_or_default()
             .max(unseal_generation);
+        progress.frozen_ms = progress.frozen_ms.max(entry.leaf.log_time_ms);
         exported.add(&entry, |_| true);
         skipped.extend(skipped_indices(&entry.leaf));
         Ok(())
@@ -54,7 +57,13 @@ pub(crate) async fn find_lost_changes(
     let threshold = usize::from(client.roster().threshold);
     let mut start_ms = since_ms.unwrap_or(end_ms.saturating_sub(FROZEN_HISTORY_MS));
     let (mut holders, mut gaps, live_times) = loop {
-        let (mut live, gaps) = read_logs(client, start_ms, |change| change.log_time_ms >= start_ms).await?;
+        let (mut live, gaps) = read_logs(
+            client,
+            start_ms,
+            |change| change.log_time_ms >= start_ms,
+            |entry| progress.add(entry),
+        )
+        .await?;
         let live_times = std::mem::take(&mut live.clock_times);
         let holders: BTreeMap<Change, BTreeSet<u16>> = live.into_changes().collect();
         let first = exported.iter().find(|change| change.log_time_ms >= start_ms);
@@ -111,6 +120,9 @@ pub(crate) async fn find_lost_changes(
             .values_mut()
             .for_each(|nodes| nodes.retain(|node| !also_frozen.contains(node)));
     }
+    progress
+        .positions
+        .retain(|node, _| *node != frozen && !also_frozen.contains(node));
     let is_lacking = |change: &Change, holders: &BTreeSet<u16>| {
         let mut others = gaps.iter().filter(|(node, _)| !holders.contains(node));
         others.any(|(_, omissions)| !omissions.may_include(change))
@@ -120,6 +132,7 @@ pub(crate) async fn find_lost_changes(
         is_only_missing_in_gaps: !is_lacking(&change, &holders),
         is_in_a_gap: gaps.values().any(|omissions| omissions.has_gap_at(&change)),
         is_skipped: skipped.iter().any(|indices| indices.contains(&change.log_index)),
+        was_reached: progress.includes(change.log_index, exported_times.of(&change)),
         holder_count: holders.len(),
         clock_ms: if holders.len() >= threshold {
             &live_times
@@ -145,6 +158,34 @@ pub(crate) async fn find_lost_changes(
     })
 }
 
+/// How far the other nodes had come while the frozen node's history still advanced. Without a malicious node, only one
+/// history advances at a time, so this shows what they share even if their logs lack the changes.
+#[derive(Default)]
+struct SharedProgress {
+    /// The last log time of the frozen node.
+    frozen_ms: u64,
+    /// The highest log index that each node has logged before then, with the time of that entry.
+    positions: BTreeMap<u16, (u64, u64)>,
+}
+
+impl SharedProgress {
+    fn add(&mut self, entry: &Entry) {
+        // Log time lags after a restore.
+        let time_ms = entry.leaf.log_time_ms.max(entry.leaf.local_time_ms);
+        if time_ms < self.frozen_ms {
+            let position = self.positions.entry(entry.node).or_default();
+            *position = (entry.leaf.state_index, time_ms).max(*position);
+        }
+    }
+
+    /// Returns whether a node was at or beyond `index` after the frozen one had applied it, at `applied_ms`.
+    fn includes(&self, index: u64, applied_ms: u64) -> bool {
+        self.positions
+            .values()
+            .any(|(reached, time_ms)| index <= *reached && applied_ms < *time_ms)
+    }
+}
+
 /// Names the changes that do not count as lost only because of a gap, which a malicious node can claim.
 fn warn_of_excused_changes(compared: &[ComparedChange], threshold: usize) {
     let is_excused = |compared: &&ComparedChange| {
@@ -168,6 +209,8 @@ pub(crate) struct ComparedChange {
     is_exported: bool,
     /// Whether the frozen node has skipped its index with a snapshot.
     is_skipped: bool,
+    /// Whether it is part of the [`SharedProgress`].
+    was_reached: bool,
     /// The number of the cluster's logs that have it.
     holder_count: usize,
     /// When it was applied, by the nodes' clocks.
@@ -204,7 +247,7 @@ pub(crate) fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostC
         // A node that catches up from a snapshot logs none of its changes. But a false leader can also append its own
         // history to the true one, so a later change that all have does not prove that an earlier one has survived.
         let may_have_survived = match compared.holder_count {
-            0 if compared.is_only_missing_in_gaps => Some(position) < last_undisputed,
+            0 if compared.is_only_missing_in_gaps => Some(position) < last_undisputed || compared.was_reached,
             0 => Some(position) < last_common && compared.is_in_a_gap,
             _ => Some(position) < last_common || compared.is_only_missing_in_gaps,
         };
@@ -332,6 +375,7 @@ mod tests {
                 is_only_missing_in_gaps: false,
                 is_in_a_gap: false,
                 is_skipped: false,
+                was_reached: false,
                 clock_ms: change.log_time_ms,
             }
         }
@@ -362,6 +406,35 @@ mod tests {
     fn a_change_that_all_other_logs_have_skipped_has_survived_if_a_later_one_has() {
         let changes = [("write", 0), ("delete", 0), ("undelete", 1), ("destroy", 0)];
         assert_eq!(sorted_indices(&changes, true), [vec![4], vec![2], vec![]]);
+    }
+
+    #[test]
+    fn a_skipped_change_has_survived_only_if_another_node_passed_it_while_its_history_advanced() {
+        for (local_time_ms, expected_lost) in [(5, 2), (15, 1), (25, 2)] {
+            let mut progress = SharedProgress {
+                frozen_ms: 20,
+                ..SharedProgress::default()
+            };
+            let leaf = AuditLeaf {
+                state_index: 1,
+                local_time_ms,
+                ..AuditLeaf::default()
+            };
+            progress.add(&Entry {
+                node: 2,
+                index: 0,
+                leaf: leaf.into(),
+            });
+            let mut changes = compared(&[("delete", 0), ("delete", 0)], true);
+            for compared in &mut changes {
+                compared.was_reached = progress.includes(compared.change.log_index, 10);
+            }
+            let changes = sort_out(changes, 2);
+            assert_eq!(
+                [changes.lost.len(), changes.unconfirmed.len()],
+                [expected_lost, 2 - expected_lost]
+            );
+        }
     }
 
     #[test]
@@ -452,6 +525,7 @@ mod tests {
                 is_in_a_gap: is_only_missing_in_gaps,
                 is_exported: true,
                 is_skipped: false,
+                was_reached: false,
                 clock_ms: 0,
                 holder_count,
                 is_only_missing_in_gaps,

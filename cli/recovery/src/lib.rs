@@ -247,6 +247,7 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
     cluster_settings::plan(client, changes, (operators, may_change), &mut plan).await?;
     secrets::plan(client, changes, &mut plan).await?;
     report_uncertain_changes(changes, &principals, &mut plan);
+    agents::keep_refusals(client, &principals, &mut plan).await?;
     // A lost grant must not be repeated before the policies that had limited it.
     plan.manual_steps
         .sort_by_key(|step| !step.subject.starts_with("policies/"));

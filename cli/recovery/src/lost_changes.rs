@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use symbolon_audit::changes::{AgentChange, Change, Effect, Tally, skipped_indices};
+use symbolon_audit::follow::Entry;
 use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanRange, scan};
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, say};
@@ -113,7 +114,7 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
         .first()
         .map_or(since_ms, |(first, _)| first.log_time_ms.min(since_ms));
     let parting_ms = exports.parting_ms.unwrap_or(u64::MAX);
-    let (live, omissions) = read_logs(client, since_ms.min(parting_ms), |_| true).await?;
+    let (live, omissions) = read_logs(client, since_ms.min(parting_ms), |_| true, |_| {}).await?;
     let lineage = Lineage {
         logs: &exports.changes_by_log,
         skipped: &exports.skipped,
@@ -291,6 +292,7 @@ pub(crate) async fn read_logs(
     client: &Client,
     since_ms: u64,
     is_wanted: impl Fn(&Change) -> bool,
+    mut on_entry: impl FnMut(&Entry),
 ) -> Result<(Tally, BTreeMap<u16, Omissions>), Error> {
     let (mut tally, mut gaps) = (Tally::default(), BTreeMap::new());
     let archives = Archives::default();
@@ -303,6 +305,7 @@ pub(crate) async fn read_logs(
             if next_index.replace(entry.index + 1) != Some(entry.index) {
                 complete_from_ms = entry.leaf.log_time_ms.max(entry.leaf.local_time_ms);
             }
+            on_entry(&entry);
             tally.add(&entry, &is_wanted);
             Ok(())
         });

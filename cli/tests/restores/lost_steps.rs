@@ -678,3 +678,24 @@ async fn recover_notices_a_late_start_and_a_rule_set_that_no_longer_stores_peopl
     skew.await;
     world.expect_output(0, &format!("{recover} --since 1s"), "may be too late");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn repeating_the_removal_of_an_approver_lifts_no_refusal() {
+    let mut world = crate::approvals::set_up().await;
+    world.expect_exit(
+        0,
+        &format!("{} report-bot prod/db --refuse never", crate::approvals::APPROVE),
+    );
+    world.wait_for_replication();
+    NODES.into_iter().for_each(|node| world.back_up(node));
+    world.ok(&["agent", "remove", "lead"]);
+    world.export_after("removeAgent", "export").await;
+    restore_all(&mut world).await;
+    world.expect_output(0, "symbolon recover --from export --yes", "keeps their refusals");
+    world.expect_output(
+        4,
+        "symbolon --identity bot.identity get prod/db/password --reveal",
+        "never",
+    );
+}
