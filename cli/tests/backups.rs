@@ -588,3 +588,23 @@ async fn a_backup_by_hand_keeps_a_longer_series_and_a_restore_explains_a_mounted
     .unwrap();
     world.expect_output(0, "! unshare -rm sh mounted", "is a mount point");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_restore_warns_of_the_fragments_in_a_damaged_write_ahead_log() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(1);
+    (0..5).for_each(|_| world.put("prod/key", b"value"));
+    world.wait_for_replication();
+    world.cluster.kill(1).unwrap();
+    let data = world.cluster.paths().data(1);
+    world.expect_exit(
+        0,
+        &format!("printf XXXX | dd of=$(ls -S {data:?}/db/db/*.log | head -1) bs=1 seek=10 conv=notrunc"),
+    );
+    world.expect_output(
+        0,
+        &world.node_line(1, "restore --from backups/*.tar --replace"),
+        "not all fragments",
+    );
+}

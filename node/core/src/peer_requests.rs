@@ -82,7 +82,13 @@ pub fn verify_introduction(
     let is_outdated = newer.is_none() && boot.counter < logged_counter;
     // An earlier build would skip the entry that declared a node lost, and continue from a different state.
     let too_old = boot.feature_level < levels::LOST_NODES && !member.published.load().lost.is_empty();
-    let refusal = if member.is_lost(node) {
+    let refusal = if member.is_lost(node) && member.serving_state().is_contradicted() {
+        Some(boot_answers::encode_rejection(format!(
+            "node {0} has a disputed history, in which node {node} is declared lost; see docs/operations/frozen-node.md. To \
+             continue without that history, export its log, stop it, and run: symbolon operator override {0}",
+            member.node
+        )))
+    } else if member.is_lost(node) {
         Some(boot_answers::encode_rejection(format!(
             "operators declared node {node} lost: it takes no part any more"
         )))

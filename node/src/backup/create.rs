@@ -167,7 +167,7 @@ fn write_backup(
     drop(live_copy);
 
     let mut summary = format!(
-        "copied node {} to {} at {}\nVerified the checksum of every block: {} records, {} MB.\n\
+        "copied node {} to {} at {}\nVerified the checksum of every block with data: {} records, {} MB.\n\
          It opens only with this node's token. No backup survives the loss of more than n - t tokens.\n",
         config.node,
         name.display(),

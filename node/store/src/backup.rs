@@ -156,15 +156,24 @@ pub fn require_write_ahead_log(store: &Path) -> Result<(), BackupError> {
 /// Fails if the store in the directory `store` has records that [`copy_local_records`] would miss without noticing.
 ///
 /// # Errors
-/// [`BackupError::File`] for an unreadable write-ahead log, or [`StoreFault::Incomplete`].
+/// [`BackupError::File`] for an unreadable write-ahead log, [`StoreFault::Corrupt`] for a damaged one, or
+/// [`StoreFault::Incomplete`].
 pub fn require_reachable_records(store: &Path) -> Result<(), BackupError> {
     for path in write_ahead_logs(store)? {
         let read = std::fs::File::open(&path).and_then(|mut log| std::io::copy(&mut log, &mut std::io::sink()));
         read.map_err(file_error(&path))?;
     }
-    match completeness::require_complete(&store.join(DATABASE_DIRECTORY)) {
-        Err(fault @ StoreFault::Incomplete) => Err(fault.into()),
-        // Copying notices other damage if it concerns those records.
+    let database = store.join(DATABASE_DIRECTORY);
+    if let Err(fault @ StoreFault::Incomplete) = completeness::require_complete(&database) {
+        return Err(fault.into());
+    }
+    let mut options = Options::default();
+    options.set_wal_recovery_mode(rocksdb::DBRecoveryMode::TolerateCorruptedTailRecords);
+    match DB::open_cf_for_read_only(&options, database, [Space::Local.name()], false) {
+        Err(error) if !error.as_ref().contains(".sst") => {
+            Err(crate::rocks::fault::rocksdb_error("reading the write-ahead log")(error).into())
+        }
+        // Copying notices a damaged table if it has those records.
         _ => Ok(()),
     }
 }
@@ -186,7 +195,8 @@ pub struct CheckSummary {
     pub bytes: u64,
 }
 
-/// Reads the entire backup under `from`, and verifies the checksum of each block. The summary leaves out the frozen states.
+/// Reads the entire backup under `from`, and verifies the checksum of each block with records. RocksDB does without a
+/// damaged filter block. The summary leaves out the frozen states.
 ///
 /// # Errors
 /// Returns [`BackupError`] on failure, with [`StoreFault::Corrupt`] if the backup is damaged.
