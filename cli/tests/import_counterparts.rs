@@ -511,6 +511,10 @@ async fn moving_back_names_the_restrictions_of_unchanged_values() {
         0,
         "symbolon metadata set prod/hosts hosts=a.example; symbolon metadata set prod/leaked leaked=1",
     );
+    old.put("prod/replaced", b"first");
+    new.expect_exit(0, IMPORT);
+    old.put("prod/replaced", b"second");
+    old.ok(&["destroy", "prod/replaced", "--versions", "1", "--yes"]);
     new.expect_exit(0, IMPORT);
     old.expect_exit(0, IMPORT);
     new.expect_exit(

@@ -510,17 +510,17 @@ async fn an_agent_that_is_restricted_before_the_confirmation_gets_no_new_value()
 async fn an_interrupted_import_leaves_no_new_secret_without_its_origin() {
     let (old, new) = old_and_new().await;
     new.expect_exit(0, IMPORT);
-    old.expect_exit(0, "seq -f K%03g=first 200 >keys.env; symbolon import keys.env --to prod --yes; symbolon metadata set prod/K001 --max-versions 7");
+    old.expect_exit(0, "seq -f K%03g=first 200 >keys.env; symbolon import keys.env --to prod --yes; symbolon metadata set prod/k001 --max-versions 7");
     new.expect_exit(
         0,
-        &format!("{IMPORT} & timeout 120 sh -c 'until symbolon history prod/K001; do :; done'; kill -9 $! || true"),
+        &format!("{IMPORT} & timeout 120 sh -c 'until symbolon history prod/k001; do :; done'; kill -9 $! || true"),
     );
-    old.put("prod/K001", b"second");
-    old.ok(&["destroy", "prod/K002", "--all", "--yes"]);
+    old.put("prod/k001", b"second");
+    old.ok(&["destroy", "prod/k002", "--all", "--yes"]);
     new.expect_exit(0, IMPORT);
-    new.expect_exit(7, "symbolon get prod/K002");
-    assert_eq!(new.ok(&["get", "prod/K001"]), "second");
-    new.expect_output(0, "symbolon metadata get prod/K001 -o json", r#""max_versions":7"#);
+    new.expect_exit(7, "symbolon get prod/k002");
+    assert_eq!(new.ok(&["get", "prod/k001"]), "second");
+    new.expect_output(0, "symbolon metadata get prod/k001 -o json", r#""max_versions":7"#);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -152,7 +152,14 @@ pub(super) fn report_possible_copies(
     differences: &mut Differences,
 ) {
     let source_versions = &source.versions;
-    let unknown = &unchecked_versions(source, stored, origin);
+    // When moving back, the other cluster may still serve its copy of one of them.
+    let exported = Origin::of(Some(source), stored).source_versions;
+    let served = source_versions
+        .last()
+        .filter(|latest| !latest.deleted)
+        .and_then(|latest| exported.get(&latest.version));
+    let mut unknown = unchecked_versions(source, stored, origin);
+    unknown.retain(|version| Some(version) != served);
     // A restore of the other cluster may have replaced or lost an original.
     let is_untraced = |version: &u64| {
         origin
@@ -181,7 +188,7 @@ pub(super) fn report_possible_copies(
         );
     }
 
-    let Some(versions) = describe_versions(unknown) else {
+    let Some(versions) = describe_versions(&unknown) else {
         return;
     };
     let confirmation = confirmation(path, stored.latest, source, origin);
