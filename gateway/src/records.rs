@@ -106,6 +106,9 @@ impl Records for ClusterRecords {
     async fn read(&self, path: &str) -> Result<Option<SecretVersion>, Error> {
         let opened = match self.client.get(path, None, PURPOSE).await {
             Err(error) if error.code == Code::NotFound => return Ok(None),
+            Err(error) if error.are_fragments_lost() => {
+                return Err(error.next("follow the advice of: symbolon list --lost-fragments"));
+            }
             opened => opened?,
         };
         // The caller rejects a record that does not parse.

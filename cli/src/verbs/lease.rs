@@ -111,7 +111,7 @@ fn tls_verification() -> Result<Verification, Error> {
 /// Returns the existing database accounts that serve as templates for this database's leases. A lease role that was
 /// added with `--like ACCOUNT` gives its leases the permissions of that account.
 pub(super) async fn template_accounts(cluster: &ClusterRecords, database: &str) -> Result<Vec<String>, Error> {
-    let roles = roles(cluster, &database_leases_path(database)).await?;
+    let roles = roles(cluster, &database_leases_path(database), Err).await?;
     Ok(roles.into_iter().map(|(_, role)| role.like).collect())
 }
 
@@ -132,7 +132,11 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
                     .with("for", format_seconds(role.for_s))
                     .with("gateways", Vec::from_iter(gateways))
             };
-            let roles = roles(&cluster, LEASES).await?;
+            let roles = roles(&cluster, LEASES, |error| {
+                show(&error);
+                Ok(())
+            })
+            .await?;
             for warning in roles.iter().filter_map(|(name, role)| unverified_warning(name, role)) {
                 say(&format!("warning: {}", printable(&warning)));
             }
@@ -255,8 +259,12 @@ fn no_gateway_error(database: &str) -> Error {
 }
 
 /// Returns the lease roles that are stored below `folder`. A role defines the permissions, TTL and connection settings
-/// of its leases.
-async fn roles(cluster: &ClusterRecords, folder: &str) -> Result<Vec<(RoleName, Role)>, Error> {
+/// of its leases. `on_loss` gets the error for each role whose fragments are lost.
+async fn roles(
+    cluster: &ClusterRecords,
+    folder: &str,
+    on_loss: fn(Error) -> Result<(), Error>,
+) -> Result<Vec<(RoleName, Role)>, Error> {
     let mut roles = Vec::new();
     for path in while_waiting("listing", cluster.client.secrets_below(folder)).await? {
         if let Some(name) = path
@@ -265,12 +273,12 @@ async fn roles(cluster: &ClusterRecords, folder: &str) -> Result<Vec<(RoleName, 
             .ok()
             .filter(|name| name.path() == path.as_str())
         {
-            roles.extend(
-                find(cluster, path.as_str())
-                    .await
-                    .map_err(failed)?
-                    .map(|(_, role)| (name, role)),
-            );
+            match find(cluster, path.as_str()).await.map_err(failed) {
+                Err(error) if error.are_fragments_lost() => on_loss(error.next(format!(
+                    "symbolon lease add {name} again, or symbolon lease remove {name}"
+                )))?,
+                result => roles.extend(result?.map(|(_, role)| (name, role))),
+            }
         }
     }
     Ok(roles)
@@ -282,8 +290,10 @@ fn no_role_error(role: &RoleName) -> Error {
 
 /// Removes a lease role (the privileges and TTL that its leases get), and revokes the leases of that role.
 async fn remove(cluster: &ClusterRecords, role: &RoleName) -> Result<(), Error> {
-    if find::<_, Role>(cluster, &role.path()).await.map_err(failed)?.is_none() {
-        return Err(no_role_error(role));
+    match find::<_, Role>(cluster, &role.path()).await.map_err(failed) {
+        Ok(None) => return Err(no_role_error(role)),
+        Err(error) if !error.are_fragments_lost() => return Err(error),
+        _ => {}
     }
     cluster.client.destroy(&role.path(), &[]).await?;
     say(&format!("{role} is removed"));
@@ -311,7 +321,7 @@ pub(super) async fn drop_remaining_accounts(
         Err(error) if matches!(error.code, Code::Denied | Code::Local) => return Ok(()),
         result => return result.map(drop),
     }
-    if let Some((role, _)) = roles(cluster, &path).await?.first() {
+    if let Some((role, _)) = roles(cluster, &path, Err).await?.first() {
         return Err(usage(format!("the database still has the lease role {role}"))
             .next(format!("symbolon lease remove {role}")));
     }

@@ -1,12 +1,12 @@
 //! `list`: lists the entries of a folder, or all secrets below it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::limits::{CLOCK_SKEW_FAIL, LIST_CONCURRENCY};
-use symbolon_cli_common::output::{Record, format_count, say};
+use symbolon_cli_common::output::{Record, format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::Settings;
@@ -197,6 +197,10 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
 
     let tolerated_losses = super::lost_versions::tolerated_losses(&client, &statuses);
     let unreadable_count = versions.values().filter(|nodes| nodes.len() > tolerated_losses).count();
+    let unreadable = versions.iter().filter(|(_, nodes)| nodes.len() > tolerated_losses);
+    let repairs: BTreeSet<String> = unreadable
+        .filter_map(|((path, _), _)| super::lost_versions::describe_repair(path))
+        .collect();
     let has_person_key = versions.keys().any(|(path, _)| values_folder_of_key(path).is_some());
     let records: Vec<Record> = versions
         .into_iter()
@@ -224,6 +228,7 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
             say(&format!(
                 "warning: too few nodes have their fragments of {values}, which can no longer be read"
             ));
+            repairs.iter().for_each(|repair| say(&printable(repair)));
             if has_person_key {
                 say(
                     "warning: do not destroy a version in data/NAME/people, because that erases the person; the next \

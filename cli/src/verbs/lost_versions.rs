@@ -21,11 +21,11 @@ fn missing_counts(answers: &[Answer]) -> impl Iterator<Item = (u16, u64)> {
 }
 
 /// Takes the versions that no repair can bring back out of the missing fragments in `answers`, so that nothing waits for
-/// them. Returns their number.
-pub(super) async fn leave_out(client: &Client, answers: &mut [Answer]) -> usize {
+/// them. Returns the path of each.
+pub(super) async fn leave_out(client: &Client, answers: &mut [Answer]) -> Vec<String> {
     let tolerated = tolerated_losses(client, answers);
     if missing_counts(answers).count() <= tolerated {
-        return 0;
+        return Vec::new();
     }
     let mut lacking_nodes: BTreeMap<_, Vec<u16>> = BTreeMap::new();
     for (node, answer) in client.lost_fragments().await {
@@ -42,7 +42,7 @@ pub(super) async fn leave_out(client: &Client, answers: &mut [Answer]) -> usize 
         let count = lacking_nodes.values().filter(|nodes| nodes.contains(node)).count();
         status.fragments_missing = status.fragments_missing.saturating_sub(count as u64);
     }
-    lacking_nodes.len()
+    lacking_nodes.into_keys().map(|(path, _)| path).collect()
 }
 
 /// Warns if the other nodes may need `lost` to repair their fragments.
@@ -65,4 +65,23 @@ pub(super) fn warn_before_loss(lost: u32, answers: &[Answer]) {
             "warning: {risk}. Without node {lost}, those values may be lost permanently: symbolon list --lost-fragments"
         ));
     }
+}
+
+/// Says how to replace a lost version of a record that gateways use, which nobody can store again by hand.
+pub(super) fn describe_repair(path: &str) -> Option<String> {
+    let repair = match path.splitn(3, '/').collect::<Vec<_>>()[..] {
+        ["rotation", "databases", name] => format!(
+            "repeat symbolon database add {name}. If that finds no readable version, nothing revokes its leases, \
+             so have its administrator lock the managing account (symbolon_…) and those that begin with its name, and close \
+             their sessions; then delete this secret, and add the database again"
+        ),
+        ["rotation", "secrets", secret] => format!(
+            "delete it, and give {secret} a password that works. Repeat symbolon rotation add {secret}, and once programs can \
+             reach the cluster, run it with --leaked"
+        ),
+        ["leases", database] => format!("repeat symbolon database add {database} with --gateway"),
+        ["leases", database, role] => format!("repeat symbolon lease add {database}/{role}"),
+        _ => return None,
+    };
+    Some(format!("to do: if the latest version of {path} is lost: {repair}"))
 }

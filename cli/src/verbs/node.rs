@@ -454,7 +454,7 @@ async fn wait_for_roster(client: &Client, version: u64, settings: &Settings) -> 
     let steps = StepProgress::new("Ctrl-C stops only this display; the change continues");
     let (answers, lost_count) = loop {
         let mut answers = client.status().await;
-        let lost_count = super::lost_versions::leave_out(client, &mut answers).await;
+        let lost_count = super::lost_versions::leave_out(client, &mut answers).await.len();
         match describe_progress(&answers, version) {
             None => break (answers, lost_count),
             Some(progress) => steps.show_step(&progress),

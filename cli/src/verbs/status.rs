@@ -28,11 +28,22 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
     if let Some(error) = identity_rejection(&answers) {
         return Err(error.clone());
     }
-    let serving = show(&client, &answers, status.wide, settings)?;
+    let mut repairable = answers.clone();
+    let mut lost_paths = super::lost_versions::leave_out(&client, &mut repairable).await;
+    print_table(&answers, status.wide, settings)?;
+    print_node_warnings(&client, &repairable)?;
+    // A person gets a new key automatically, and the lost one must stay.
+    lost_paths.retain(|path| symbolon_data::erase::values_folder_of_key(path).is_none());
+    if !lost_paths.is_empty() {
+        print_warning(&format!(
+            "too few nodes have their fragments of {}; store each again, and then destroy the lost one: symbolon list --lost-fragments",
+            symbolon_cli_common::output::format_count(lost_paths.len(), "version", "versions")
+        ));
+    }
     if let Some(backups) = describe_backups(&answers).filter(|_| settings.output.is_human_readable()) {
         say(&backups);
     }
-    if serving < usize::from(client.roster().threshold) {
+    if serving_count(&answers) < usize::from(client.roster().threshold) {
         return Ok(Exit::Unavailable as u8);
     }
     let monitor = Monitor::new(ReadOnly::new(client));
@@ -99,17 +110,26 @@ pub(crate) async fn print_unseal_warnings(client: &Client) -> Result<(), Error> 
 
 /// Prints the status table and the warnings about nodes. Returns the number of nodes that are serving.
 pub(crate) fn show(client: &Client, answers: &[Answer], wide: bool, settings: &Settings) -> Result<usize, Error> {
+    print_table(answers, wide, settings)?;
+    print_node_warnings(client, answers)?;
+    Ok(serving_count(answers))
+}
+
+fn print_table(answers: &[Answer], wide: bool, settings: &Settings) -> Result<(), Error> {
     let is_narrow = settings.output.is_human_readable() && !wide;
     let lost = lost_nodes(answers);
     let records = answers.iter().map(|answer| record(answer, lost.contains(&answer.0)));
     let records: Vec<Record> = records
         .map(|row| if is_narrow { narrow_columns(row) } else { row })
         .collect();
-    settings.output.list(&records, "the roster has no nodes")?;
+    settings.output.list(&records, "the roster has no nodes")
+}
+
+fn print_node_warnings(client: &Client, answers: &[Answer]) -> Result<(), Error> {
     for item in attention::nodes::items(answers, client.roster().threshold.into(), now_ms()?) {
         print_warning(&item.to_string());
     }
-    Ok(serving_count(answers))
+    Ok(())
 }
 
 /// Returns the table row for a node's status, with empty columns if the node did not answer.

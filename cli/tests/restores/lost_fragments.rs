@@ -27,7 +27,13 @@ async fn lost_keys_names_and_rotation_records_can_be_repaired() {
     let name_path = name_path.lines().next().unwrap().replace("twin", "clinic");
     world.wait_for_replication();
     [1, 2].into_iter().for_each(|node| world.back_up(node));
-    let lost_paths = ["data/clinic/keys", "rotation/secrets/prod/a", &name_path];
+    let lost_paths = [
+        "data/clinic/keys",
+        "rotation/secrets/prod/a",
+        "rotation/databases/main",
+        "leases/main/orders",
+        &name_path,
+    ];
     world.write_until_purged(3, &lost_paths).await;
     world.back_up(3);
     world.ok(&["destroy", "data/clinic/keys", "--versions", "1", "--yes"]);
@@ -58,12 +64,22 @@ async fn lost_keys_names_and_rotation_records_can_be_repaired() {
     world.expect_output(1, "symbolon rotation run", "rotation add prod/a again");
     assert_ne!(world.ok(&["get", "prod/b"]), "first");
 
+    world.expect_output(0, "symbolon lease roles", "lease add main/orders again");
+    world.ok(&["lease", "remove", "main/orders"]);
+
     // The lost versions stay listed, and must not keep a node from being replaced.
     world.expect_exit(0, "symbolon audit gap record 1 2 3");
     // A node lists only 3,000 of them.
     world.expect_exit(0, "seq 0 499 | xargs -P4 -I{} symbolon destroy load/{} --all --yes");
     world.cluster.stop_all().await.unwrap();
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    eventually("the database's former accounts are named", async || {
+        world
+            .expect_exit(0, "symbolon list --lost-fragments")
+            .contains("lock the managing account")
+    })
+    .await;
+    world.wait_for_warning("store each again, and then destroy").await;
     let entry = crate::replaced_node::create_node(&mut world, 4, "local-3").await;
     world.expect_output(
         0,

@@ -128,7 +128,12 @@ impl FragmentInventory {
                 // A version without a secret is the carrier of a signing key.
                 let secret = query::secret(&view, member.roster.first_tenant, id)?;
                 let path = secret.map_or_else(
-                    || format!("(a key for tokens or certificates, {:.8})", hex::encode(id.bytes())),
+                    || {
+                        format!(
+                            "(a key for tokens or certificates, {})",
+                            hex::encode(id.bytes()).trim_start_matches('0')
+                        )
+                    },
                     |secret| secret.path,
                 );
                 versions.push(v1::LostFragment { path, version });

@@ -418,7 +418,7 @@ fn missing_fragments_warning(node: u16, status: &StatusReply) -> Option<String> 
     let held = with_thousands_separators(total.saturating_sub(missing));
     let total = with_thousands_separators(total);
     Some(format!(
-        "node {node} has {held} of {total} fragments; the others are restoring the rest, so keep them running. If this stalls: \
+        "node {node} has {held} of {total} fragments; the others are restoring the rest if they can, so keep them running. If this stalls: \
          symbolon list --lost-fragments"
     ))
 }

@@ -18,7 +18,7 @@ use symbolon_cli_common::values::{self, HiddenPrompt, Source};
 use symbolon_client::MetadataChange;
 use symbolon_gateway::gateway_policy::GatewayPolicy;
 use symbolon_gateway::records::{ClusterRecords, failed, from_account_error};
-use symbolon_leases::roles::{Gateways, database_leases_path};
+use symbolon_leases::roles::{Gateways, database_leases_path, parse_record};
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
@@ -140,7 +140,10 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     }
 
     // Reuse the existing account, if there is one, so that none is left behind.
-    let existing: Option<(u64, Database)> = records::find(&cluster, path.as_str()).await.map_err(failed)?;
+    let existing: Option<(u64, Database)> = match records::find(&cluster, path.as_str()).await.map_err(failed) {
+        Err(error) if error.are_fragments_lost() => Some(find_earlier_record(&cluster, &path).await?.ok_or(error)?),
+        result => result?,
+    };
     let (previous_version, mut record) = match existing {
         Some((version, existing)) if existing.address == address => (Some(version), existing),
         Some((_, existing)) => {
@@ -192,8 +195,8 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     write_database_record(&cluster, &path, &record, previous_version).await?;
 
     let leased_accounts = match template_accounts(&cluster, &add.name).await {
-        // Without permission to read the lease roles, it is unknown which memberships are needed, so all are kept.
-        Err(error) if error.code == Code::Denied => None,
+        // If a lease role cannot be read, it is unknown which memberships are needed, so all are kept.
+        Err(error) if error.code == Code::Denied || error.are_fragments_lost() => None,
         result => Some(result?),
     };
     let setup = async {
@@ -273,6 +276,30 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
+/// Returns the number of the latest version at `path`, whose fragments are lost, with the last record that can be read. All
+/// versions since the database was added name the same managing account.
+async fn find_earlier_record(cluster: &ClusterRecords, path: &Path) -> Result<Option<(u64, Database)>, Error> {
+    let secret = cluster.client.metadata(path.as_str()).await?;
+    for version in secret.versions.iter().rev().take_while(|version| !version.deleted) {
+        let opened = match cluster
+            .client
+            .get(path.as_str(), Some(version.version), "repair after a restore")
+            .await
+        {
+            Err(error) if error.are_fragments_lost() => continue,
+            result => result?,
+        };
+        say(&format!(
+            "warning: {path} continues from version {}, because the later ones are lost; check its replicas",
+            version.version
+        ));
+        let record = parse_record(path.as_str(), &opened)?;
+        // That password may have been replaced because it had leaked.
+        return Ok(Some((secret.latest, Database { next: None, ..record })));
+    }
+    Ok(None)
+}
+
 /// Returns whether the record at `path` is known to come from another cluster, which may still use its password.
 async fn may_share_password(cluster: &ClusterRecords, path: &Path) -> Result<bool, Error> {
     let entries = match cluster.client.metadata(path.as_str()).await {
@@ -290,8 +317,12 @@ async fn may_share_password(cluster: &ClusterRecords, path: &Path) -> Result<boo
 /// themselves. Existing entries are kept. A gateway that is already running notices the write.
 async fn write_gateways_record(cluster: &ClusterRecords, name: &str) -> Result<(), Error> {
     let path = database_leases_path(name);
-    let (previous_version, existing): (_, Option<Gateways>) =
-        records::find(cluster, &path).await.map_err(failed)?.unzip();
+    let (previous_version, existing): (_, Option<Gateways>) = match records::find(cluster, &path).await.map_err(failed)
+    {
+        // The gateways add themselves again.
+        Err(error) if error.are_fragments_lost() => (None, None),
+        result => result?.unzip(),
+    };
     records::write(cluster, &path, &existing.unwrap_or_default(), previous_version)
         .await
         .map(drop)
@@ -336,10 +367,17 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
             .trim_start_matches(DATABASES_FOLDER)
             .trim_start_matches('/');
         // Removed records are still listed in their folder.
-        if let Some((_, database)) = records::find::<_, Database>(&cluster, path.as_str())
+        let record = match records::find::<_, Database>(&cluster, path.as_str())
             .await
-            .map_err(failed)?
+            .map_err(failed)
         {
+            Err(error) if error.are_fragments_lost() => {
+                symbolon_cli_common::failure::show(&error);
+                continue;
+            }
+            result => result?,
+        };
+        if let Some((_, database)) = record {
             database_records.push(
                 Record::new()
                     .with("name", name)
