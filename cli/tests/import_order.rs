@@ -520,7 +520,7 @@ async fn an_interrupted_import_leaves_no_new_secret_without_its_origin() {
     new.expect_exit(0, IMPORT);
     new.expect_exit(7, "symbolon get prod/k002");
     assert_eq!(new.ok(&["get", "prod/k001"]), "second");
-    new.expect_output(0, "symbolon metadata get prod/k001 -o json", r#""max_versions":7"#);
+    new.expect_output(0, "symbolon metadata get prod/k001 -o jsonl", r#""max_versions":7"#);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -76,9 +76,18 @@ impl LateChanges {
             !source.issuers.iter().any(|after| admits_as_much(after, issuer))
                 && own.issuers.iter().any(|copy| copy.name == issuer.name)
         };
+        // Permits for its jobs would apply to whichever provider takes its name here.
+        let is_name_free = |issuer: &v1::SetIssuer| {
+            source
+                .issuers
+                .iter()
+                .chain(&own.issuers)
+                .all(|other| other.name != issuer.name)
+        };
         let mut changes = Self {
             policy_files: [&source.policies.sources[..], &own.policies.sources].concat(),
-            has_other_permissions: source.policies.version != planned.policies.version,
+            has_other_permissions: source.policies.version != planned.policies.version
+                || planned.issuers.iter().any(is_name_free),
             issuers: planned
                 .issuers
                 .iter()

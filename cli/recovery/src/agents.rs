@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_audit::changes::{AgentChange, Change, Effect};
 use symbolon_cli_common::times::format_timestamp;
-use symbolon_client::{Client, Error};
+use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use crate::lost_changes::LostChanges;
@@ -447,22 +447,15 @@ fn advise_on_groups(agent: &v1::Principal, lost: &AgentChange, is_changed_since:
     }
 }
 
-/// Suspends the approvers instead of removing them if that would lift a refusal, because an approval or a permit that was
-/// taken back may count again until operators have done their steps.
-pub(crate) async fn keep_refusals(client: &Client, agents: &[v1::Principal], plan: &mut Plan) -> Result<(), Error> {
-    let holders = match client.holders("").await {
-        // Nodes of an earlier build have no approvals.
-        Err(error) if error.is_unknown_request() => return Ok(()),
-        result => result?,
-    };
-    let refusals = holders
-        .iter()
-        .flat_map(|holder| &holder.approvals)
-        .filter(|approval| approval.refused);
-    for approver in agents
-        .iter()
-        .filter(|agent| refusals.clone().any(|refusal| refusal.approver == agent.id))
-    {
+/// Suspends people instead of removing them while an approval or a permit that was taken back may count again. A removal
+/// would lift their refusals, which not every operator may see.
+pub(crate) fn keep_refusals(changes: &LostChanges, agents: &[v1::Principal], plan: &mut Plan) {
+    let may_restrict =
+        |change: &Change| ["withdraw", "approve", "refuse", "applyPolicies"].contains(&change.action.as_str());
+    if !changes.lost.iter().any(may_restrict) {
+        return;
+    }
+    for approver in agents.iter().filter(|agent| agent.kind == PrincipalKind::Person as u32) {
         let name = &approver.name;
         if plan
             .revocations
@@ -478,7 +471,6 @@ pub(crate) async fn keep_refusals(client: &Client, agents: &[v1::Principal], pla
             ));
         }
     }
-    Ok(())
 }
 
 #[cfg(test)]

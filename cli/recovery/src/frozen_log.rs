@@ -112,6 +112,13 @@ pub(crate) async fn find_lost_changes(
         // A log that was not read shows nothing about what it lacks.
         gaps.entry(node).and_modify(|log| log.gaps.extend(unrecorded_gap));
     }
+    // A gap that stands for missing archives names no node.
+    let restores = gaps
+        .values()
+        .flat_map(|log| &log.gaps)
+        .chain(&counts.gaps)
+        .filter(|gap| gap.node != 0);
+    progress.restores_ms = restores.map(|gap| gap.until_ms).collect();
     gaps.remove(&frozen);
     // They may have the same lost history, so they cannot show what the serving nodes have.
     if gaps.len() >= also_frozen.len() + threshold {
@@ -166,6 +173,8 @@ struct SharedProgress {
     frozen_ms: u64,
     /// The highest log index that each node has logged before then, with the time of that entry.
     positions: BTreeMap<u16, (u64, u64)>,
+    /// When nodes were restored. Another history can begin at each of these times.
+    restores_ms: Vec<u64>,
 }
 
 impl SharedProgress {
@@ -180,16 +189,22 @@ impl SharedProgress {
 
     /// Returns whether a node was at or beyond `index` after the frozen one had applied it, at `applied_ms`.
     fn includes(&self, index: u64, applied_ms: u64) -> bool {
+        let has_restore_until = |time_ms| {
+            self.restores_ms
+                .iter()
+                .any(|restored_ms| (applied_ms..=time_ms).contains(restored_ms))
+        };
         self.positions
             .values()
-            .any(|(reached, time_ms)| index <= *reached && applied_ms < *time_ms)
+            .any(|(reached, time_ms)| index <= *reached && applied_ms < *time_ms && !has_restore_until(*time_ms))
     }
 }
 
 /// Names the changes that do not count as lost only because of a gap, which a malicious node can claim.
 fn warn_of_excused_changes(compared: &[ComparedChange], threshold: usize) {
     let is_excused = |compared: &&ComparedChange| {
-        compared.is_exported && compared.is_only_missing_in_gaps && (1..threshold).contains(&compared.holder_count)
+        let has_witness = compared.holder_count > 0 || compared.was_reached;
+        compared.is_exported && compared.is_only_missing_in_gaps && has_witness && compared.holder_count < threshold
     };
     let excused: Vec<_> = compared.iter().filter(is_excused).collect();
     if let Some(first) = excused.first() {
@@ -410,9 +425,10 @@ mod tests {
 
     #[test]
     fn a_skipped_change_has_survived_only_if_another_node_passed_it_while_its_history_advanced() {
-        for (local_time_ms, expected_lost) in [(5, 2), (15, 1), (25, 2)] {
+        for (local_time_ms, expected_lost) in [(5, 2), (15, 1), (18, 2), (25, 2)] {
             let mut progress = SharedProgress {
                 frozen_ms: 20,
+                restores_ms: vec![17],
                 ..SharedProgress::default()
             };
             let leaf = AuditLeaf {

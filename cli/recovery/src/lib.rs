@@ -247,10 +247,15 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
     cluster_settings::plan(client, changes, (operators, may_change), &mut plan).await?;
     secrets::plan(client, changes, &mut plan).await?;
     report_uncertain_changes(changes, &principals, &mut plan);
-    agents::keep_refusals(client, &principals, &mut plan).await?;
-    // A lost grant must not be repeated before the policies that had limited it.
-    plan.manual_steps
-        .sort_by_key(|step| !step.subject.starts_with("policies/"));
+    agents::keep_refusals(changes, &principals, &mut plan);
+    // A lost grant must not be repeated before the policies that had limited it. Removing an approver lifts their
+    // refusals, so the other approvals must be right by then.
+    plan.manual_steps.sort_by_key(|step| {
+        (
+            !step.subject.starts_with("policies/"),
+            !step.advice.contains("symbolon approve --"),
+        )
+    });
     Ok(plan)
 }
 

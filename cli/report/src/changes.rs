@@ -201,11 +201,13 @@ impl PolicyHistory<'_> {
         let position = changes
             .iter()
             .rposition(|(change, _)| change.policy_hashes.iter().any(|hash| hash == policy_hash))?;
-        let ((_, is_certain), later) = changes.get(position..)?.split_first()?;
+        let ((last, is_certain), later) = changes.get(position..)?.split_first()?;
         let is_foreign = |(change, is_other_certain): &(&Change, bool)| {
             is_other_certain != is_certain && !change.policy_hashes.is_empty()
         };
-        later.iter().all(is_foreign).then_some(position + 1)
+        // Without a rival, restores may be the reason why few logs have it.
+        let is_rival = |(other, is_certain): &(&Change, bool)| *is_certain && other.subject == last.subject;
+        ((*is_certain || self.0.iter().any(is_rival)) && later.iter().all(is_foreign)).then_some(position + 1)
     }
 
     /// Returns the first `length` changes. Of two with the same version, it keeps the one from the history of the last.

@@ -83,5 +83,8 @@ pub(super) fn describe_repair(path: &str) -> Option<String> {
         ["leases", database, role] => format!("repeat symbolon lease add {database}/{role}"),
         _ => return None,
     };
-    Some(format!("to do: if the latest version of {path} is lost: {repair}"))
+    Some(format!(
+        "to do: {path}, if its latest version is lost: if another cluster still serves it, only import it again. \
+         Otherwise: {repair}"
+    ))
 }

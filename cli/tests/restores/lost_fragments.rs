@@ -79,7 +79,7 @@ async fn lost_keys_names_and_rotation_records_can_be_repaired() {
             .contains("lock the managing account")
     })
     .await;
-    world.wait_for_warning("store each again, and then destroy").await;
+    world.wait_for_warning("store each again").await;
     let entry = crate::replaced_node::create_node(&mut world, 4, "local-3").await;
     world.expect_output(
         0,

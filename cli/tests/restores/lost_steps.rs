@@ -689,7 +689,10 @@ async fn repeating_the_removal_of_an_approver_lifts_no_refusal() {
     );
     world.wait_for_replication();
     NODES.into_iter().for_each(|node| world.back_up(node));
-    world.ok(&["agent", "remove", "lead"]);
+    world.expect_exit(
+        0,
+        "symbolon allow report-bot --read other --expires 1d; symbolon agent remove lead",
+    );
     world.export_after("removeAgent", "export").await;
     restore_all(&mut world).await;
     world.expect_output(0, "symbolon recover --from export --yes", "keeps their refusals");

@@ -84,8 +84,8 @@ pub fn verify_introduction(
     let too_old = boot.feature_level < levels::LOST_NODES && !member.published.load().lost.is_empty();
     let refusal = if member.is_lost(node) && member.serving_state().is_contradicted() {
         Some(boot_answers::encode_rejection(format!(
-            "node {0} has a disputed history, in which node {node} is declared lost; see docs/operations/frozen-node.md. To \
-             continue without that history, export its log, stop it, and run: symbolon operator override {0}",
+            "node {0} has a disputed history, in which node {node} is declared lost; see docs/operations/frozen-node.md. If \
+             the other nodes lack that declaration, and you keep their history, export its log, stop it, and run: symbolon operator override {0}",
             member.node
         )))
     } else if member.is_lost(node) {
