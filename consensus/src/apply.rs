@@ -255,6 +255,7 @@ impl StateAdapter {
             chain,
             membership,
         };
+        machine.before_commit()?;
         shared.store.commit(changes, &chain_values, state.encode())?;
         self.record_cache = record_cache;
         self.applied = Some(state);

@@ -59,6 +59,14 @@ pub trait StateMachine: Send + 'static {
     /// [`Fatal`] stops this node; nothing of the batch is kept.
     fn apply(&mut self, records: &mut dyn RecordsMut, entry: Committed<'_>) -> Result<Outcome, Fatal>;
 
+    /// Lets the application store whatever must survive a crash if the batch that it has just applied does.
+    ///
+    /// # Errors
+    /// [`Fatal`] stops this node; nothing of the batch is kept.
+    fn before_commit(&mut self) -> Result<(), Fatal> {
+        Ok(())
+    }
+
     /// Notifies the application that readers can now see the state up to the log index `applied`. Must not block.
     fn published(&mut self, applied: u64);
 

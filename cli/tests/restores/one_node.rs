@@ -660,3 +660,29 @@ async fn the_siem_export_gets_the_entries_of_a_newer_backup_that_is_restored_sec
     world.wait_until_serving(&[3]).await;
     world.expect_output(0, export, "prod/between");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_costs_no_audit_entry_of_an_applied_change() {
+    let mut world = World::with_a_bot().await;
+    let operator = world.cluster.operator().await.unwrap();
+    let writes: Vec<_> = (0..100)
+        .map(|number| (format!("load/{number}"), b"value", Default::default()))
+        .collect();
+    assert!(operator.put_many(&writes).await.iter().all(Result::is_ok));
+    for node in super::NODES {
+        world.cluster.kill(node).unwrap();
+    }
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    for node in super::NODES {
+        eventually("the log has every write", async || {
+            let entries = world.records(&["audit", "tail", "--node", &node.to_string(), "--limit", "1000"]);
+            let is_logged = |path: &str| {
+                entries
+                    .iter()
+                    .any(|entry| entry["resource"] == path && entry["version"] == 1)
+            };
+            writes.iter().all(|(path, ..)| is_logged(path))
+        })
+        .await;
+    }
+}

@@ -12,6 +12,7 @@ mod archive;
 mod attempts;
 mod audit;
 mod audit_gap;
+mod audit_outbox;
 mod audit_pages;
 mod audit_self_check;
 mod boot_admission;

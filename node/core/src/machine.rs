@@ -1,6 +1,7 @@
 //! The state machine that consensus drives: the `state` crate on top of this node's store. The state is published to
 //! readers after each batch.
 
+use crate::audit_outbox;
 use crate::changes::Changes;
 use crate::host::Host;
 use crate::operator_actions;
@@ -18,6 +19,7 @@ use symbolon_policy::PolicySet;
 use symbolon_state::entry::{Entry, Kind};
 use symbolon_state::rosters::Successor;
 use symbolon_state::{BootView, Clock, Effect, Fault, Machine, View, query};
+use symbolon_store::LocalRecords;
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::epochs::Epochs;
 use symbolon_wire::operators::Operators;
@@ -107,6 +109,25 @@ pub fn empty_published_state() -> PublishedHandle {
     Arc::new(ArcSwap::from_pointee(PublishedState::empty()))
 }
 
+/// Where the audit entries about applied changes go.
+struct AuditSink {
+    /// The records in which they wait for the audit log.
+    outbox: LocalRecords,
+    sender: mpsc::UnboundedSender<v1::AuditLeaf>,
+    /// The host whose clock timestamps them.
+    host: Arc<dyn Host>,
+}
+
+impl AuditSink {
+    fn send(&self, entries: Vec<v1::AuditLeaf>) -> Result<(), Fatal> {
+        for entry in audit_outbox::store(&self.outbox, entries).map_err(Fatal::Store)? {
+            // The recorder runs until the node stops.
+            let _ = self.sender.send(entry);
+        }
+        Ok(())
+    }
+}
+
 /// The adapter through which the consensus layer applies committed log entries to the replicated state, which the
 /// `state` crate implements.
 pub struct NodeMachine {
@@ -118,8 +139,9 @@ pub struct NodeMachine {
     /// The state that readers currently see.
     published: PublishedHandle,
     effects: mpsc::UnboundedSender<Effect>,
-    /// The channel for audit entries about applied changes, and the host whose clock timestamps them.
-    audit_sender: Option<(mpsc::UnboundedSender<v1::AuditLeaf>, Arc<dyn Host>)>,
+    audit_sink: Option<AuditSink>,
+    /// The audit entries about the batch of log entries that is being applied.
+    batch_audit_entries: Vec<v1::AuditLeaf>,
     /// The signing key of this process's boot, by which it recognizes that boot in the log.
     own_boot_key: Option<symbolon_crypto::sign::VerifyingKey>,
     /// The follow-up work that the current batch of log entries causes. It is sent to the node's tasks once readers can
@@ -152,7 +174,8 @@ impl NodeMachine {
             next: PublishedState::empty(),
             published,
             effects,
-            audit_sender: None,
+            audit_sink: None,
+            batch_audit_entries: Vec::new(),
             own_boot_key: None,
             pending_effects: Vec::new(),
             changes: Arc::default(),
@@ -170,14 +193,14 @@ impl NodeMachine {
         self
     }
 
-    /// Makes the state machine send audit entries about the changes that it applies to `audit_sender`.
+    /// Makes the state machine send audit entries about the changes that it applies to `sender`, after storing them in `outbox`.
     pub(crate) fn with_audit_sender(
         mut self,
-        audit_sender: mpsc::UnboundedSender<v1::AuditLeaf>,
+        (sender, outbox): (mpsc::UnboundedSender<v1::AuditLeaf>, LocalRecords),
         host: Arc<dyn Host>,
         boot: &crate::Boot,
     ) -> Self {
-        self.audit_sender = Some((audit_sender, host));
+        self.audit_sink = Some(AuditSink { outbox, sender, host });
         self.own_boot_key = Some(boot.own_key.clone());
         self
     }
@@ -211,8 +234,8 @@ impl NodeMachine {
     }
 
     /// Queues an audit entry for the change that `entry` made, if operators signed it.
-    fn queue_audit_entry(&self, view: &impl View, entry: &Entry, machine: &Machine) -> Result<(), Fault> {
-        let Some(((audit_sender, host), operators)) = self.audit_sender.as_ref().zip(self.next.operators.as_ref())
+    fn queue_audit_entry(&mut self, view: &impl View, entry: &Entry, machine: &Machine) -> Result<(), Fault> {
+        let Some((AuditSink { host, .. }, operators)) = self.audit_sink.as_ref().zip(self.next.operators.as_ref())
         else {
             return Ok(());
         };
@@ -231,8 +254,7 @@ impl NodeMachine {
             if leaf.action == "applyPolicies" {
                 leaf.policy_hash = Bytes::copy_from_slice(&machine.policies().hash());
             }
-            // The recorder runs until the node stops.
-            let _ = audit_sender.send(leaf);
+            self.batch_audit_entries.push(leaf);
         }
         Ok(())
     }
@@ -363,9 +385,8 @@ impl StateMachine for NodeMachine {
             match effect {
                 Effect::Changed(change) => self.batch_changes.push(change),
                 Effect::Audited(leaf) => {
-                    if let Some((audit_sender, host)) = &self.audit_sender {
-                        // The recorder runs until the node stops.
-                        let _ = audit_sender.send(v1::AuditLeaf {
+                    if let Some(AuditSink { host, .. }) = &self.audit_sink {
+                        self.batch_audit_entries.push(v1::AuditLeaf {
                             local_time_ms: self.change_time_ms(host.as_ref()),
                             ..*leaf
                         });
@@ -378,6 +399,11 @@ impl StateMachine for NodeMachine {
             reply: applied.outcome.encode_to_vec().into(),
             mark_snapshot,
         })
+    }
+
+    fn before_commit(&mut self) -> Result<(), Fatal> {
+        let entries = std::mem::take(&mut self.batch_audit_entries);
+        self.audit_sink.as_ref().map_or(Ok(()), |sink| sink.send(entries))
     }
 
     fn published(&mut self, _applied: u64) {
@@ -415,14 +441,13 @@ impl StateMachine for NodeMachine {
         }
         self.next.applied = index;
         if std::mem::replace(&mut self.is_loaded, true)
-            && let Some((audit_sender, host)) = &self.audit_sender
+            && let Some(sink @ AuditSink { host, .. }) = &self.audit_sink
         {
             let stamp = operator_actions::ChangeStamp {
                 local_time_ms: host.wall_ms(),
                 ..self.change_stamp(index, host.as_ref())
             };
-            // The recorder runs until the node stops.
-            let _ = audit_sender.send(operator_actions::snapshot_entry(first_skipped, stamp));
+            sink.send(vec![operator_actions::snapshot_entry(first_skipped, stamp)])?;
         }
         self.next.decision_revision = self.published.load().decision_revision + 1;
         self.batch_changes.clear();

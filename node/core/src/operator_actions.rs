@@ -2,6 +2,7 @@
 //! are applied, and the unsealing of the node, because a sealed node has no audit log open.
 
 use crate::audit::Urgency;
+use crate::audit_outbox;
 use crate::member::Member;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use symbolon_crypto::Hash;
 use symbolon_policy::PolicySet;
 use symbolon_state::rosters::Successor;
 use symbolon_state::{Fault, View, issuers, levels, query};
+use symbolon_store::{Store, StoreFault};
 use symbolon_wire::audit_gaps::RECORD_GAP_ACTION;
 use symbolon_wire::certificates::CERTS_FOLDER;
 use symbolon_wire::command::ParsedCommand;
@@ -49,6 +51,8 @@ struct Queue {
     batch: Vec<v1::AuditLeaf>,
     /// Whether the audit log has rejected `batch`. Otherwise it has received it, even if nobody waits for the sync.
     is_batch_rejected: bool,
+    /// Whether the entries that an earlier process has left were queued.
+    is_recovered: bool,
 }
 
 impl PendingAuditEntries {
@@ -59,7 +63,27 @@ impl PendingAuditEntries {
             receiver,
             batch: Vec::new(),
             is_batch_rejected: false,
+            is_recovered: false,
         })))
+    }
+
+    /// Queues the entries that an earlier process has left, through `sender`. Call this before any change is applied.
+    pub(crate) fn recover(
+        &self,
+        store: &Store,
+        sender: &mpsc::UnboundedSender<v1::AuditLeaf>,
+    ) -> Result<(), StoreFault> {
+        // Only an earlier member of this process can hold the lock, and that one has done this.
+        if let Ok(mut queue) = self.0.try_lock()
+            && !queue.is_recovered
+        {
+            for entry in audit_outbox::recover(&store.local(), store.reader().applied_index()?)? {
+                // The queue holds the receiver.
+                let _ = sender.send(entry);
+            }
+            queue.is_recovered = true;
+        }
+        Ok(())
     }
 
     /// Writes the entries that [`work`] had not written when it was stopped, and syncs the audit log.
@@ -74,7 +98,8 @@ impl PendingAuditEntries {
         for batch in entries.chunks(BATCH_MAX) {
             append(member, batch, Urgency::Now).await?;
         }
-        sync().await
+        sync().await?;
+        audit_outbox::remove(&member.local, 0, u64::MAX).map_err(|fault| fault.to_string())
     }
 }
 
@@ -86,7 +111,9 @@ pub(crate) async fn work(member: Arc<Member>, PendingAuditEntries(queue): Pendin
         receiver,
         batch,
         is_batch_rejected,
+        ..
     } = &mut *queue;
+    let mut removed_index = 0;
     while !batch.is_empty() || receiver.recv_many(batch, BATCH_MAX).await > 0 {
         // Approvers and `notify` are not interested in plain writes.
         let is_notable = |entry: &v1::AuditLeaf| entry.version == 0 || !entry.policies.is_empty();
@@ -96,7 +123,14 @@ pub(crate) async fn work(member: Arc<Member>, PendingAuditEntries(queue): Pendin
         let can_wait = batch.len() > 1 && !has_notable && !was_full;
         let urgency = if can_wait { Urgency::Soon } else { Urgency::Now };
         append_with_retry(&member, batch, urgency, is_batch_rejected).await;
-        batch.clear();
+        let logged_index = batch
+            .drain(..)
+            .map(|entry| entry.state_index)
+            .fold(removed_index, u64::max);
+        match audit_outbox::remove(&member.local, removed_index, logged_index) {
+            Ok(()) => removed_index = logged_index,
+            Err(fault) => tracing::warn!(%fault, "a restart may log the last changes a second time"),
+        }
         if has_notable {
             member.permission_events.notify_audit_event();
         }

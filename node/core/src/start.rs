@@ -275,7 +275,8 @@ impl Member {
             Arc::clone(&published),
             effects,
         );
-        let mut machine = machine.with_audit_sender(audit_sender, Arc::clone(&host), &boot);
+        audit_queue.recover(&store, &audit_sender)?;
+        let mut machine = machine.with_audit_sender((audit_sender, store.local()), Arc::clone(&host), &boot);
         let (mut admission_position, mut reading_sequence) = (None, 0);
         if let Some(handover) = handover {
             (admission_position, reading_sequence) = (handover.reported_log_position, handover.reading_sequence);

@@ -89,6 +89,10 @@ impl StateMachine for RecordingMachine {
         Ok(outcome)
     }
 
+    fn before_commit(&mut self) -> Result<(), Fatal> {
+        self.machine.before_commit()
+    }
+
     fn published(&mut self, applied: u64) {
         self.machine.published(applied);
     }
