@@ -20,6 +20,8 @@ pub(super) enum Mark {
     Restored,
     /// It has left the roster.
     Replaced,
+    /// Another process has taken its place.
+    Superseded,
     /// Its log stands still or lags, or did when it stopped. The file has the log index and the log time.
     Stalled,
     /// It has opened its store.
@@ -34,6 +36,7 @@ impl Mark {
             Self::Frozen => "was-frozen",
             Self::Restored => "restored-unused",
             Self::Replaced => "was-replaced",
+            Self::Superseded => "was-superseded",
             Self::Stalled => "stalled",
             Self::Started => "started-unused",
             Self::LacksFragments => "lacks-fragments",
@@ -160,7 +163,9 @@ pub(crate) async fn maintain(mut states: watch::Receiver<ServingState>, data: Pa
         let state = states.borrow_and_update().clone();
         let result = match state {
             _ if state.is_contradicted() => Mark::Frozen.set(&data),
+            ServingState::Superseded(_) => Mark::Superseded.set(&data),
             ServingState::Serving => [
+                Mark::Superseded,
                 Mark::Frozen,
                 Mark::Restored,
                 Mark::Replaced,

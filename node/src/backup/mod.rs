@@ -99,6 +99,11 @@ pub(crate) enum BackupCommandError {
         "this node has not served since its restore, so a new backup would displace one that is at least as recent"
     )]
     NotRejoined,
+    /// Another process runs as this node.
+    #[error(
+        "another process has taken this node's place, and a new backup could displace its backups; disable the timer here, or use --to"
+    )]
+    Superseded,
     /// The destination names another machine.
     #[error(
         "{} looks like a remote location, which needs a pipe: symbolon-node backup --to - | ssh HOST 'cat >NEW-FILE'. For a \

@@ -333,6 +333,7 @@ fn move_into_place(backup: &Path, data: &Path, taken_ms: Option<u64>) -> Result<
     times::record_restore(data, taken_ms.unwrap_or_default(), clocks::wall_ms())?;
     Mark::Frozen.remove(data)?;
     Mark::Replaced.remove(data)?;
+    Mark::Superseded.remove(data)?;
     Mark::Started.remove(data)?;
     Mark::Stalled.remove(data)?;
     Mark::Restored.set(data)?;

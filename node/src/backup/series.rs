@@ -36,6 +36,9 @@ pub(crate) fn backup_into(
     if Mark::Restored.is_set(&config.data) && !Mark::Frozen.is_set(&config.data) {
         return Err(BackupCommandError::NotRejoined);
     }
+    if Mark::Superseded.is_set(&config.data) && !Mark::Frozen.is_set(&config.data) {
+        return Err(BackupCommandError::Superseded);
+    }
     token::create_data_directory(directory).map_err(file_error(directory))?;
     let _lock = lock_directory(directory)?;
     let prefix = name_prefix(config)?;
