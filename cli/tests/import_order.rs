@@ -563,3 +563,28 @@ async fn a_suspension_and_a_registration_that_end_before_the_confirmation_hold_n
         [false, true]
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_importer_without_read_still_withdraws_a_secret_and_erases_no_ordinary_one() {
+    let (old, new) = old_and_new().await;
+    old.add_bots(&["bot"]);
+    let ordinary = "data/hr/people/slackwebhook";
+    old.put(ordinary, b"first");
+    old.put("prod/key", b"first");
+    new.expect_exit(0, IMPORT);
+    new.put(ordinary, b"own");
+    old.put("prod/key", b"second");
+    old.expect_exit(
+        0,
+        &format!("symbolon destroy {ordinary} --all --yes; symbolon delete prod/key --versions 2"),
+    );
+    apply(
+        &old,
+        "blind",
+        r#"forbid(principal is Operator, action == Action::"read", resource in Folder::"prod");"#,
+    );
+    new.expect_exit(4, IMPORT);
+    assert!(!new.can_read(&old.path("bot"), "prod/key"));
+    assert_eq!(new.ok(&["get", ordinary]), "own");
+}

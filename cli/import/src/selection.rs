@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use symbolon_cli_common::bulk_write::{ImportItem, Precondition};
 use symbolon_cli_common::failure::Error;
-use symbolon_client::{Client, MetadataChange, Opened, v1};
+use symbolon_client::{Client, Code, MetadataChange, Opened, v1};
 use symbolon_data::erase::{has_remaining_values, is_erased, is_hidden, keys_of_other_spellings, values_folder_of_key};
 use symbolon_gateway::summary::RotationSummary;
 use symbolon_recovery::revocation::Revocation;
@@ -111,7 +111,8 @@ impl Selection {
                 .filter(|_| stored.is_some())
                 .map(|name| format!("data/{name}/")),
         );
-        if self.carry_erasure(secret, stored.as_ref(), differences) {
+        let is_ordinary = stored.is_some() && self.only_resembles_person(client, path).await;
+        if !is_ordinary && self.carry_erasure(secret, stored.as_ref(), differences) {
             if let Some(client) =
                 client.filter(|_| is_erased(&secret.metadata) && stored.as_ref().is_some_and(is_erased))
             {
@@ -288,6 +289,25 @@ impl Selection {
                 ..ImportItem::new(secret.target.clone(), b"")
             });
         }
+    }
+
+    /// Returns whether `path` is named like a person's key, although no rule set is there or will be imported.
+    async fn only_resembles_person(&self, client: Option<&Client>, path: &str) -> bool {
+        let Some((client, (folder, _))) = values_folder_of_key(path).and(client.zip(path.rsplit_once("people/")))
+        else {
+            return false;
+        };
+        let keys_path = format!("{folder}keys");
+        !self
+            .existing_rule_sets
+            .iter()
+            .chain(&self.skipped_rule_sets)
+            .any(|other| other == folder)
+            && self.items.iter().all(|item| item.path.as_str() != keys_path)
+            && client
+                .metadata(&keys_path)
+                .await
+                .is_err_and(|error| error.code == Code::NotFound)
     }
 
     /// Leaves out the rule set whose keys are at `path`, if there is one.

@@ -67,6 +67,7 @@ pub(super) async fn read(
     let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
     let results = while_waiting("reading", client.get_many(&names, READ_PURPOSE)).await;
     let metadata = while_waiting("reading", bulk_write::fetch_metadata(client, &names)).await;
+    let now_ms = cluster_time_ms(client).await?;
     let (mut secrets, mut targets, mut failures) = (Vec::new(), BTreeSet::new(), Vec::new());
     for ((path, mut result), metadata) in paths.iter().zip(results).zip(metadata) {
         // The latest version of a person's key may not be the one that counts.
@@ -119,6 +120,10 @@ pub(super) async fn read(
             ));
         }
         targets.insert(target.clone());
+        // A denial hides that there is no value, but the metadata shows it.
+        let has_ended = |latest: &v1::VersionInfo| latest.deleted || (1..=now_ms).contains(&latest.expires_ms);
+        let latest = metadata.as_ref().ok().and_then(|metadata| metadata.versions.last());
+        let read_error = read_error.filter(|_| !latest.is_some_and(has_ended));
         secrets.extend(metadata.map(|metadata| SourceSecret {
             path: path.clone(),
             target,
@@ -129,7 +134,7 @@ pub(super) async fn read(
     }
     Ok(Source {
         restored_ms,
-        now_ms: cluster_time_ms(client).await?,
+        now_ms,
         cluster: short_id(client),
         secrets,
         targets,
