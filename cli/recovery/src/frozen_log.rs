@@ -141,7 +141,7 @@ pub(crate) async fn find_lost_changes(
         is_skipped: skipped.iter().any(|indices| indices.contains(&change.log_index)),
         was_reached: progress.includes(change.log_index, exported_times.of(&change)),
         holder_count: holders.len(),
-        clock_ms: if holders.len() >= threshold {
+        clock_ms: if holders.len() >= threshold || !exported.contains(&change) {
             &live_times
         } else {
             &exported_times
@@ -236,6 +236,14 @@ pub(crate) struct ComparedChange {
     is_in_a_gap: bool,
 }
 
+impl ComparedChange {
+    /// Returns whether the cluster has given a version number or a name to something new, and its other logs have skipped that.
+    fn reuses_name_in_one_log(&self) -> bool {
+        let reuses_name = matches!(self.change.effect(), Effect::Written(_) | Effect::AgentRegistered);
+        reuses_name && !self.is_exported && !self.is_skipped && self.holder_count > 0 && self.is_only_missing_in_gaps
+    }
+}
+
 /// Decides which of a frozen node's changes are lost. `compared` is oldest first.
 pub(crate) fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostChanges {
     let is_common = |compared: &ComparedChange| compared.is_exported && compared.holder_count >= threshold;
@@ -253,7 +261,7 @@ pub(crate) fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostC
         .filter(|compared| !compared.is_exported && !compared.is_skipped);
     let unseen: Vec<Change> = unseen.map(|compared| compared.change.clone()).collect();
     let mut changes = LostChanges::default();
-    let mut only_in_cluster = Vec::new();
+    let (mut only_in_cluster, mut in_one_log) = (Vec::new(), Vec::new());
     let clock_times: BTreeMap<Change, u64> = compared
         .iter()
         .map(|compared| (compared.change.clone(), compared.clock_ms))
@@ -266,9 +274,13 @@ pub(crate) fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostC
             0 => Some(position) < last_common && compared.is_in_a_gap,
             _ => Some(position) < last_common || compared.is_only_missing_in_gaps,
         };
-        if compared.holder_count >= threshold && changes.lost.is_empty() {
+        let is_own = compared.holder_count >= threshold || compared.reuses_name_in_one_log();
+        if is_own && compared.holder_count < threshold {
+            in_one_log.push(compared.change.clone());
+        }
+        if is_own && changes.lost.is_empty() {
             only_in_cluster.extend((!compared.is_exported).then_some(compared.change));
-        } else if compared.holder_count >= threshold {
+        } else if is_own {
             changes.later.push(compared.change);
         } else if compared.is_exported && !may_have_survived {
             // What both have applied before this change cannot have superseded it.
@@ -302,6 +314,13 @@ pub(crate) fn sort_out(compared: Vec<ComparedChange>, threshold: usize) -> LostC
 
     set_aside_older_changes(&mut changes, &clock_times);
     changes.parallel = endangered_changes(unseen, &changes.lost);
+    // That log may have invented them, so the revocations that they can cancel are still listed.
+    let subjects: BTreeSet<&String> = in_one_log.iter().map(|change| &change.subject).collect();
+    let contested = changes
+        .lost
+        .iter()
+        .filter(|change| !is_addition(change) && subjects.contains(&change.subject));
+    changes.unconfirmed.extend(contested.cloned());
     changes
 }
 
@@ -450,6 +469,16 @@ mod tests {
                 [changes.lost.len(), changes.unconfirmed.len()],
                 [expected_lost, 2 - expected_lost]
             );
+        }
+    }
+
+    #[test]
+    fn a_write_that_the_restored_logs_have_skipped_is_the_cluster_s_own() {
+        for (is_skipped_by_others, expected_count) in [(true, 1), (false, 0)] {
+            let mut changes = compared(&[("delete", 0), ("write", 1)], is_skipped_by_others);
+            changes[1].is_exported = false;
+            let changes = sort_out(changes, 2);
+            assert_eq!([changes.later.len(), changes.unconfirmed.len()], [expected_count; 2]);
         }
     }
 

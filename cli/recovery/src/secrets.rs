@@ -109,7 +109,11 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             plan.advise(path, advice);
             continue;
         } else if is_value_lost {
-            if values_folder.is_some() {
+            // A person's key rarely gets a second version, so few need the question.
+            let is_new = written_versions(&lost) == [1];
+            if values_folder.is_some()
+                && (is_new || may_have_rules(client, path.split('/').nth(1).unwrap_or_default(), changes).await)
+            {
                 new_people += 1;
             } else if rotated_paths.contains(path) && !later.iter().any(is_write) {
                 let advice = format!(
@@ -384,6 +388,12 @@ fn paths_with_uncertain_limit(changes: &LostChanges) -> BTreeSet<&str> {
 
 /// Returns false if there is and was no such rule set, so that its folder has ordinary secrets.
 async fn may_have_rules(client: &Client, rule_set: &str, changes: &LostChanges) -> bool {
+    let keys = client
+        .get(&format!("data/{rule_set}/keys"), Some(1), "check for a rule set")
+        .await;
+    if keys.is_ok_and(|keys| symbolon_data::KeySummary::of(keys.value.expose()).is_none()) {
+        return false;
+    }
     let path = format!("data/{rule_set}/rules");
     changes.lost.iter().any(|change| change.subject == path)
         || !client

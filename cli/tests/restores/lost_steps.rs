@@ -685,7 +685,7 @@ async fn repeating_the_removal_of_an_approver_lifts_no_refusal() {
     let mut world = crate::approvals::set_up().await;
     world.expect_exit(
         0,
-        &format!("{} report-bot prod/db --refuse never", crate::approvals::APPROVE),
+        &format!("{} report-bot prod/db/ --refuse never", crate::approvals::APPROVE),
     );
     world.wait_for_replication();
     NODES.into_iter().for_each(|node| world.back_up(node));
