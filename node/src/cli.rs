@@ -90,6 +90,8 @@ enum Command {
     },
     /// Back up a running or stopped node, and verify the backup
     ///
+    /// A backup to standard output counts as made once the pipe has taken it, so check that the receiver succeeds.
+    ///
     /// Example: set -o pipefail; symbolon-node backup --to - | ssh vault "cat > node-1-$(date +%s).tar"
     Backup {
         /// Configuration file

@@ -298,6 +298,9 @@ impl Selection {
             return false;
         };
         let keys_path = format!("{folder}keys");
+        if self.ordinary_keys.contains(&keys_path) {
+            return true;
+        }
         !self
             .existing_rule_sets
             .iter()

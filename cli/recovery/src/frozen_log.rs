@@ -130,6 +130,9 @@ pub(crate) async fn find_lost_changes(
     progress
         .positions
         .retain(|node, _| *node != frozen && !also_frozen.contains(node));
+    holders.retain(|change, nodes| {
+        exported.contains(change) || nodes.len() >= threshold || nodes.iter().any(|node| !also_frozen.contains(node))
+    });
     let is_lacking = |change: &Change, holders: &BTreeSet<u16>| {
         let mut others = gaps.iter().filter(|(node, _)| !holders.contains(node));
         others.any(|(_, omissions)| !omissions.may_include(change))

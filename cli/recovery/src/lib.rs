@@ -305,7 +305,7 @@ fn report_uncertain_changes(changes: &LostChanges, principals: &[v1::Principal],
     for change in &changes.unconfirmed {
         let advice = format!(
             "{} by {} at {} may be lost, but too few of the logs have it. Before you repeat it, check that it is missing, and \
-             that no later change was meant to undo it",
+             that no later change was meant to undo it, or has given its name or version to something new",
             plan::describe(change),
             change.author,
             format_timestamp(change.log_time_ms)

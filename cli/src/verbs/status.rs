@@ -36,8 +36,9 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
     lost_paths.retain(|path| symbolon_data::erase::values_folder_of_key(path).is_none());
     if !lost_paths.is_empty() {
         print_warning(&format!(
-            "too few nodes have their fragments of {}; store each again that is the latest and not deleted, and then destroy \
-             the lost one. Replace a key for tokens or certificates instead: symbolon list --lost-fragments",
+            "too few nodes have their fragments of {}. If this lasts and no old disk has them, store each again that is \
+             the latest and not deleted, and then destroy the lost one. Replace a key for tokens or certificates instead: \
+             symbolon list --lost-fragments",
             symbolon_cli_common::output::format_count(lost_paths.len(), "version", "versions")
         ));
     }

@@ -101,7 +101,8 @@ pub(crate) enum BackupCommandError {
     NotRejoined,
     /// Another process runs as this node.
     #[error(
-        "another process has taken this node's place, and a new backup could displace its backups; disable the timer here, or use --to"
+        "another process has taken this node's place, and a new backup could displace its backups. If the node runs \
+         elsewhere, disable the timer here; otherwise start it"
     )]
     Superseded,
     /// The destination names another machine.

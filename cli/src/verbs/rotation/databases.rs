@@ -294,7 +294,7 @@ async fn find_earlier_record(cluster: &ClusterRecords, path: &Path) -> Result<Op
             version.version
         ));
         let record = parse_record(path.as_str(), &opened)?;
-        // That password may have been replaced because it had leaked.
+        // A pending password of that time may have been used, and replaced since.
         return Ok(Some((secret.latest, Database { next: None, ..record })));
     }
     Ok(None)
