@@ -42,7 +42,8 @@ pub(super) struct LateChanges {
     source: AccessSnapshot,
     /// The policy files of both clusters.
     policy_files: Vec<v1::PolicySource>,
-    /// Whether the other cluster has changed its policies, or restricted the namesake of one of this cluster's own agents.
+    /// Whether the other cluster has changed its policies, removed an issuer that this one lacks, or restricted the namesake
+    /// of one of this cluster's own agents.
     has_other_permissions: bool,
     /// The names of the issuers that it has changed or removed.
     issuers: Vec<String>,
@@ -169,7 +170,7 @@ impl LateChanges {
             }
     }
 
-    /// Returns whether it is not enough to leave out new agents and issuers.
+    /// Returns whether these changes concern more than the new agents and issuers, which can simply be left out.
     pub(super) fn need_new_plan(&self, differences: &Differences) -> bool {
         self.has_other_permissions
             || !(self.issuers.is_empty() && self.suspensions.is_empty() && self.shortened_agents.is_empty())

@@ -115,8 +115,8 @@ struct RestrictedSecrets {
     people: Vec<(String, bool)>,
 }
 
-/// Takes what `old` has revoked out of `plan`, whose own revocations stay whatever happens. Returns false instead if a new
-/// plan would be better, and `may_retry`.
+/// Takes what `old` has revoked out of `plan`, whose own revocations stay whatever happens. If `may_retry` is set and
+/// the import should plan again, this changes nothing and returns false.
 pub(super) async fn check((old, new): (&Client, &Client), plan: &mut Plan, may_retry: bool) -> bool {
     let mut secrets = RestrictedSecrets::default();
     let mut result = while_waiting("checking", secrets.find(old, plan)).await;

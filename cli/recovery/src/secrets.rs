@@ -109,7 +109,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             plan.advise(path, advice);
             continue;
         } else if is_value_lost {
-            // A person's key rarely gets a second version, so few need the question.
+            // A first version counts as a person's key without a check, which would cost requests for each person.
             let is_new = written_versions(&lost) == [1];
             if values_folder.is_some()
                 && (is_new || may_have_rules(client, path.split('/').nth(1).unwrap_or_default(), changes).await)
