@@ -347,7 +347,7 @@ async fn serve_peer(server: &Server, connection: &Connection, leaf: &Leaf) {
     connection.set_receive_window(VarInt::from_u32(PEER_WINDOW));
     let statement = Arc::new(statement);
     while let Ok((send, receive)) = connection.accept_bi().await {
-        if member.is_excluded(node) {
+        if !member.accepts_connections_of(node) {
             return connection.close(1_u32.into(), b"excluded");
         }
         let member = Arc::clone(member);

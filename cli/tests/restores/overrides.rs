@@ -364,3 +364,28 @@ async fn a_late_confirmation_also_covers_a_later_restore() {
     let rejection = world.expect_exit(0, "! symbolon command submit grant");
     assert!(rejection.contains("restore"), "{rejection}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_node_restarts_although_a_lost_history_has_declared_it_lost() {
+    let mut world = World::with_a_bot().await;
+    world.wait_for_replication();
+    world.back_up(3);
+    world.cluster.stop(2).await.unwrap();
+    eventually("node 2 is lost", async || {
+        world.run(&["operator", "lost", "2"]).status.success()
+    })
+    .await;
+    world.put("prod/key", b"lost");
+    world.cluster.stop(1).await.unwrap();
+    world.restore(3);
+    world.continue_without(1, &[2, 3]).await;
+    (0..10).for_each(|_| world.put("prod/key", b"new"));
+    world.cluster.start(1).unwrap();
+    world.wait_for_warning("its log differs").await;
+
+    world.cluster.stop(2).await.unwrap();
+    world.cluster.start(2).unwrap();
+    world.wait_until_serving(&[2, 3]).await;
+    assert_eq!(world.ok(&["get", "prod/key"]), "new");
+}

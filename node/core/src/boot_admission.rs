@@ -32,6 +32,8 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
     let mut admission = Admission::new(&member.roster, member.boot.statement.clone());
     let was_outvoted = histories::was_outvoted(member)?;
     let mut has_outvoted_peer = false;
+    // A node with a disputed history, in which this one is declared lost.
+    let mut declaring_node = None;
     let mut lost_nodes = member.lost.subscribe();
     // The nodes that reject this boot because an earlier boot still answers them.
     let mut rejections = BTreeMap::new();
@@ -61,9 +63,15 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
         {
             return Err(StartError::DuplicateProcess { message });
         }
-        let wait_reason = match member.peers.rejection_reason() {
-            Some(refusal) => refusal,
-            None => waiting_for(&admission),
+        declaring_node = declaring_node.filter(|node| admission.missing().contains(node));
+        let wait_reason = match (declaring_node, member.peers.rejection_reason()) {
+            (Some(node), _) => {
+                format!(
+                    "it is declared lost in the disputed history of node {node}; see docs/operations/frozen-node.md"
+                )
+            }
+            (None, Some(refusal)) => refusal,
+            (None, None) => waiting_for(&admission),
         };
         member.set_serving_state(match admission.is_disputed() || was_outvoted {
             true => ServingState::Disputed(wait_reason),
@@ -87,6 +95,13 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
             }
         };
         rejections.remove(&node);
+        if declares_lost(&answer, member.node) {
+            declaring_node = Some(node);
+            // This node's history was already rejected, so only operators may let it continue.
+            if was_outvoted {
+                continue;
+            }
+        }
         has_outvoted_peer |= histories::is_from_outvoted_node(&answer);
         if record_answer(member, &mut admission, node, &answer).await? {
             highest_applied = highest_applied.max(answer.applied);
@@ -156,7 +171,7 @@ async fn record_answer(
     if differing_index.is_some() {
         admission.record_difference(node, contradiction);
     }
-    if !is_same_history {
+    if !is_same_history || declares_lost(answer, member.node) {
         return Ok(false);
     }
     overrides::record_answer(member, node, answer);
@@ -180,6 +195,10 @@ async fn record_answer(
     Ok(result.is_ok())
 }
 
+fn declares_lost(answer: &v1::AdmissionAnswer, node: u16) -> bool {
+    answer.lost.contains(&node.into())
+}
+
 /// Exchanges no Raft frames with `node` until it shows the same history. It may return without a boot of its own.
 pub(crate) fn set_aside(member: &Arc<Member>, node: u16) {
     if member.unmatched_nodes.lock().insert(node) {
@@ -194,7 +213,7 @@ pub(crate) async fn ask(member: &Member, node: u16, question: v1::AdmissionQuest
         .ask(node, peer_request::Kind::Admission(question), ANSWER_TIMEOUT)
         .await
     {
-        Ok(peer_response::Result::Admission(answer)) => Some(answer),
+        Ok(peer_response::Result::Admission(answer)) if !declares_lost(&answer, member.node) => Some(answer),
         _ => None,
     }
 }
@@ -204,7 +223,8 @@ pub(crate) async fn responds(member: &Member, node: u16, question: v1::Admission
     let request = peer_request::Kind::Admission(question);
     match member.peers.ask(node, request, ANSWER_TIMEOUT).await {
         Ok(peer_response::Result::Error(rejection)) => rejection.code == Code::Booting as u32,
-        response => matches!(response, Ok(peer_response::Result::Admission(_))),
+        Ok(peer_response::Result::Admission(answer)) => !declares_lost(&answer, member.node),
+        _ => false,
     }
 }
 

@@ -5,7 +5,7 @@ use crate::{cosign, duplicate_processes, histories, older_boots, overrides};
 use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
-use symbolon_consensus::TermAndLogEnd;
+use symbolon_consensus::{StoreFault, TermAndLogEnd};
 use symbolon_custody::admission::{self, LogReport};
 use symbolon_wire::Code;
 use symbolon_wire::v1::{self, peer_response};
@@ -73,6 +73,28 @@ pub(crate) async fn answer_older_boot(
     }
 }
 
+/// Answers `node`, which may be declared lost only in this node's history, and would otherwise wait for it forever. The
+/// answer is unsigned and has no log position, so it can only show that the histories differ.
+pub(crate) fn answer_lost_node(member: &Member, node: u16, question: &v1::AdmissionQuestion) -> peer_response::Result {
+    match nonempty_chain(member, question) {
+        Ok(chain) => peer_response::Result::Admission(histories::Progress::of(member).add_to(v1::AdmissionAnswer {
+            boot: Some(member.boot.statement.clone()),
+            chain,
+            lost: vec![node.into()],
+            ..v1::AdmissionAnswer::default()
+        })),
+        Err(fault) => peer_response::Result::Error(error(Code::Internal, fault.to_string(), "")),
+    }
+}
+
+/// Returns the chain values for an answer without a log position. Without any, that would look like a new node's answer.
+fn nonempty_chain(member: &Member, question: &v1::AdmissionQuestion) -> Result<Vec<v1::ChainPoint>, StoreFault> {
+    match histories::chain_points(member, question.applied)? {
+        chain if chain.is_empty() => histories::chain_points(member, u64::MAX),
+        chain => Ok(chain),
+    }
+}
+
 async fn build_answer(
     member: &Member,
     requester: &v1::BootKeys,
@@ -98,11 +120,7 @@ async fn build_answer(
     };
     // No leader will ever have this log, so a node that is too far behind to see the difference must not wait for it.
     if histories::is_outvoted(member) {
-        // Without any chain value, this would look like a new node's answer.
-        let chain = match chain.is_empty() {
-            true => histories::chain_points(member, u64::MAX).map_err(|fault| fault.to_string())?,
-            false => chain,
-        };
+        let chain = nonempty_chain(member, question).map_err(|fault| fault.to_string())?;
         let logged_boot = member.logged_boot(node).filter(|_| !member.is_rejoining());
         return Ok(v1::AdmissionAnswer {
             chain,

@@ -482,7 +482,25 @@ impl Member {
 
     /// Returns whether `node` has signed two conflicting histories, or operators have declared it permanently lost.
     pub fn is_excluded(&self, node: u16) -> bool {
-        self.heads.lock().is_excluded(node) || self.audit_witness.is_forked(node) || self.is_lost(node)
+        self.has_misbehaved(node) || self.is_lost(node)
+    }
+
+    fn has_misbehaved(&self, node: u16) -> bool {
+        self.heads.lock().is_excluded(node) || self.audit_witness.is_forked(node)
+    }
+
+    /// Returns whether `node` may connect, if only to compare its history with this node's.
+    pub fn accepts_connections_of(&self, node: u16) -> bool {
+        !self.has_misbehaved(node) && (!self.is_lost(node) || self.is_loss_disputed(node))
+    }
+
+    /// Returns whether `node` is declared lost in a history that other nodes contradict.
+    pub(crate) fn is_loss_disputed(&self, node: u16) -> bool {
+        self.is_lost(node)
+            && matches!(
+                self.serving_state(),
+                ServingState::Disputed(_) | ServingState::Frozen(_)
+            )
     }
 
     /// Returns whether operators declared `node` lost.

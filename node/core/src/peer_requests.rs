@@ -82,12 +82,8 @@ pub fn verify_introduction(
     let is_outdated = newer.is_none() && boot.counter < logged_counter;
     // An earlier build would skip the entry that declared a node lost, and continue from a different state.
     let too_old = boot.feature_level < levels::LOST_NODES && !member.published.load().lost.is_empty();
-    let refusal = if member.is_lost(node) && member.serving_state().is_contradicted() {
-        Some(boot_answers::encode_rejection(format!(
-            "node {0} has a disputed history, in which node {node} is declared lost; see docs/operations/frozen-node.md. If \
-             the other nodes lack that declaration, and you keep their history, export its log, stop it, and run: symbolon operator override {0}",
-            member.node
-        )))
+    let refusal = if member.is_loss_disputed(node) {
+        None
     } else if member.is_lost(node) {
         Some(boot_answers::encode_rejection(format!(
             "operators declared node {node} lost: it takes no part any more"
@@ -106,7 +102,7 @@ pub fn verify_introduction(
     if let Some(refusal) = refusal {
         return Err(IntroductionError::Rejected(refusal));
     }
-    if boot.tls_key != *tls_key || is_outdated || node == member.node || member.is_excluded(node) {
+    if boot.tls_key != *tls_key || is_outdated || node == member.node || !member.accepts_connections_of(node) {
         return Err(IntroductionError::Untrusted);
     }
     Ok(statement.clone())
@@ -119,6 +115,15 @@ pub fn verify_introduction(
 /// others.
 pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys), bytes: Bytes) -> Option<Bytes> {
     let request = decode::<v1::PeerRequest>(bytes, PEER_FRAME_BYTES_MAX).map(|request| request.kind);
+    if member.is_lost(node) {
+        return match request {
+            Ok(Some(peer_request::Kind::Admission(question))) if member.is_loss_disputed(node) => {
+                let result = Some(boot_answers::answer_lost_node(member, node, &question));
+                Some(v1::PeerResponse { result }.encode_to_vec().into())
+            }
+            _ => None,
+        };
+    }
     if let Some(newer) = older_boots::successor(member, node, statement) {
         let question = match &request {
             Ok(Some(peer_request::Kind::Admission(question))) => Some(question),
