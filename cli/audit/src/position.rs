@@ -424,12 +424,20 @@ impl Reader<'_> {
     async fn first_unknown_index(&self, reported_ms: Option<u64>) -> Result<u64, Error> {
         let length = self.length().await?;
         let mut end = length.min(self.page.position.next);
+        let (mut last_unchanged, mut unchanged_boot) = (None, None);
         for (index, hash) in &self.page.position.boot_starts {
-            if *index < end && hashes(&self.fetch(*index, 1).await?).next().as_ref() != Some(hash) {
+            if *index >= end {
+                break;
+            }
+            let fetched = self.fetch(*index, 1).await?;
+            if hashes(&fetched).next().as_ref() != Some(hash) {
                 end = *index;
+            } else if let Some(leaf) = fetched.leaves.into_iter().next() {
+                unchanged_boot = Some(decode(self.node, *index, leaf)?.boot_counter);
+                last_unchanged = Some(*index);
             }
         }
-        let Some(known_boot) = self.page.position.boot else {
+        let Some(known_boot) = unchanged_boot.or(self.page.position.boot) else {
             return Ok(end.saturating_sub(AUDIT_PAGE_MAX.into()));
         };
         // A restored node may use boot counters again.
@@ -437,7 +445,11 @@ impl Reader<'_> {
         let mut gaps = self.recorded_gaps().await?;
         gaps.extend(unrecorded);
         let new_gaps = gaps.iter().filter(|gap| Some(gap.until_ms) > reported_ms);
-        let surviving_size = new_gaps.map(|gap| gap.surviving_size).min();
+        // A backup with an unrecorded gap extends that one, although it has kept the entries that follow it.
+        let surviving_size = new_gaps
+            .map(|gap| gap.surviving_size)
+            .filter(|size| Some(*size) > last_unchanged)
+            .min();
         let mut new_boot = known_boot.saturating_add(1);
         // A node that was rolled back may not know it yet.
         if let Some(latest_ms) = self.page.position.latest_ms {

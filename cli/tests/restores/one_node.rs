@@ -686,3 +686,28 @@ async fn a_crash_costs_no_audit_entry_of_an_applied_change() {
         .await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn the_siem_export_repeats_no_entry_of_a_backup_with_an_unrecorded_gap() {
+    let mut world = World::with_a_bot().await;
+    let export = "symbolon audit export --format ocsf --every-entry --cursor cursor --node 3";
+    world.back_up(3);
+    world.restore_and_start(3).await;
+    world.put("prod/between", b"value");
+    world.wait_until_logged("write").await;
+    world.expect_exit(0, &world.node_line(3, "backup --to newer.tar"));
+    (0..10).for_each(|_| world.put("prod/later", b"value"));
+    world.expect_output(0, export, "prod/between");
+    world.cluster.stop(3).await.unwrap();
+    world.expect_exit(0, &world.node_line(3, "restore --from newer.tar --replace"));
+    world.cluster.start(3).unwrap();
+    world.wait_until_serving(&[3]).await;
+    world.ok(&["agent", "suspend", "billing-bot"]);
+    world.wait_until_logged("suspendAgent").await;
+    let events = world.expect_exit(0, export);
+    assert!(
+        events.contains("suspendAgent") && !events.contains("prod/between"),
+        "{events}"
+    );
+}
