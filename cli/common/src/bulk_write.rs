@@ -8,13 +8,14 @@ use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
-use crate::failure::{Error, usage};
+use crate::failure::{Error, local, usage};
+use crate::interrupt;
 use crate::limits::IMPORT_BYTES_MAX;
 use crate::marks::{IMPORTED_FROM_KEY, RULE_SET_KEY};
 use crate::output::say;
 use crate::progress::while_waiting;
 
-/// The number of secrets whose metadata is read or written at a time.
+/// The number of secrets whose metadata is read at a time.
 const CONCURRENT_REQUESTS: usize = 16;
 
 /// A secret to import.
@@ -234,27 +235,21 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
         let checked = batch
             .iter()
             .zip(while_waiting("writing", run_concurrently(checks.collect())).await);
-        let (mut batch, mut stored) = (Vec::new(), Vec::new());
-        for (&(item, change), result) in checked {
-            match result {
-                Ok(metadata) => {
-                    batch.push((item, change));
-                    stored.push(metadata);
-                }
-                Err(error) => failures.push((item.path.as_str(), error)),
-            }
-        }
         // The nodes add the lifetime to their own time, which this machine's clock may not show.
         let has_expiry = batch.iter().any(|(item, _)| item.expires_ms != 0);
         let now = if has_expiry { client.ask_the_time().await } else { 0 };
-        failures.extend(while_waiting("writing", write_values(client, &batch, now)).await);
-        // An interruption must leave few secrets without their settings.
-        let is_written = |item: &ImportItem| failures.iter().all(|(path, _)| *path != item.path.as_str());
-        let written = batch.iter().zip(&stored).filter(|((item, _), _)| is_written(item));
-        let requests = written
-            .map(|((item, change), stored)| write_metadata(client, item, change, stored.as_ref()))
+        let writes: Vec<_> = checked
+            .map(|(&planned, stored)| write_item(client, planned, stored, now))
             .collect();
-        let results = while_waiting("writing", run_concurrently(requests)).await;
+        let writing = while_waiting(
+            "writing",
+            stream::iter(writes).buffered(BATCH_IN_FLIGHT).collect::<Vec<_>>(),
+        );
+        // A copy without its record of origin would pass for this cluster's own value.
+        let results = match batch.iter().any(|(item, _)| item.expected_version.is_some()) {
+            true => interrupt::defer_during(writing).await?,
+            false => writing.await,
+        };
         failures.extend(results.into_iter().filter_map(Result::err));
     }
     match combine_failures(failures, items.len()) {
@@ -289,18 +284,23 @@ pub async fn check_precondition(client: &Client, item: &ImportItem) -> Result<Op
     }
 }
 
-/// Writes the values that differ, and returns the failures with their paths.
-async fn write_values<'a>(client: &Client, batch: &[(&'a ImportItem, &Change)], now_ms: u64) -> Vec<(&'a str, Error)> {
-    let write = async |item: &'a ImportItem, options| {
-        let result = write_value(client, item, options).await;
-        result.err().map(|error| (item.path.as_str(), error))
-    };
-    let writes = batch
-        .iter()
-        .filter_map(|(item, change)| Some(write(item, write_options(item, change, now_ms)?)));
-    let writes: Vec<_> = writes.collect();
-    let failures: Vec<_> = stream::iter(writes).buffered(BATCH_IN_FLIGHT).collect().await;
-    failures.into_iter().flatten().collect()
+/// Writes one item's value and then its metadata. `checked` is the result of [`check_precondition`]. A failure comes with
+/// the item's path.
+async fn write_item<'a>(
+    client: &Client,
+    (item, change): (&'a ImportItem, &Change),
+    checked: Result<Option<v1::MetadataReply>, Error>,
+    now_ms: u64,
+) -> Result<(), (&'a str, Error)> {
+    let with_path = |error| (item.path.as_str(), error);
+    let checked = checked.map_err(with_path)?;
+    if interrupt::is_pending() {
+        return Err(with_path(local("the import was interrupted")));
+    }
+    if let Some(options) = write_options(item, change, now_ms) {
+        write_value(client, item, options).await.map_err(with_path)?;
+    }
+    write_metadata(client, item, change, checked.as_ref()).await
 }
 
 /// Writes one value, together with its initial entries if the nodes accept them.

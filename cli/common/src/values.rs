@@ -117,7 +117,7 @@ fn restore_echo_on_interrupt() {
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let interrupted = runtime.is_ok_and(|runtime| runtime.block_on(tokio::signal::ctrl_c()).is_ok());
-        if interrupted && !crate::interrupt::signals_are_forwarded() {
+        if interrupted && !crate::interrupt::signals_are_handled() {
             // The program exits now, so an error has no consequence.
             let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &original_mode);
             eprintln!();

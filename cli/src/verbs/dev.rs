@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
+use symbolon_cli_common::interrupt::is_ignored;
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
 use symbolon_cli_common::settings::{ConfigPaths, Global, PreviousCluster, Settings, Variables, write_context};
 use symbolon_devcluster::limits::READY_TIMEOUT;
 use symbolon_devcluster::{Cluster, Paths, Spec, TokenKind, softhsm_installed};
-use symbolon_run::child::signals::is_ignored;
 use symbolon_wire::v1;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -8,6 +8,7 @@ use nix::sys::signal::Signal;
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::origin::WithOrigin;
 use signal_hook::low_level::siginfo::Cause;
+use symbolon_cli_common::interrupt::is_ignored;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 /// The signals that are forwarded: those that terminate, notify or wake a program, except those that only a terminal
@@ -58,12 +59,4 @@ pub(super) fn signals_to_handle(others: &[Signal]) -> Vec<c_int> {
         .filter(|signal| !is_ignored(*signal))
         .map(|signal| signal as c_int)
         .collect()
-}
-
-/// Returns whether this process ignores a signal.
-pub fn is_ignored(signal: Signal) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.unwrap_or(0) >> (signal as c_int - 1) & 1 == 1
 }
