@@ -588,3 +588,40 @@ async fn an_importer_without_read_still_withdraws_a_secret_and_erases_no_ordinar
     assert!(!new.can_read(&old.path("bot"), "prod/key"));
     assert_eq!(new.ok(&["get", ordinary]), "own");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_terminated_import_still_knows_the_values_that_it_has_replaced() {
+    let (old, new) = old_and_new().await;
+    let store = |value| {
+        old.expect_exit(
+            0,
+            &format!("seq -f K%03g={value} 600 >keys.env; symbolon import keys.env --to prod --yes"),
+        )
+    };
+    store("first");
+    new.expect_exit(0, IMPORT);
+    store("second");
+    let wait = "timeout 120 sh -c 'until symbolon get prod/k001 --version 2 --reveal; do :; done'";
+    new.expect_exit(143, &format!("{IMPORT} & {wait}; kill $!; wait $!"));
+    store("third");
+    new.expect_exit(0, IMPORT);
+    assert_eq!(new.ok(&["get", "prod/k001"]), "third");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_import_takes_no_folder_for_a_rule_set_because_of_its_names() {
+    let (old, new) = old_and_new().await;
+    let [revoked, updated] = ["data/hr/people/slackwebhook", "data/hr/people/refreshtoken"];
+    for path in ["data/hr/keys", "data/hr/rules", revoked, updated] {
+        old.put(path, b"first");
+    }
+    new.expect_exit(0, IMPORT);
+    new.put(revoked, b"own");
+    old.put(updated, b"second");
+    old.ok(&["destroy", revoked, "--all", "--yes"]);
+    new.expect_exit(0, IMPORT);
+    assert_eq!([revoked, updated].map(|path| new.ok(&["get", path])), ["own", "second"]);
+    new.expect_exit(7, &format!("symbolon get {revoked} --version 1 --reveal"));
+}

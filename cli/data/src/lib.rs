@@ -20,6 +20,7 @@ mod proposed_rules;
 mod related_ids;
 pub mod reveal;
 mod rule_set;
+mod rule_set_folders;
 pub mod seen;
 mod session;
 
@@ -30,4 +31,5 @@ pub use people::read_key;
 pub use prompts::PromptFilter;
 pub use related_ids::{RELATION_VALUE, is_relation};
 pub use rule_set::{KeySummary, RuleSet, is_hidden_metadata, read_attached_rule_set, rekey};
+pub use rule_set_folders::RuleSetFolders;
 pub use session::{Session, SessionOptions, TokenizedValues};

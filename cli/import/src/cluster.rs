@@ -8,7 +8,8 @@ use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, v1};
-use symbolon_data::erase::{is_erased, values_folder_of_key};
+use symbolon_data::RuleSetFolders;
+use symbolon_data::erase::is_erased;
 use symbolon_recovery::revocation::Revocation;
 use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::Code;
@@ -32,7 +33,7 @@ use crate::versions::{describe_harm, describe_revival};
 /// back, only the metadata that restricts them is imported.
 pub(super) async fn compare(
     (old, client): (&Client, Option<&Client>),
-    source: Source,
+    mut source: Source,
     is_held_back: bool,
     differences: &mut Differences,
 ) -> Result<Vec<(ImportItem, Change)>, Error> {
@@ -40,6 +41,11 @@ pub(super) async fn compare(
         Some(client) => stored_metadata(client, &source.secrets).await,
         None => vec![Ok(None); source.secrets.len()],
     };
+    if let Some(mut rule_sets) = client.map(RuleSetFolders::new) {
+        for secret in source.secrets.iter_mut().filter(|secret| !secret.is_in_rule_set) {
+            secret.is_in_rule_set = rule_sets.may_contain(secret.target.as_str()).await;
+        }
+    }
     report_other_origins(&source, &stored, differences);
     let Source {
         cluster,
@@ -53,7 +59,6 @@ pub(super) async fn compare(
         cluster,
         restored_ms,
         is_held_back,
-        ordinary_keys: ordinary_keys(&targets),
         skipped_rule_sets: differences.skipped_rule_sets.iter().cloned().collect(),
         ..Selection::default()
     };
@@ -89,7 +94,7 @@ pub(super) async fn compare(
                     .extend(revocation.map(|last| last.subject.clone()).zip(versions));
             }
             Err(error) if error.code == Code::Denied => {
-                selection.skip_rule_set_of(secret.target.as_str());
+                selection.skipped_rule_sets.extend(secret.rule_set_folder());
                 report_hidden(&secret, differences);
             }
             Err(error) => return Err(error.because(format!("{} cannot be compared", secret.target))),
@@ -159,12 +164,8 @@ pub(super) async fn compare(
         };
         let conflict = conflict.or_else(|| keys?.describe_harm(&item.path, &candidate.source_path));
         if is_held_back || conflict.is_some() {
-            let new_rule_set = rule_set_of_keys(item.path.as_str()).filter(|_| candidate.stored.is_none());
-            skipped_rule_sets.extend(
-                new_rule_set
-                    .filter(|_| conflict.is_some())
-                    .map(|name| format!("data/{name}/")),
-            );
+            let new_rule_set = candidate.rule_set_folder.filter(|_| candidate.stored.is_none());
+            skipped_rule_sets.extend(new_rule_set.filter(|_| conflict.is_some()));
             conflict.into_iter().for_each(|text| differences.conflict(text));
             if let (Some(stored), Some(metadata)) = (&candidate.stored, &mut item.metadata)
                 && !candidate.origin.source_versions.is_empty()
@@ -205,16 +206,6 @@ pub(super) async fn compare(
     Ok(writes)
 }
 
-/// Returns those of `paths` that are named like the keys of a rule set, but have no rules beside them.
-fn ordinary_keys(paths: &BTreeSet<Path>) -> BTreeSet<String> {
-    let paths: BTreeSet<&str> = paths.iter().map(Path::as_str).collect();
-    let lacks_rules = |name| !paths.contains(format!("data/{name}/rules").as_str());
-    let ordinary = paths
-        .iter()
-        .filter(|path| rule_set_of_keys(path).is_some_and(lacks_rules));
-    ordinary.map(|path| (*path).to_owned()).collect()
-}
-
 /// Names the secrets among `revoked_paths` that get no new value.
 fn report_unreplaced(
     mut revoked_paths: BTreeSet<Path>,
@@ -251,7 +242,7 @@ fn report_other_origins(
 fn report_hidden(secret: &SourceSecret, differences: &mut Differences) {
     let path = secret.target.as_str();
     // An erasure can be repeated, and without it the imported rule set would show this person.
-    match values_folder_of_key(path).is_some() && is_erased(&secret.metadata) {
+    match secret.is_person() && is_erased(&secret.metadata) {
         true => differences.revocations.push(Revocation::erase(path)),
         false => {
             let has_revoked_version = secret.metadata.versions.iter().any(|version| version.deleted);
@@ -298,13 +289,13 @@ fn decide_write(
     }
     if let Some(stored) = candidate.stored.as_ref().filter(|_| writes_value)
         && let Some(conflict) = describe_harm(
-            &item.path,
+            (&item.path, candidate.is_person),
             stored,
             &candidate.origin,
             (candidate.source_version, candidate.exported_version),
         )
     {
-        match values_folder_of_key(item.path.as_str()).is_some() && origin::checked_version(stored) > 0 {
+        match candidate.is_person && origin::checked_version(stored) > 0 {
             true => differences.note(format!("{} keeps this cluster's own key", item.path)),
             false => differences.conflict(conflict),
         }

@@ -33,6 +33,7 @@ pub(super) struct Original {
     /// The versions that are not revoked, and that have a counterpart in this cluster.
     copied_versions: Vec<u64>,
     restrictions: Vec<v1::MetadataEntry>,
+    is_in_rule_set: bool,
 }
 
 impl Original {
@@ -42,7 +43,7 @@ impl Original {
             .into_iter()
             .flat_map(|stored| Origin::of(Some(&secret.metadata), stored).source_versions.into_keys());
         // An erasure also applies to a key that this cluster has created itself.
-        let own_key = stored.and(values_folder_of_key(secret.target.as_str())).map(|_| 1);
+        let own_key = stored.filter(|_| secret.is_person()).map(|_| 1);
         let copied = copied.chain(exported).chain(own_key);
         Self {
             path: secret.path.to_string(),
@@ -54,6 +55,7 @@ impl Original {
                 .filter(|version| !is_revoked(&secret.metadata, *version))
                 .collect(),
             restrictions: restrictions_of(&secret.metadata),
+            is_in_rule_set: secret.is_in_rule_set,
         }
     }
 
@@ -214,7 +216,7 @@ impl RestrictedSecrets {
         }
         for (target, keys) in affected
             .into_iter()
-            .filter(|(target, _)| rule_set_of_keys(target).is_some())
+            .filter(|(target, keys)| keys.is_in_rule_set && rule_set_of_keys(target).is_some())
         {
             self.find_new_erasures(old, [&keys.path, target], originals).await?;
         }
@@ -233,7 +235,7 @@ impl RestrictedSecrets {
         if has_lost_value || has_stricter_metadata && write.is_some() {
             self.skipped.insert(target.to_owned());
         }
-        if has_lost_value && values_folder_of_key(target).is_some() {
+        if has_lost_value && original.is_in_rule_set && values_folder_of_key(target).is_some() {
             self.people.push((target.to_owned(), is_erased(current)));
         }
         if has_stricter_metadata || original.is_restricted(current) {

@@ -95,6 +95,7 @@ pub(super) fn report_own_rule_set(
     differences: &mut Differences,
 ) -> Option<String> {
     let (path, stored) = (item.path.as_str(), candidate.stored.as_ref()?);
+    let folder = candidate.rule_set_folder.clone()?;
     let name = rule_set_of_keys(path).filter(|_| matches!(change, Change::Changed { .. }) || keys.is_some())?;
     if !candidate.origin.source_versions.is_empty()
         // The other cluster's keys come from these.
@@ -111,5 +112,5 @@ pub(super) fn report_own_rule_set(
         origin::REPLACE_KEY,
         stored.latest
     ));
-    Some(format!("data/{name}/"))
+    Some(folder)
 }

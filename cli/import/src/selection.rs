@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use symbolon_cli_common::bulk_write::{ImportItem, Precondition};
 use symbolon_cli_common::failure::Error;
-use symbolon_client::{Client, Code, MetadataChange, Opened, v1};
-use symbolon_data::erase::{has_remaining_values, is_erased, is_hidden, keys_of_other_spellings, values_folder_of_key};
+use symbolon_client::{Client, MetadataChange, Opened, v1};
+use symbolon_data::erase::{has_remaining_values, is_erased, is_hidden, keys_of_other_spellings};
 use symbolon_gateway::summary::RotationSummary;
 use symbolon_recovery::revocation::Revocation;
-use symbolon_recovery::secrets::{is_rotation_record, rule_set_of_keys};
+use symbolon_recovery::secrets::is_rotation_record;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
@@ -35,6 +35,10 @@ pub(super) struct Candidate {
     pub(super) is_latest_revoked: bool,
     /// Whether this cluster has only a first version, and has never changed its metadata or settings.
     pub(super) is_just_created: bool,
+    /// See [`SourceSecret::is_person`].
+    pub(super) is_person: bool,
+    /// See [`SourceSecret::rule_set_folder`].
+    pub(super) rule_set_folder: Option<String>,
     /// The summary of the version, if it is the record of a rotation.
     pub(super) rotation_summary: Option<RotationSummary>,
 }
@@ -52,8 +56,6 @@ pub(super) struct Selection {
     pub(super) skipped_rule_sets: Vec<String>,
     /// The folders of the rule sets that this cluster already has.
     pub(super) existing_rule_sets: Vec<String>,
-    /// The paths of the other cluster's secrets that are named like the keys of a rule set, but belong to none.
-    pub(super) ordinary_keys: BTreeSet<String>,
     pub(super) items: Vec<ImportItem>,
     /// One for each item.
     pub(super) candidates: Vec<Candidate>,
@@ -106,13 +108,9 @@ impl Selection {
         differences: &mut Differences,
     ) {
         let path = secret.target.as_str();
-        self.existing_rule_sets.extend(
-            rule_set_of_keys(path)
-                .filter(|_| stored.is_some())
-                .map(|name| format!("data/{name}/")),
-        );
-        let is_ordinary = stored.is_some() && self.only_resembles_person(client, path).await;
-        if !is_ordinary && self.carry_erasure(secret, stored.as_ref(), differences) {
+        self.existing_rule_sets
+            .extend(secret.rule_set_folder().filter(|_| stored.is_some()));
+        if self.carry_erasure(secret, stored.as_ref(), differences) {
             if let Some(client) =
                 client.filter(|_| is_erased(&secret.metadata) && stored.as_ref().is_some_and(is_erased))
             {
@@ -161,7 +159,7 @@ impl Selection {
             note_revocations(&secret.metadata, None, &mut origin);
         }
         // The keys of rule sets and people have their own checks.
-        let is_key = rule_set_of_keys(path).is_some() || values_folder_of_key(path).is_some();
+        let is_key = secret.rule_set_folder().is_some() || secret.is_person();
         let foreign_copy = stored
             .as_ref()
             .filter(|stored| !is_key && has_other_origin(stored, &secret.metadata));
@@ -235,6 +233,8 @@ impl Selection {
             stored,
             is_latest_revoked,
             is_just_created,
+            is_person: secret.is_person(),
+            rule_set_folder: secret.rule_set_folder(),
             rotation_summary: RotationSummary::from_metadata(&secret.metadata)
                 .filter(|_| is_rotation_record(path) && latest.version == secret.metadata.latest),
         });
@@ -252,8 +252,8 @@ impl Selection {
             restrictions::report_missing_restrictions(path, (&secret.metadata, stored), origin, differences);
         }
         match &secret.read_error {
-            None if stored.is_none() && rule_set_of_keys(path).is_some() && !self.ordinary_keys.contains(path) => {
-                self.skip_rule_set_of(path);
+            None if stored.is_none() && secret.rule_set_folder().is_some() => {
+                self.skipped_rule_sets.extend(secret.rule_set_folder());
                 differences.note(format!(
                     "{path} is deleted, so its whole rule set is skipped; one with new keys would show the erased people again"
                 ));
@@ -265,7 +265,7 @@ impl Selection {
                 };
                 let has_copy = stored.is_some_and(|stored| stored.versions.iter().any(is_copy));
                 if !has_copy {
-                    self.skip_rule_set_of(path);
+                    self.skipped_rule_sets.extend(secret.rule_set_folder());
                 }
                 report_lost_value(path, has_copy, differences);
             }
@@ -291,36 +291,6 @@ impl Selection {
         }
     }
 
-    /// Returns whether `path` is named like a person's key, although no rule set is there or will be imported.
-    async fn only_resembles_person(&self, client: Option<&Client>, path: &str) -> bool {
-        let Some((client, (folder, _))) = values_folder_of_key(path).and(client.zip(path.rsplit_once("people/")))
-        else {
-            return false;
-        };
-        let keys_path = format!("{folder}keys");
-        if self.ordinary_keys.contains(&keys_path) {
-            return true;
-        }
-        !self
-            .existing_rule_sets
-            .iter()
-            .chain(&self.skipped_rule_sets)
-            .any(|other| other == folder)
-            && self.items.iter().all(|item| item.path.as_str() != keys_path)
-            && client
-                .metadata(&keys_path)
-                .await
-                .is_err_and(|error| error.code == Code::NotFound)
-    }
-
-    /// Leaves out the rule set whose keys are at `path`, if there is one.
-    pub(super) fn skip_rule_set_of(&mut self, path: &str) {
-        let folder = rule_set_of_keys(path)
-            .filter(|_| !self.ordinary_keys.contains(path))
-            .map(|name| format!("data/{name}/"));
-        self.skipped_rule_sets.extend(folder);
-    }
-
     /// Returns whether `secret` is the key of a person whom either cluster has erased, or whom the other one hides.
     fn carry_erasure(
         &mut self,
@@ -329,7 +299,7 @@ impl Selection {
         differences: &mut Differences,
     ) -> bool {
         let path = secret.target.as_str();
-        let Some(values_folder) = values_folder_of_key(path) else {
+        let Some(values_folder) = secret.values_folder() else {
             return false;
         };
         match (is_erased(&secret.metadata), stored.is_some_and(is_erased)) {

@@ -9,7 +9,9 @@ use symbolon_cli_common::session::secret_path;
 use symbolon_client::{Client, Opened, PutOptions, v1};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_data::erase::{is_erased, is_hidden, values_folder_of_key};
+use symbolon_data::{KeySummary, RuleSetFolders};
 use symbolon_recovery::revocation::cluster_time_ms;
+use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::Code;
 use symbolon_wire::ids::SecretId;
 use symbolon_wire::path::Path;
@@ -27,6 +29,25 @@ pub(super) struct SourceSecret {
     pub(super) latest: Option<Opened>,
     /// Why its latest version cannot be read, although it has not been revoked.
     pub(super) read_error: Option<Error>,
+    /// Whether its folder may hold a rule set. Once it is compared, that includes its folder in this cluster.
+    pub(super) is_in_rule_set: bool,
+}
+
+impl SourceSecret {
+    /// Returns the folder of the person's stored values in this cluster, if this is a person's key.
+    pub(super) fn values_folder(&self) -> Option<String> {
+        values_folder_of_key(self.target.as_str()).filter(|_| self.is_in_rule_set)
+    }
+
+    pub(super) fn is_person(&self) -> bool {
+        self.values_folder().is_some()
+    }
+
+    /// Returns the folder of the rule set in this cluster, with a final slash, if this has its keys.
+    pub(super) fn rule_set_folder(&self) -> Option<String> {
+        let name = rule_set_of_keys(self.target.as_str()).filter(|_| self.is_in_rule_set)?;
+        Some(format!("data/{name}/"))
+    }
 }
 
 /// The secrets of the other cluster.
@@ -69,22 +90,12 @@ pub(super) async fn read(
     let metadata = while_waiting("reading", bulk_write::fetch_metadata(client, &names)).await;
     let now_ms = cluster_time_ms(client).await?;
     let (mut secrets, mut targets, mut failures) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let mut rule_sets = RuleSetFolders::new(client);
     for ((path, mut result), metadata) in paths.iter().zip(results).zip(metadata) {
+        let is_in_rule_set = rule_sets.may_contain(path.as_str()).await;
+        let is_person = is_in_rule_set && values_folder_of_key(path.as_str()).is_some();
         // The latest version of a person's key may not be the one that counts.
-        if values_folder_of_key(path.as_str()).is_some() && result.as_ref().is_ok_and(|key| key.version != 1) {
-            let keys_path = format!("{}keys", path.split().0.trim_end_matches("people"));
-            if client
-                .metadata(&keys_path)
-                .await
-                .is_err_and(|error| error.code == Code::NotFound)
-            {
-                let error = Error::new(
-                    Code::Conflict,
-                    format!("{path} would be taken for a tokenized person's key"),
-                );
-                failures.push((path, error.next("store it at another path, and delete this one")));
-                continue;
-            }
+        if is_person && result.as_ref().is_ok_and(|key| key.version != 1) {
             result = symbolon_data::read_key(client, path.as_str(), READ_PURPOSE).await;
         }
         if let Ok(metadata) = &metadata
@@ -109,7 +120,7 @@ pub(super) async fn read(
             None => path.clone(),
         };
         let is_gone = metadata.as_ref().is_ok_and(|key| is_erased(key) || is_hidden(key));
-        if is_gone && values_folder_of_key(path.as_str()).is_some() && values_folder_of_key(target.as_str()).is_none() {
+        if is_gone && is_person && values_folder_of_key(target.as_str()).is_none() {
             let error = Error::new(
                 Code::Conflict,
                 format!("{target} is in no rule set, so it would not keep this person erased"),
@@ -130,8 +141,10 @@ pub(super) async fn read(
             metadata,
             latest: result.ok(),
             read_error,
+            is_in_rule_set,
         }));
     }
+    mark_returning_rule_sets(&mut secrets);
     Ok(Source {
         restored_ms,
         now_ms,
@@ -140,6 +153,18 @@ pub(super) async fn read(
         targets,
         error: combine_failures(failures, paths.len()).map(in_other_cluster),
     })
+}
+
+/// Marks the secrets that become a rule set only because `--to` moves them into the folder `data`.
+fn mark_returning_rule_sets(secrets: &mut [SourceSecret]) {
+    let folder_of = |secret: &SourceSecret| {
+        let name = rule_set_of_keys(secret.target.as_str()).filter(|_| !secret.is_in_rule_set)?;
+        KeySummary::of(secret.latest.as_ref()?.value.expose()).map(|_| format!("data/{name}/"))
+    };
+    let folders: Vec<String> = secrets.iter().filter_map(folder_of).collect();
+    for secret in secrets {
+        secret.is_in_rule_set |= folders.iter().any(|folder| secret.target.as_str().starts_with(folder));
+    }
 }
 
 /// Directs the commands that an error suggests to the cluster to import from.

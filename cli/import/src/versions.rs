@@ -5,7 +5,6 @@ use symbolon_cli_common::bulk_write::ImportItem;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::marks::ImportedVersion;
 use symbolon_client::{Client, Code, Opened, v1};
-use symbolon_data::erase::values_folder_of_key;
 use symbolon_recovery::revocation::Revocation;
 use symbolon_recovery::secrets::{holds_rules, is_rotation_record, rule_set_of_keys};
 use symbolon_wire::limits::METADATA_ENTRIES_MAX;
@@ -44,7 +43,7 @@ pub(super) fn carry_revocations(
             _ => {}
         }
     }
-    if rule_set_of_keys(path).is_some()
+    if secret.rule_set_folder().is_some()
         && secret.read_error.is_some()
         && to_destroy.pop_if(|last| *last == stored.latest).is_some()
     {
@@ -296,14 +295,14 @@ fn describe_possible_revival(path: &Path, version: u64) -> String {
 
 /// Explains why no new version may be imported on top of `stored`, if that would lose data of either cluster.
 pub(super) fn describe_harm(
-    path: &Path,
+    (path, is_person): (&Path, bool),
     stored: &v1::MetadataReply,
     origin: &Origin,
     (source_version, exported_version): (u64, Option<u64>),
 ) -> Option<String> {
     // A copy differs from its original only if a restore has lost its fragments. Version 2 then replaces it.
     let is_repair = stored.latest == 1 && origin.source_versions.get(&1) == Some(&source_version);
-    if values_folder_of_key(path.as_str()).is_some() && !is_repair {
+    if is_person && !is_repair {
         return Some(format!(
             "each cluster has created its own key for the person at {path}, so this one cannot reveal that person in the \
              other's copies; tokenize that data again, and then: symbolon metadata set {path} {CHECKED_KEY}=1"

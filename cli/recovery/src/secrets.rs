@@ -7,6 +7,7 @@ use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::format_count;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, Code};
+use symbolon_data::RuleSetFolders;
 use symbolon_data::erase::{is_erased, is_hidden, values_folder_of_key};
 use symbolon_wire::limits::VERSIONS_MAX;
 
@@ -46,11 +47,15 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
     let (mut erased_folders, mut hidden_paths) = (BTreeSet::new(), Vec::new());
     let rotated_paths = rotated_paths(&changes.lost);
     let (creations, unreadable_paths) = (lost_creations(changes), paths_without_fragments(client).await);
+    let mut rule_sets = rule_set_folders(client, changes).await;
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
     for (path, lost) in by_path(&changes.lost) {
         let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
         let later = later_by_path.get(path).map_or(&[][..], Vec::as_slice);
-        let values_folder = values_folder_of_key(path);
+        let is_in_rule_set = rule_sets.may_contain(path).await;
+        let values_folder = values_folder_of_key(path).filter(|_| is_in_rule_set);
+        let is_person = values_folder.is_some();
+        let holds_names = is_in_rule_set && is_stored_values(path);
         let is_write = |change: &&Change| matches!(change.effect(), Effect::Written(_));
         let mut undeleted = undeleted_versions(&lost, later);
         // The number of a lost version may be given to another value.
@@ -71,10 +76,10 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             );
         }
         let is_value_lost = newest_write(&lost).is_some_and(|(_, is_readable)| is_readable);
-        let read_error = try_reading_rule_set(client, path).await;
+        let read_error = try_reading_rule_set(client, path).await.filter(|_| is_in_rule_set);
         // Every version of these keys also holds the key for people's tokens, which nothing can replace.
         if let Some(rule_set) = rule_set_of_keys(path).filter(|_| is_value_lost && !later.iter().any(is_write))
-            && may_have_rules(client, rule_set, changes).await
+            && is_in_rule_set
         {
             if !lost.iter().any(|change| change.effect() == Effect::Written(1)) {
                 let advice = format!(
@@ -109,11 +114,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
             plan.advise(path, advice);
             continue;
         } else if is_value_lost {
-            // A first version counts as a person's key without a check, which would cost requests for each person.
-            let is_new = written_versions(&lost) == [1];
-            if values_folder.is_some()
-                && (is_new || may_have_rules(client, path.split('/').nth(1).unwrap_or_default(), changes).await)
-            {
+            if is_person {
                 new_people += 1;
             } else if rotated_paths.contains(path) && !later.iter().any(is_write) {
                 let advice = format!(
@@ -123,13 +124,13 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                     describe_authors(&lost)
                 );
                 plan.advise(path, advice);
-            } else if is_stored_values(path) {
+            } else if holds_names {
                 has_lost_names = true;
             } else if !is_rotation_record(path) {
                 advise_on_lost_value(path, (&lost, later), plan);
             }
         }
-        if !is_stored_values(path) && values_folder.is_none() && !is_rotation_record(path) {
+        if !holds_names && !is_person && !is_rotation_record(path) {
             advise_on_revoked_values(path, &lost, plan);
             if !rotated_paths.contains(path) {
                 advise_on_earlier_values(path, &lost, plan);
@@ -162,12 +163,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
         };
         let destroys_key =
             |change: &&Change| matches!(change.effect(), Effect::Destroyed(versions) if versions.includes(1));
-        // An erasure would destroy the later versions of an ordinary secret too.
-        let is_erasure = values_folder.is_some()
-            && lost.iter().any(destroys_key)
-            && (stored.as_ref().is_none_or(|key| key.latest == 1)
-                || may_have_rules(client, path.split('/').nth(1).unwrap_or_default(), changes).await);
-        match values_folder.filter(|_| is_erasure) {
+        match values_folder.filter(|_| lost.iter().any(destroys_key)) {
             // Even a person whom this cluster has never seen, or has seen only since, must stay erased.
             Some(values_folder) if stored.as_ref().is_none_or(|key| !is_erased(key)) => {
                 if changes.is_certain {
@@ -180,9 +176,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                 erased_folders.insert(values_folder);
             }
             // A program may have created a new key since, or would do so.
-            None if values_folder_of_key(path).is_some()
-                && newest_write(&lost).map_or(stored.is_none(), |newest| newest == (1, false)) =>
-            {
+            None if is_person && newest_write(&lost).map_or(stored.is_none(), |newest| newest == (1, false)) => {
                 let is_wanted = later
                     .iter()
                     .any(|change| matches!(change.effect(), Effect::Undeleted(_)));
@@ -190,7 +184,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                     .extend((!is_wanted && !stored.as_ref().is_some_and(is_hidden)).then(|| Revocation::hide(path)));
             }
             _ => {
-                let lacks_rules = holds_rules(path) && is_value_lost && !later.iter().any(is_write);
+                let lacks_rules = is_in_rule_set && holds_rules(path) && is_value_lost && !later.iter().any(is_write);
                 let may_be_needed = lacks_rules || read_error.is_some();
                 if may_be_needed
                     && lost
@@ -248,7 +242,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
     let is_lost_write = |change: &&Change| matches!(change.effect(), Effect::Written(1));
     for change in changes.lost.iter().filter(is_lost_write) {
         if let Some(rule_set) = rule_set_of_keys(&change.subject)
-            && may_have_rules(client, rule_set, changes).await
+            && rule_sets.may_contain(&change.subject).await
         {
             let advice = format!(
                 "this rule set is lost. If you add it again, people get other tokens, so erase its erased people again by \
@@ -386,20 +380,15 @@ fn paths_with_uncertain_limit(changes: &LostChanges) -> BTreeSet<&str> {
     paths
 }
 
-/// Returns false if there is and was no such rule set, so that its folder has ordinary secrets.
-async fn may_have_rules(client: &Client, rule_set: &str, changes: &LostChanges) -> bool {
-    let keys = client
-        .get(&format!("data/{rule_set}/keys"), Some(1), "check for a rule set")
-        .await;
-    if keys.is_ok_and(|keys| symbolon_data::KeySummary::of(keys.value.expose()).is_none()) {
-        return false;
+/// Returns the folders that hold rule sets, or did so before the loss.
+async fn rule_set_folders<'a>(client: &'a Client, changes: &LostChanges) -> RuleSetFolders<'a> {
+    let mut folders = RuleSetFolders::new(client);
+    let lost_rules = by_path(&changes.lost).into_keys().filter(|path| holds_rules(path));
+    let names: Vec<&str> = lost_rules.filter_map(|path| path.split('/').nth(1)).collect();
+    for name in names {
+        folders.add_lost_rules(name).await;
     }
-    let path = format!("data/{rule_set}/rules");
-    changes.lost.iter().any(|change| change.subject == path)
-        || !client
-            .metadata(&path)
-            .await
-            .is_err_and(|error| error.code == Code::NotFound)
+    folders
 }
 
 /// Returns the secrets whose rotations have run in `changes`, and existed both before and afterwards.

@@ -207,10 +207,6 @@ pub(crate) fn plan_versions(
                 );
                 continue;
             }
-            Fate::Displaced if !certainty.of_limit && !is_replaced_by_revoked => {
-                to_check.push(number);
-                continue;
-            }
             Fate::Destroyed | Fate::PossiblyDestroyed | Fate::Displaced | Fate::Deleted if is_needed_by_rotation => {
                 let advice = format!(
                     "version {number} is deleted, but its rotation needs it once more, if programs get it from this cluster. \

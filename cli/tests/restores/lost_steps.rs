@@ -313,16 +313,22 @@ async fn recover_takes_no_ordinary_secret_for_a_part_of_a_rule_set() {
     world.put("data/shop/keys", b"leaked");
     world.put("data/crm/people/refreshtoken", b"leaked");
     world.put("data/crm/people/refreshtoken", b"latest");
+    world.put("data/shop/rules", b"value");
     world.wait_for_replication();
     NODES.into_iter().for_each(|node| world.back_up(node));
     world.put("data/shop/keys", b"latest");
+    world.put("data/shop/people/slackwebhook", b"lost");
     for path in ["data/shop/keys", "data/crm/people/refreshtoken"] {
         world.ok(&["destroy", path, "--versions", "1", "--yes"]);
     }
     world.ok(&["agent", "suspend", "billing-bot"]);
     world.export_after("suspendAgent", "export").await;
     restore_all(&mut world).await;
-    world.expect_exit(0, "symbolon recover --from export --yes");
+    world.expect_output(
+        0,
+        "symbolon recover --from export --yes",
+        "slackwebhook: its newest version is lost",
+    );
     world.expect_exit(7, "symbolon get data/shop/keys --reveal");
     assert_eq!(world.ok(&["get", "data/crm/people/refreshtoken"]), "latest");
 }
@@ -514,8 +520,12 @@ async fn lost_names_version_numbers_limits_and_logs_are_named() {
     let mut world = World::with_a_bot().await;
     world.add_patient();
     world.put("prod/key", b"first");
+    world.put("prod/labelled", b"leaked");
+    world.ok(&["metadata", "set", "prod/labelled", "--max-versions", "1"]);
     world.wait_for_replication();
     NODES.into_iter().for_each(|node| world.back_up(node));
+    world.ok(&["metadata", "set", "prod/labelled", "ticket=7"]);
+    world.put("prod/labelled", b"lost");
     world.ok(&["metadata", "set", "prod/key", "--max-versions", "2"]);
     (0..2).for_each(|_| world.put("prod/key", b"lost"));
     world.expect_exit(0, "sed -i s/Second/Renamed/ patients.csv; symbolon data hide clinic patients.csv; symbolon agent suspend billing-bot");
@@ -528,6 +538,7 @@ async fn lost_names_version_numbers_limits_and_logs_are_named() {
     );
     restore_all(&mut world).await;
     let output = world.expect_exit(0, "symbolon recover --from export --yes");
+    world.expect_exit(7, "symbolon get prod/labelled --reveal");
     for step in [
         "tokenize that data again",
         "also lost version 2",
