@@ -625,3 +625,11 @@ async fn an_import_takes_no_folder_for_a_rule_set_because_of_its_names() {
     assert_eq!([revoked, updated].map(|path| new.ok(&["get", path])), ["own", "second"]);
     new.expect_exit(7, &format!("symbolon get {revoked} --version 1 --reveal"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_import_survives_input_that_arrives_after_its_connections_have_timed_out() {
+    let world = World::with_a_bot().await;
+    world.expect_exit(0, "{ sleep 15; echo KEY=value; } | symbolon import - --to prod --yes");
+    assert_eq!(world.ok(&["get", "prod/key"]), "value");
+}

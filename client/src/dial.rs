@@ -18,9 +18,9 @@ use symbolon_wire::tls::{Leaf, client_config, self_signed};
 use symbolon_wire::{Code, v1};
 
 /// The idle timeout: a connection is closed when nothing is received for this long, so that a killed node is noticed.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a connection sends a keep-alive.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
+pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 /// The number of streams that a node may open to the client. Only its first message needs one.
 const NODE_STREAMS_MAX: u32 = 1;
 

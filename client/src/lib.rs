@@ -62,6 +62,7 @@ mod session;
 mod signing;
 #[cfg(feature = "simulation")]
 pub mod simulation;
+mod stalls;
 mod submit;
 mod successor;
 pub mod tokens;

@@ -2,6 +2,7 @@
 
 use crate::dial::{DialError, Dialer};
 use crate::identity::Identity;
+use crate::stalls::StallDetector;
 use bytes::Bytes;
 use quinn::{ConnectionError, VarInt};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use symbolon_wire::v1;
 
 /// An open connection to a node, over QUIC or in a simulation.
 pub(crate) enum Link {
-    Quic(quinn::Connection),
+    Quic(quinn::Connection, StallDetector),
     #[cfg(feature = "simulation")]
     Simulated(std::sync::Arc<dyn crate::simulation::Line>),
 }
@@ -54,7 +55,7 @@ pub(crate) async fn connect(
     let name = server_name(index);
     let unverified = dialer.connect(host, &name, identity, expected_key, timeout).await?;
     Ok(UnverifiedLink {
-        link: Link::Quic(unverified.connection),
+        link: Link::Quic(unverified.connection, StallDetector::start()),
         tls_key: unverified.tls_key,
         hello: unverified.hello,
     })
@@ -64,7 +65,7 @@ impl Link {
     /// Sends a request, and returns the answer if it has at most `bytes_max` bytes.
     pub(crate) async fn exchange(&self, request: Bytes, bytes_max: usize) -> Result<Vec<u8>, NoAnswer> {
         match self {
-            Self::Quic(connection) => {
+            Self::Quic(connection, _) => {
                 let answer = symbolon_quic::exchange(connection, request, bytes_max).await;
                 answer.map_err(|error| match error {
                     symbolon_quic::ExchangeError::NotSent(_) => NoAnswer::NotSent(error.to_string()),
@@ -85,7 +86,7 @@ impl Link {
     /// Returns whether the node has closed the connection because a roster with other nodes has become active.
     pub(crate) fn is_closed_for_roster_change(&self) -> bool {
         match self {
-            Self::Quic(connection) => {
+            Self::Quic(connection, _) => {
                 let reason = connection.close_reason();
                 let close_code = VarInt::from_u32(CLOSED_OTHER_NODES);
                 matches!(reason, Some(ConnectionError::ApplicationClosed(close)) if close.error_code == close_code)
@@ -99,7 +100,7 @@ impl Link {
     /// Returns whether the connection is open, as far as the client knows.
     pub(crate) fn is_open(&self) -> bool {
         match self {
-            Self::Quic(connection) => connection.close_reason().is_none(),
+            Self::Quic(connection, detector) => connection.close_reason().is_none() && !detector.has_stalled(),
             #[cfg(feature = "simulation")]
             Self::Simulated(line) => line.is_open(),
         }
@@ -108,7 +109,7 @@ impl Link {
     /// Returns the number of datagrams received, which rises with every sign of life.
     pub(crate) fn datagrams_received(&self) -> u64 {
         match self {
-            Self::Quic(connection) => connection.stats().udp_rx.datagrams,
+            Self::Quic(connection, _) => connection.stats().udp_rx.datagrams,
             #[cfg(feature = "simulation")]
             Self::Simulated(line) => line.received(),
         }
@@ -117,7 +118,7 @@ impl Link {
     /// Returns the round-trip time.
     pub(crate) fn rtt(&self) -> Duration {
         match self {
-            Self::Quic(connection) => connection.rtt(),
+            Self::Quic(connection, _) => connection.rtt(),
             #[cfg(feature = "simulation")]
             Self::Simulated(line) => line.rtt(),
         }
