@@ -711,3 +711,32 @@ async fn the_siem_export_repeats_no_entry_of_a_backup_with_an_unrecorded_gap() {
         "{events}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_gap_includes_the_rollback_that_a_backup_has_preserved() {
+    let mut world = World::with_a_bot().await;
+    world.copy_disk(3).await;
+    (0..3).for_each(|_| drop(world.ok(&["list"])));
+    (0..3).for_each(|_| world.put("prod/lost", b"value"));
+    world.wait_until_anchored(3).await;
+    world.back_up(3);
+    world.put_old_disk_back(3);
+    world.cluster.start(3).unwrap();
+    let last_gap_start = async |world: &World| {
+        world.wait_for_warning("symbolon audit gap record 3").await;
+        world.records(&["audit", "gap", "list"]).last().unwrap()["surviving"]
+            .as_u64()
+            .unwrap()
+    };
+    let rollback = last_gap_start(&world).await;
+    (0..10).for_each(|_| world.put("prod/later", b"value"));
+    world.expect_exit(0, &world.node_line(3, "backup --to rolled-back.tar"));
+    world.restore_and_start(3).await;
+    assert!(last_gap_start(&world).await > rollback);
+    world.expect_exit(0, "symbolon audit gap record 3");
+    world.cluster.stop(3).await.unwrap();
+    world.expect_exit(0, &world.node_line(3, "restore --from rolled-back.tar --replace"));
+    world.cluster.start(3).unwrap();
+    assert_eq!(last_gap_start(&world).await, rollback);
+}

@@ -156,7 +156,7 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
         if !is_from_before && continued.map_or(Ok(false), |head| member.audit.has_prefix(head))? {
             break;
         }
-        surviving_size = surviving_size.min(gap.surviving_size);
+        surviving_size = shared_size(member, gap, surviving_size)?;
     }
     let anchor = query::audit_anchor(&ViewAdapter::new(&member.store.reader()), member.node)?;
     let lost_anchor = match anchor.unwrap_or_default().head()? {
@@ -167,8 +167,6 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
         surviving_size = surviving_size.min(head.size - 1);
     }
 
-    // A clock that was ahead must not make the gap seem shorter.
-    let earliest_time = |leaf: &v1::AuditLeaf| leaf.local_time_ms.min(leaf.log_time_ms);
     let time_of = |index| Ok::<_, AuditFault>(entry(member, index)?.as_ref().map(earliest_time));
     let until_ms = restored_ms.unwrap_or_else(|| *member.restore.serving_since_ms.lock());
     let dated_size = first_index_where(member, surviving_size, |leaf| earliest_time(leaf) > until_ms)?;
@@ -185,6 +183,27 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
         from_ms: from_ms.unwrap_or_default(),
         until_ms,
     }))
+}
+
+/// Returns the time of an entry. A clock that was ahead must not make a gap seem shorter.
+fn earliest_time(leaf: &v1::AuditLeaf) -> u64 {
+    leaf.local_time_ms.min(leaf.log_time_ms)
+}
+
+/// Returns how many of this log's first `size` entries have also survived `gap`, whose history it does not continue. A backup
+/// of a disk that was rolled back has other entries even before that gap, and those are too new.
+fn shared_size(member: &Member, gap: &v1::AuditGap, size: u64) -> Result<u64, AuditFault> {
+    let size = size.min(gap.surviving_size);
+    let is_too_new = |leaf: &v1::AuditLeaf| (1..earliest_time(leaf)).contains(&gap.from_ms);
+    let too_new = first_index_where(member, member.audit.durable_size(), is_too_new)?;
+    let Some(first) = entry(member, too_new)? else {
+        return Ok(size);
+    };
+    // That boot has first replayed changes, which have earlier times.
+    let boot_start = first_index_where(member, size, |leaf| leaf.boot_counter >= first.boot_counter)?;
+    let last_survivor = entry(member, gap.surviving_size.saturating_sub(1))?;
+    let has_same_survivors = last_survivor.is_some_and(|leaf| earliest_time(&leaf) == gap.from_ms);
+    Ok(if has_same_survivors { size } else { boot_start })
 }
 
 /// Returns the first boot with an entry from `time_ms` on, or else the current one. The changes that it has replayed have
