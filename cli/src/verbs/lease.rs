@@ -132,8 +132,9 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
                     .with("for", format_seconds(role.for_s))
                     .with("gateways", Vec::from_iter(gateways))
             };
+            let mut last_loss = None;
             let roles = roles(&cluster, LEASES, |error| {
-                show(&error);
+                last_loss.replace(error).iter().for_each(show);
                 Ok(())
             })
             .await?;
@@ -141,7 +142,8 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
                 say(&format!("warning: {}", printable(&warning)));
             }
             let records: Vec<Record> = roles.into_iter().map(to_record).collect();
-            settings.output.list(&records, "no roles yet: symbolon lease add")
+            settings.output.list(&records, "no roles yet: symbolon lease add")?;
+            last_loss.map_or(Ok(()), Err)
         }
         Leases::Remove { role } => remove(&cluster, role).await,
         Leases::List { database, all } => list(&cluster.client, database.as_deref(), *all, settings).await,
@@ -263,7 +265,7 @@ fn no_gateway_error(database: &str) -> Error {
 async fn roles(
     cluster: &ClusterRecords,
     folder: &str,
-    on_loss: fn(Error) -> Result<(), Error>,
+    mut on_loss: impl FnMut(Error) -> Result<(), Error>,
 ) -> Result<Vec<(RoleName, Role)>, Error> {
     let mut roles = Vec::new();
     for path in while_waiting("listing", cluster.client.secrets_below(folder)).await? {

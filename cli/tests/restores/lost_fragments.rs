@@ -64,7 +64,11 @@ async fn lost_keys_names_and_rotation_records_can_be_repaired() {
     world.expect_output(1, "symbolon rotation run", "rotation add prod/a again");
     assert_ne!(world.ok(&["get", "prod/b"]), "first");
 
-    world.expect_output(0, "symbolon lease roles", "lease add main/orders again");
+    world.expect_output(
+        0,
+        "! symbolon database list && ! symbolon lease roles",
+        "lease add main/orders again",
+    );
     world.ok(&["lease", "remove", "main/orders"]);
 
     // The lost versions stay listed, and must not keep a node from being replaced.

@@ -360,7 +360,7 @@ fn read_admin_password(source: Option<&Source>, admin: &str) -> Result<Password,
 /// Runs `symbolon database list`, which prints the databases that are registered for password rotation and leases.
 async fn list(settings: &Settings) -> Result<u8, Error> {
     let cluster = ClusterRecords::new(connect(settings).await?);
-    let mut database_records = Vec::new();
+    let (mut database_records, mut last_loss) = (Vec::new(), None);
     for path in while_waiting("listing", cluster.client.secrets_below(DATABASES_FOLDER)).await? {
         let name = path
             .as_str()
@@ -372,7 +372,10 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
             .map_err(failed)
         {
             Err(error) if error.are_fragments_lost() => {
-                symbolon_cli_common::failure::show(&error);
+                last_loss
+                    .replace(error)
+                    .iter()
+                    .for_each(symbolon_cli_common::failure::show);
                 continue;
             }
             result => result?,
@@ -389,7 +392,7 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
     settings
         .output
         .list(&database_records, "no databases yet: symbolon database add")?;
-    Ok(DONE)
+    last_loss.map_or(Ok(DONE), Err)
 }
 
 /// Runs `symbolon database remove`, which removes a database's stored settings and the gateways' access to them. Fails
