@@ -313,7 +313,16 @@ impl Reader<'_> {
             self.page.position.restored_ms = restored_ms;
         }
         let Some(fetched) = fetched else {
-            if restored_ms.is_none() {
+            // A rollback that the node reports gets its own gap.
+            let is_rollback = |gap: &AuditGap| reported_ms < Some(gap.until_ms) && gap.surviving_size < next;
+            if restored_ms.is_none()
+                && !self
+                    .recorded_gaps()
+                    .await?
+                    .iter()
+                    .chain(&status.unrecorded_gap)
+                    .any(is_rollback)
+            {
                 self.page.gaps.push(Gap::new(self.node, next, GapCause::Rewritten));
             }
             self.continue_at(self.first_unknown_index(reported_ms).await?).await?;

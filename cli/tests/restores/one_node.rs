@@ -721,6 +721,8 @@ async fn a_gap_includes_the_rollback_that_a_backup_has_preserved() {
     (0..3).for_each(|_| world.put("prod/lost", b"value"));
     world.wait_until_anchored(3).await;
     world.back_up(3);
+    let export = "symbolon audit export --format ocsf --cursor cursor --node 3";
+    world.expect_exit(0, export);
     world.put_old_disk_back(3);
     world.cluster.start(3).unwrap();
     let last_gap_start = async |world: &World| {
@@ -731,6 +733,11 @@ async fn a_gap_includes_the_rollback_that_a_backup_has_preserved() {
     };
     let rollback = last_gap_start(&world).await;
     (0..10).for_each(|_| world.put("prod/later", b"value"));
+    let events = world.expect_exit(0, export);
+    assert!(
+        events.contains(":restored:") && !events.contains(":rewritten:"),
+        "{events}"
+    );
     world.expect_exit(0, &world.node_line(3, "backup --to rolled-back.tar"));
     world.restore_and_start(3).await;
     assert!(last_gap_start(&world).await > rollback);
