@@ -431,9 +431,16 @@ async fn a_namesake_s_lost_group_is_a_conflict_but_the_suspension_of_a_replaced_
     old.add_bots(&["both"]);
     old.ok(&["agent", "suspend", "replaced"]);
     new.expect_exit(0, IMPORT);
-    old.ok(&["agent", "change", "both", "--leave", "bots"]);
-    new.expect_output(8, IMPORT, "taken a group from it");
-    new.expect_exit(0, &format!("{IMPORT} --accept both; {IMPORT}"));
+    for (change, conflict) in [
+        ("--leave bots", "taken a group from it"),
+        ("--join quarantine", "added a group to it"),
+        ("--expires 2h", "an earlier expiry"),
+    ] {
+        old.expect_exit(0, &format!("symbolon agent change both {change}"));
+        new.expect_exit(8, IMPORT);
+        new.expect_output(8, IMPORT, conflict);
+        new.expect_exit(0, &format!("{IMPORT} --accept both; {IMPORT}"));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -579,4 +586,38 @@ async fn moving_back_keeps_the_restrictions_of_both_and_no_import_skips_a_cluste
     let third = World::with(Default::default()).await;
     import(&third, &second, 0);
     assert!(import(&third, &first, 8).contains("third cluster"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_own_version_escapes_neither_a_leak_nor_a_revocation_beside_an_undeletion() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/leaked", b"value");
+    [b"a", b"b", b"c"]
+        .into_iter()
+        .for_each(|value| old.put("prod/key", value));
+    old.ok(&["delete", "prod/key", "--versions", "1"]);
+    new.expect_exit(0, IMPORT);
+    new.put("prod/leaked", b"value");
+    new.put("prod/key", b"b");
+    old.ok(&["metadata", "set", "prod/leaked", "leaked=1"]);
+    new.expect_exit(0, IMPORT);
+    new.expect_output(0, "symbolon metadata get prod/leaked -o jsonl", r#""leaked":"2""#);
+    old.expect_exit(
+        0,
+        "symbolon undelete prod/key --versions 1; symbolon destroy prod/key --versions 2 --yes",
+    );
+    new.expect_output(8, IMPORT, "of unknown origin");
+    new.expect_output(0, "symbolon audit search --since 90d", "the old cluster too");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn the_removal_of_an_entry_is_a_conflict_even_if_the_metadata_is_full() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"value");
+    old.expect_exit(0, "symbolon metadata set prod/key $(seq -f k%g=v 64)");
+    new.expect_exit(0, IMPORT);
+    old.ok(&["metadata", "set", "prod/key", "--remove", "k1"]);
+    new.expect_output(8, IMPORT, "may have removed the metadata key k1");
 }

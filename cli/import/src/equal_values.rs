@@ -4,12 +4,13 @@
 
 use symbolon_cli_common::bulk_write::ImportItem;
 use symbolon_client::{Client, Code, Opened, v1};
+use symbolon_monitor::secrets::has_leaked;
 use symbolon_recovery::revocation::describe_versions;
 use symbolon_recovery::secrets::rule_set_of_keys;
 
 use crate::differences::Differences;
 use crate::origin::{self, KEEP_KEY, Origin};
-use crate::possible_copies::{CLOCK_TOLERANCE_MS, confirmation, last_checked, note_revocations};
+use crate::possible_copies::{CLOCK_TOLERANCE_MS, confirmation, last_checked, note_revocation, note_revocations};
 use crate::restrictions::is_personal;
 use crate::rule_set_keys::has_same_key;
 use crate::source_cluster::SourceSecret;
@@ -90,6 +91,7 @@ pub(super) async fn add_to_origin(
         differences.origins.push((path.to_owned(), origin.to_text()));
     }
 
+    origin.leaked_own_version = find_leaked_own_version(client, (secret, stored), origin).await;
     let uncompared = uncompared_versions(&secret.metadata, stored, origin);
     if let Some((versions, last)) = describe_versions(&uncompared).zip(uncompared.last()) {
         let condition = match rule_set_of_keys(path) {
@@ -104,6 +106,37 @@ pub(super) async fn add_to_origin(
         );
         differences.restriction_conflict(path, text);
     }
+}
+
+/// Returns the latest version of `stored` if it was written in this cluster, with a value that has leaked in the other.
+async fn find_leaked_own_version(
+    client: &Client,
+    (secret, stored): (&SourceSecret, &v1::MetadataReply),
+    origin: &Origin,
+) -> Option<u64> {
+    let (path, source) = (secret.target.as_str(), &secret.metadata);
+    let mut leaked_copies = origin.source_versions.clone();
+    leaked_copies.retain(|_, original| *original != 0 && has_leaked(source, *original));
+    let leaked_latest = secret
+        .latest
+        .as_ref()
+        .filter(|latest| has_leaked(source, latest.version));
+    if origin.source_versions.contains_key(&stored.latest) || leaked_copies.is_empty() && leaked_latest.is_none() {
+        return None;
+    }
+    let own = client.get(path, Some(stored.latest), READ_PURPOSE).await.ok()?;
+    let is_equal = |other: &Opened| other.value.expose() == own.value.expose();
+    for copy in leaked_copies.into_keys() {
+        if client
+            .get(path, Some(copy), READ_PURPOSE)
+            .await
+            .as_ref()
+            .is_ok_and(is_equal)
+        {
+            return Some(own.version);
+        }
+    }
+    leaked_latest.is_some_and(is_equal).then_some(own.version)
 }
 
 /// Treats a version as this cluster's own again if an import has deleted it for its value, and an operator has then marked
@@ -148,7 +181,11 @@ async fn keep_current_value(
     {
         let original = origin.source_versions.insert(copy.version, current.version);
         // Its value is known, so it calls for no check of this cluster's own versions.
-        origin.uncopied_count += usize::from(origin.source_versions.values().all(|other| Some(*other) != original));
+        if let Some(original) =
+            original.filter(|original| origin.source_versions.values().all(|other| other != original))
+        {
+            note_revocation(original, origin);
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use symbolon_cli_common::marks::{HOSTS_KEY, LEAKED_BEFORE_KEY, LEAKED_KEY, RULE_
 use symbolon_client::{MetadataChange, v1};
 use symbolon_crypto::enc::sha256;
 use symbolon_recovery::secrets::is_rotation_record;
+use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
@@ -124,6 +125,8 @@ pub(super) fn merge(
     let is_untraceable = imported_hash.is_some() && imported.is_none() && !is_unchanged_there;
     let needs_check = is_untraceable && origin::checked_version(stored) < stored.latest;
     let may_have_removed_hosts = is_untraceable || imported_hash.is_none() && source.metadata_version >= 2;
+    // A copy without room for its record cannot show which entries were imported.
+    let lacks_room = imported_hash.is_none() && stored.custom.len() >= METADATA_ENTRIES_MAX;
     // Before the first import, each earlier change counts.
     let own_revision = own_revision.or(imported_hash.is_none().then_some(0));
     let (mut conflicts, mut suspects) = (Vec::new(), Vec::new());
@@ -134,7 +137,10 @@ pub(super) fn merge(
         // An entry can grant access as well as restrict it, so it is never removed.
         match was_imported(key) {
             true => conflicts.push((key, restore_reason.unwrap_or("the other cluster has removed it"))),
-            false if needs_check && ours.contains_key(key) || key == HOSTS_KEY && may_have_removed_hosts => {
+            false
+                if (needs_check || lacks_room) && ours.contains_key(key)
+                    || key == HOSTS_KEY && may_have_removed_hosts =>
+            {
                 suspects.push(key)
             }
             false => differences.note(format!("{path} has the metadata key {key} only in this cluster")),
@@ -322,6 +328,13 @@ pub(super) fn renumber_leak_marks(metadata: &mut MetadataChange, origin: &Origin
         if let Some(version) = translated.max(own_mark.and_then(|entry| entry.text.parse().ok())) {
             metadata.set.insert(key.to_owned(), version.to_string());
         }
+    }
+    // A version that is being imported replaces that one.
+    if let Some(version) = origin
+        .leaked_own_version
+        .filter(|version| next_version <= Some(*version))
+    {
+        metadata.set.insert(LEAKED_KEY.to_owned(), version.to_string());
     }
 }
 

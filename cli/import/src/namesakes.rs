@@ -5,6 +5,7 @@ use symbolon_client::v1;
 use symbolon_recovery::revocation::{Revocation, active_suspensions};
 
 use crate::agent_parts::Part;
+use crate::agents::SAME_RENEWAL_MS;
 use crate::comparison::{Comparison, short_name};
 
 /// Handles an `agent` that was not imported. `namesake` has its name in the other cluster.
@@ -44,10 +45,25 @@ pub(super) fn compare(agent: &v1::Principal, namesake: Option<&v1::Principal>, c
                 .filter(|_| is_accepted)
                 .for_each(|key| last_import.accept(&key));
             let has_left_group = own_groups().any(|key| last_import.has_had_counterpart(&key));
-            other
-                .groups
-                .iter()
-                .for_each(|group| last_import.note_counterpart(membership(group)));
+            // A policy may forbid something to a group.
+            let mut has_joined_group = false;
+            for group in &other.groups {
+                match is_known && !is_accepted && !agent.groups.contains(group) {
+                    true => has_joined_group |= !last_import.has_had_counterpart(&membership(group)),
+                    false => last_import.note_counterpart(membership(group)),
+                }
+            }
+            let (expiry_key, other_end_ms) = (format!("{other_subject} expires"), end_ms(other));
+            let is_shortened = !is_accepted
+                && Some(other_end_ms) < last_import.source_revision(&expiry_key)
+                && other_end_ms.saturating_add(if other_end_ms > now_ms { SAME_RENEWAL_MS } else { 0 }) < end_ms(agent);
+            // A small difference counts once the other one has expired.
+            if is_accepted
+                || other_end_ms >= end_ms(agent)
+                || Some(other_end_ms) > last_import.source_revision(&expiry_key)
+            {
+                last_import.note_revision(&expiry_key, other_end_ms);
+            }
             // Moving back needs these.
             for group in &agent.groups {
                 last_import.note_counterpart(format!("{subject} in {group}"));
@@ -57,6 +73,8 @@ pub(super) fn compare(agent: &v1::Principal, namesake: Option<&v1::Principal>, c
             (!suspensions.is_empty())
                 .then_some("suspended")
                 .or(has_left_group.then_some("taken a group from"))
+                .or(has_joined_group.then_some("added a group to"))
+                .or(is_shortened.then_some("set an earlier expiry for"))
         }
         _ => None,
     };
@@ -66,5 +84,12 @@ pub(super) fn compare(agent: &v1::Principal, namesake: Option<&v1::Principal>, c
              --accept {}",
             short_name(name)
         ));
+    }
+}
+
+fn end_ms(agent: &v1::Principal) -> u64 {
+    match agent.expires_ms {
+        0 => u64::MAX,
+        expires_ms => expires_ms,
     }
 }

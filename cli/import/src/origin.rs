@@ -74,6 +74,10 @@ pub(super) struct Origin {
     pub(super) spared: BTreeSet<u64>,
     /// How many revoked versions without a copy the other cluster had when this one last had no unchecked version.
     pub(super) uncopied_count: usize,
+    /// The checksum of their numbers, because an undeletion can offset a revocation. Earlier builds have recorded none.
+    pub(super) uncopied_checksum: Option<u16>,
+    /// This cluster's own latest version, if it has a value that has leaked in the other. It is not part of the entry.
+    pub(super) leaked_own_version: Option<u64>,
     /// Whether the other cluster's latest version has expired, and is not deleted. It is not part of the entry.
     pub(super) has_source_expired: bool,
     /// The last copy before `last_revoked` which somebody in this cluster has revoked.
@@ -196,6 +200,8 @@ impl Origin {
             uncopied_count: field(pairs, "uncopied")
                 .and_then(|text| text.parse().ok())
                 .unwrap_or_default(),
+            uncopied_checksum: field(pairs, "sum").and_then(|text| u16::from_str_radix(text, 16).ok()),
+            leaked_own_version: None,
             has_source_expired: false,
             first_written_ms: source.versions.iter().filter_map(earlier_time).collect(),
             source_versions: pairs
@@ -291,6 +297,7 @@ impl Origin {
                 .map(|bits| format!(" spared={bits:x}")),
         );
         text.extend((self.uncopied_count > 0).then(|| format!(" uncopied={}", self.uncopied_count)));
+        text.extend(self.uncopied_checksum.map(|sum| format!(" sum={sum:x}")));
         text.extend(self.last_withdrawn.map(|version| format!(" withdrawn={version}")));
         text.extend(self.last_compared.map(|version| format!(" seen={version}")));
         text.extend(self.last_uncompared.map(|version| format!(" uncompared={version}")));

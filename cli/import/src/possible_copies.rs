@@ -30,11 +30,34 @@ fn uncopied_revocations(source: &v1::MetadataReply, origin: &Origin) -> Vec<u64>
         .collect()
 }
 
-/// Notes in `origin` how many versions `source` has revoked so far, unless an own version of `stored` awaits its check.
+/// Notes in `origin` which versions `source` has revoked so far, unless an own version of `stored` awaits its check.
 pub(super) fn note_revocations(source: &v1::MetadataReply, stored: Option<&v1::MetadataReply>, origin: &mut Origin) {
     if stored.is_none_or(|stored| unchecked_versions(source, stored, origin).is_empty()) {
-        origin.uncopied_count = uncopied_revocations(source, origin).len();
+        (origin.uncopied_count, origin.uncopied_checksum) = (0, None);
+        for version in uncopied_revocations(source, origin) {
+            note_revocation(version, origin);
+        }
     }
+}
+
+/// Notes in `origin` one more revoked version that has no copy, and needs no check.
+pub(super) fn note_revocation(version: u64, origin: &mut Origin) {
+    let sum = origin.uncopied_checksum.or((origin.uncopied_count == 0).then_some(0));
+    origin.uncopied_checksum = sum.map(|sum| add_to_checksum(sum, version));
+    origin.uncopied_count += 1;
+}
+
+fn add_to_checksum(sum: u16, version: u64) -> u16 {
+    let [first, second, ..] = sha256(&version.to_be_bytes());
+    sum.wrapping_add(u16::from_be_bytes([first, second]))
+}
+
+/// Returns whether `source` may have revoked a version without a copy since [`note_revocations`].
+fn has_new_revocations(source: &v1::MetadataReply, origin: &Origin) -> bool {
+    let versions = uncopied_revocations(source, origin);
+    let sum = versions.iter().copied().fold(0, add_to_checksum);
+    origin.uncopied_count < versions.len()
+        || !versions.is_empty() && origin.uncopied_checksum.is_some_and(|noted| noted != sum)
 }
 
 /// Returns the text of [`CHECKED_REVOCATIONS_KEY`] for today's revocations. It is 0 if there are none.
@@ -208,7 +231,7 @@ pub(super) fn report_possible_copies(
              it: {confirmation}"
         ));
     } else if may_have_revoked_copy && (origin.source_versions.is_empty() || may_be_interrupted)
-        || !origin.source_versions.is_empty() && origin.uncopied_count < uncopied_revocations(source, origin).len()
+        || !origin.source_versions.is_empty() && has_new_revocations(source, origin)
         || unknown
             .iter()
             .any(|version| may_be_unrecorded_copy(*version, source_versions, origin))

@@ -10,7 +10,7 @@ use symbolon_audit::filter::Filter;
 use symbolon_audit::follow::Entry;
 use symbolon_audit::labels::resource;
 use symbolon_audit::requests::{Request, describe_decisions, group_by_request, grouping_key, is_lookup};
-use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanCounts, ScanRange, scan};
+use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanCounts, ScanRange, known_rosters, scan};
 use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Output, Record, format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -165,6 +165,13 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
             .add_if_matching(&filter, search.limit(), entry)
     };
     scan_all_nodes(&client, search.node, &search.when, settings, keep).await?;
+    let created_ms = known_rosters(&client)?.genesis().created_ms;
+    if search.when.since.is_some_and(|since_ms| since_ms < created_ms) {
+        say(&format!(
+            "note: this cluster's logs begin at {}; after a migration, search those of the old cluster too",
+            format_timestamp(created_ms)
+        ));
+    }
     let matches = newest_by_node
         .into_values()
         .flat_map(|newest| newest.decisions.into_iter().chain(newest.lookups));
