@@ -313,17 +313,8 @@ impl Reader<'_> {
             self.page.position.restored_ms = restored_ms;
         }
         let Some(fetched) = fetched else {
-            // A rollback that the node reports gets its own gap.
-            let is_rollback = |gap: &AuditGap| reported_ms < Some(gap.until_ms) && gap.surviving_size < next;
-            if restored_ms.is_none()
-                && !self
-                    .recorded_gaps()
-                    .await?
-                    .iter()
-                    .chain(&status.unrecorded_gap)
-                    .any(is_rollback)
-            {
-                self.page.gaps.push(Gap::new(self.node, next, GapCause::Rewritten));
+            if restored_ms.is_none() {
+                self.report_changed_log(status).await?;
             }
             self.continue_at(self.first_unknown_index(reported_ms).await?).await?;
             self.page.has_more = true;
@@ -344,6 +335,29 @@ impl Reader<'_> {
             self.take(fetched)?;
         }
         self.page.has_more = self.page.position.next < size;
+        Ok(())
+    }
+
+    /// Reports that entries which were read are gone, as a rollback if the node knows of one.
+    async fn report_changed_log(&mut self, status: &StatusReply) -> Result<(), Error> {
+        let Position { next, restored_ms, .. } = self.page.position;
+        let is_rollback = |gap: &&AuditGap| {
+            restored_ms.is_some_and(|reported_ms| reported_ms < gap.until_ms) && gap.surviving_size < next
+        };
+        match self
+            .recorded_gaps()
+            .await?
+            .iter()
+            .chain(&status.unrecorded_gap)
+            .find(is_rollback)
+        {
+            Some(gap) => {
+                // This is more than a restart that extends a known gap.
+                self.page.position.rollback = None;
+                self.report(gap);
+            }
+            None => self.page.gaps.push(Gap::new(self.node, next, GapCause::Rewritten)),
+        }
         Ok(())
     }
 
