@@ -122,6 +122,8 @@ impl Change {
 const EXPIRY_TOLERANCE_MS: u64 = 60_000;
 /// The number of secrets that are written in one batch. The remaining TTLs are computed again for each batch.
 const WRITE_BATCH_SIZE: usize = 256;
+/// The size of the values that are written at a time. With more, they would time out behind each other on a slow link.
+const WRITE_BYTES_IN_FLIGHT: usize = 4 * VALUE_BYTES_MAX;
 /// The errors of a write that only its metadata may have caused, because of an earlier build, a size limit or a policy.
 const METADATA_REFUSALS: [Code; 5] = [
     Code::UnknownVersion,
@@ -161,7 +163,7 @@ pub fn check(items: &[ImportItem]) -> Result<(), Error> {
 /// Compares the secrets to import with those in the cluster, and returns the change that importing each one would make.
 pub async fn compare(client: &Client, items: &[ImportItem]) -> Result<Vec<Change>, Error> {
     let paths: Vec<&str> = items.iter().map(|item| item.path.as_str()).collect();
-    let stored = client.get_many(&paths, "compare before an import").await;
+    let stored = fetch_values(client, &paths, "compare before an import").await;
     let comparisons = items
         .iter()
         .zip(stored)
@@ -212,6 +214,22 @@ async fn compare_one(client: &Client, item: &ImportItem, stored: Result<Opened, 
     })
 }
 
+/// Reads the latest values at `paths`, in that order. Many large ones can time out together, so failed reads are repeated one
+/// at a time, until one of those fails too.
+pub async fn fetch_values(client: &Client, paths: &[&str], purpose: &str) -> Vec<Result<Opened, Error>> {
+    let may_be_overload = |error: &Error| error.is_temporary() && !error.are_fragments_lost();
+    let mut results = client.get_many(paths, purpose).await;
+    for (path, result) in paths.iter().zip(&mut results) {
+        if result.as_ref().is_err_and(may_be_overload) {
+            *result = client.get(path, None, purpose).await;
+            if result.as_ref().is_err_and(may_be_overload) {
+                break;
+            }
+        }
+    }
+    results
+}
+
 /// Fetches the metadata of the secrets at `paths`, in that order.
 pub async fn fetch_metadata(client: &Client, paths: &[&str]) -> Vec<Result<v1::MetadataReply, Error>> {
     run_concurrently(paths.iter().map(|path| client.metadata(path)).collect()).await
@@ -241,9 +259,11 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
         let writes: Vec<_> = checked
             .map(|(&planned, stored)| write_item(client, planned, stored, now))
             .collect();
+        let largest_bytes = batch.iter().map(|(item, _)| item.value.len()).fold(1, usize::max);
+        let concurrency = (WRITE_BYTES_IN_FLIGHT / largest_bytes).clamp(1, BATCH_IN_FLIGHT);
         let writing = while_waiting(
             "writing",
-            stream::iter(writes).buffered(BATCH_IN_FLIGHT).collect::<Vec<_>>(),
+            stream::iter(writes).buffered(concurrency).collect::<Vec<_>>(),
         );
         // A copy without its record of origin would pass for this cluster's own value.
         let results = match batch.iter().any(|(item, _)| item.expected_version.is_some()) {

@@ -3,7 +3,7 @@
 //! what can no longer be compared is a conflict.
 
 use symbolon_cli_common::bulk_write::ImportItem;
-use symbolon_client::{Client, Code, Opened, v1};
+use symbolon_client::{Client, Code, Error, Opened, v1};
 use symbolon_monitor::secrets::has_leaked;
 use symbolon_recovery::revocation::describe_versions;
 use symbolon_recovery::secrets::rule_set_of_keys;
@@ -91,7 +91,13 @@ pub(super) async fn add_to_origin(
         differences.origins.push((path.to_owned(), origin.to_text()));
     }
 
-    origin.leaked_own_version = find_leaked_own_version(client, (secret, stored), origin).await;
+    match has_leaked_own_value(client, (secret, stored), origin).await {
+        Ok(has_leaked) => origin.leaked_own_version = has_leaked.then_some(stored.latest),
+        Err(error) => differences.conflict(format!(
+            "{path} may have a value that has leaked in the other cluster: {}",
+            error.message
+        )),
+    }
     let uncompared = uncompared_versions(&secret.metadata, stored, origin);
     if let Some((versions, last)) = describe_versions(&uncompared).zip(uncompared.last()) {
         let condition = match rule_set_of_keys(path) {
@@ -108,12 +114,12 @@ pub(super) async fn add_to_origin(
     }
 }
 
-/// Returns the latest version of `stored` if it was written in this cluster, with a value that has leaked in the other.
-async fn find_leaked_own_version(
+/// Returns whether the latest version of `stored` was written in this cluster, with a value that has leaked in the other.
+async fn has_leaked_own_value(
     client: &Client,
     (secret, stored): (&SourceSecret, &v1::MetadataReply),
     origin: &Origin,
-) -> Option<u64> {
+) -> Result<bool, Error> {
     let (path, source) = (secret.target.as_str(), &secret.metadata);
     let mut leaked_copies = origin.source_versions.clone();
     leaked_copies.retain(|_, original| *original != 0 && has_leaked(source, *original));
@@ -122,21 +128,22 @@ async fn find_leaked_own_version(
         .as_ref()
         .filter(|latest| has_leaked(source, latest.version));
     if origin.source_versions.contains_key(&stored.latest) || leaked_copies.is_empty() && leaked_latest.is_none() {
-        return None;
+        return Ok(false);
     }
-    let own = client.get(path, Some(stored.latest), READ_PURPOSE).await.ok()?;
+    let read = async |version| match client.get(path, Some(version), READ_PURPOSE).await {
+        Err(error) if error.code == Code::NotFound || error.are_fragments_lost() => Ok(None),
+        result => result.map(Some),
+    };
+    let Some(own) = read(stored.latest).await? else {
+        return Ok(false);
+    };
     let is_equal = |other: &Opened| other.value.expose() == own.value.expose();
     for copy in leaked_copies.into_keys() {
-        if client
-            .get(path, Some(copy), READ_PURPOSE)
-            .await
-            .as_ref()
-            .is_ok_and(is_equal)
-        {
-            return Some(own.version);
+        if read(copy).await?.as_ref().is_some_and(is_equal) {
+            return Ok(true);
         }
     }
-    leaked_latest.is_some_and(is_equal).then_some(own.version)
+    Ok(leaked_latest.is_some_and(is_equal))
 }
 
 /// Treats a version as this cluster's own again if an import has deleted it for its value, and an operator has then marked

@@ -265,6 +265,13 @@ impl LastImport {
         self.record.counterparts.insert(subject);
     }
 
+    /// Forgets the counterparts that begin with `prefix`, unless `is_current` holds for the rest of their subject.
+    pub(super) fn retain_counterparts(&mut self, prefix: &str, is_current: impl Fn(&str) -> bool) {
+        self.record
+            .counterparts
+            .retain(|subject| subject.strip_prefix(prefix).is_none_or(&is_current));
+    }
+
     pub(super) fn has_had_counterpart(&self, subject: &str) -> bool {
         self.record.counterparts.contains(subject)
     }

@@ -45,6 +45,9 @@ pub(super) fn compare(agent: &v1::Principal, namesake: Option<&v1::Principal>, c
                 .filter(|_| is_accepted)
                 .for_each(|key| last_import.accept(&key));
             let has_left_group = own_groups().any(|key| last_import.has_had_counterpart(&key));
+            last_import.retain_counterparts(&format!("{other_subject} in "), |name| {
+                agent.groups.iter().chain(&other.groups).any(|group| group == name)
+            });
             // A policy may forbid something to a group.
             let mut has_joined_group = false;
             for group in &other.groups {

@@ -86,7 +86,7 @@ pub(super) async fn read(
         .await
         .map_err(in_other_cluster)?;
     let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
-    let results = while_waiting("reading", client.get_many(&names, READ_PURPOSE)).await;
+    let results = while_waiting("reading", bulk_write::fetch_values(client, &names, READ_PURPOSE)).await;
     let metadata = while_waiting("reading", bulk_write::fetch_metadata(client, &names)).await;
     let now_ms = cluster_time_ms(client).await?;
     let (mut secrets, mut targets, mut failures) = (Vec::new(), BTreeSet::new(), Vec::new());
