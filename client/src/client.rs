@@ -15,6 +15,7 @@ use crate::roster_chain::fetch_roster_chain;
 use crate::session::SessionSlot;
 use crate::write::PathCache;
 use bytes::Bytes;
+use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -132,9 +133,10 @@ impl Client {
     ) -> Result<Self, Error> {
         // The cache only saves time: a roster that does not verify against the pinned hash is ignored.
         let cached = cached_roster.and_then(|bytes| Rosters::known(bytes, endpoint.genesis(), &AwsLc).ok());
+        let is_first_contact = cached.is_none();
         let rosters = match cached {
             Some(rosters) => rosters,
-            None => fetch_roster(endpoint.hosts(), endpoint.genesis(), &options, ALPN_CLIENT, None).await?,
+            None => fetch_roster(endpoint.hosts(), endpoint.genesis(), &options, ALPN_CLIENT, ..).await?,
         };
         let state = Arc::new(Inner::new(rosters, identity, options, endpoint)?);
         let mut connect_result = state.connect_nodes(WaitFor::ThresholdOrNewRoster).await;
@@ -145,8 +147,37 @@ impl Client {
             // A node claims that there is a later roster, but no node can prove it, so use the other nodes.
             connect_result = state.connect_nodes(WaitFor::Threshold).await;
         }
+        // The first node to answer may have a roster that a restore has lost.
+        if is_first_contact
+            && state.net.roster.version > 0
+            && state.is_disputed()
+            && let Some(earlier) = state
+                .for_other_roster(state.endpoint.hosts(), ..state.net.roster.version)
+                .await
+            && earlier.reaches_quorum_in(&state.net.roster).await
+        {
+            return Ok(Self { initial_state: earlier });
+        }
         connect_result?;
         Ok(Self { initial_state: state })
+    }
+
+    /// Returns a separate client for a later roster, even if too few nodes have it. That reaches a node whose change of
+    /// nodes the others have lost in a restore.
+    pub async fn with_later_roster(&self) -> Option<Self> {
+        let inner = self.inner();
+        let mut hosts = inner.known_hosts();
+        for status in self.status().await.into_iter().filter_map(|(_, status)| status.ok()) {
+            hosts.extend(
+                status
+                    .moved
+                    .into_iter()
+                    .take(inner.nodes.len())
+                    .map(|moved| moved.address),
+            );
+        }
+        let initial_state = inner.for_other_roster(&hosts, inner.net.roster.version + 1..).await?;
+        Some(Self { initial_state })
     }
 
     /// Returns the client's connections and caches for the newest known roster. If the nodes have changed, the new
@@ -269,6 +300,7 @@ impl Inner {
             started_at: tokio::time::Instant::now(),
             login: Mutex::default(),
             roster_changed: AtomicBool::new(false),
+            has_seen_other_roster: AtomicBool::new(false),
         });
         Ok(Self {
             nodes: members
@@ -389,15 +421,51 @@ impl Inner {
         }
     }
 
-    /// Fetches a newer roster and connects to its nodes. Returns a new `Inner` for that roster, or `None` if either
-    /// step fails.
+    /// Fetches a newer roster and connects to its nodes. Returns `None` if either step fails, or if t of its own nodes still
+    /// have the current roster, as after a restore that has lost the newer one.
     async fn connect_to_newer_roster(&self) -> Option<Arc<Self>> {
-        let options = &self.net.options;
-        // Ask the roster's nodes too, because the hosts in the cluster's address may have been removed long ago.
+        let (hosts, mut version) = (self.known_hosts(), self.net.roster.version);
+        loop {
+            let next = self.for_other_roster(&hosts, version + 1..).await?;
+            let result = next.connect_nodes(WaitFor::Threshold).await;
+            if !(next.is_disputed() && self.reaches_quorum_in(&next.net.roster).await) {
+                return result.ok().map(|()| next);
+            }
+            // An even later roster may have replaced the nodes that reject this one.
+            version = next.net.roster.version;
+        }
+    }
+
+    /// Includes the roster's nodes, because the hosts in the cluster's address may have been removed long ago.
+    fn known_hosts(&self) -> Vec<String> {
         let members = self.net.roster.nodes.iter().map(|node| node.address.clone());
-        let hosts: Vec<String> = self.endpoint.hosts().iter().cloned().chain(members).collect();
-        let known_version = Some(self.net.roster.version);
-        let newest = fetch_roster(&hosts, self.endpoint.genesis(), options, ALPN_CLIENT, known_version)
+        self.endpoint.hosts().iter().cloned().chain(members).collect()
+    }
+
+    /// Returns whether fewer than t nodes are connected, and another one has presented a different roster.
+    fn is_disputed(&self) -> bool {
+        self.net.has_seen_other_roster.load(Ordering::Acquire)
+            && self.nodes.iter().filter(|node| node.is_connected()).count() < self.threshold()
+    }
+
+    /// Returns whether t members of `later` still have this roster. A node that it has replaced must not help to reject it.
+    async fn reaches_quorum_in(&self, later: &Roster) -> bool {
+        let mut connect_tasks = JoinSet::new();
+        for node in self.nodes.iter().filter(|node| later.node(node.index).is_some()) {
+            let node = Arc::clone(node);
+            connect_tasks.spawn(async move { node.get_or_connect().await.is_ok() });
+        }
+        let mut missing_count = self.threshold();
+        while (1..=connect_tasks.len()).contains(&missing_count) {
+            missing_count -= usize::from(matches!(connect_tasks.join_next().await, Some(Ok(true))));
+        }
+        missing_count == 0
+    }
+
+    /// Fetches a roster with one of these `versions` from `hosts`, and returns a state for it that has no connection yet.
+    async fn for_other_roster(&self, hosts: &[String], versions: impl RangeBounds<u64>) -> Option<Arc<Self>> {
+        let options = &self.net.options;
+        let newest = fetch_roster(hosts, self.endpoint.genesis(), options, ALPN_CLIENT, versions)
             .await
             .ok()?;
         let next = Self::new(
@@ -407,7 +475,6 @@ impl Inner {
             self.endpoint.clone(),
         )
         .ok()?;
-        next.connect_nodes(WaitFor::Threshold).await.ok()?;
         Some(Arc::new(next))
     }
 
@@ -478,19 +545,20 @@ impl Inner {
 /// # Errors
 /// [`Code::Unreachable`], [`Code::Sealed`], or [`Code::NotTheNode`] if no host shows such rosters.
 pub async fn later_rosters(endpoint: &Endpoint, after: Option<u64>, options: &Options) -> Result<Rosters, Error> {
-    fetch_roster(endpoint.hosts(), endpoint.genesis(), options, ALPN_CLIENT, after).await
+    let versions = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+    fetch_roster(endpoint.hosts(), endpoint.genesis(), options, ALPN_CLIENT, versions).await
 }
 
 /// Fetches the cluster's roster history from `hosts`, connecting with a temporary identity. Returns the first history
-/// that verifies against the trusted hash `genesis`. If `known_version` is given, the newest roster must have a higher
-/// version.
+/// that verifies against the trusted hash `genesis`, and whose newest roster has one of these `versions`.
 pub(crate) async fn fetch_roster(
     hosts: &[String],
     genesis: &Hash,
     options: &Options,
     protocol: &'static [u8],
-    known_version: Option<u64>,
+    versions: impl RangeBounds<u64>,
 ) -> Result<Rosters, Error> {
+    let versions = (versions.start_bound().cloned(), versions.end_bound().cloned());
     let throwaway = Identity::generate(THROWAWAY_NAME, &mut random::rng());
     let throwaway = Arc::new(throwaway.map_err(|error| Error::new(Code::Internal, error.to_string()))?);
     let dialer = Arc::new(Dialer::with_protocol(protocol));
@@ -505,13 +573,12 @@ pub(crate) async fn fetch_roster(
             let connection = link::connect(&dialer, &host, 0, &throwaway, None, timeout).await;
             let connection = connection.map_err(|error| Error::new(error.code(), error.to_string()))?;
             let verified_rosters = fetch_roster_chain(&connection, &pinned, timeout).await;
-            let newer_rosters = verified_rosters.and_then(|rosters| match known_version {
-                Some(known_version) if rosters.newest().version <= known_version => {
-                    Err("it knows no newer roster".to_owned())
-                }
-                _ => Ok(rosters),
-            });
-            newer_rosters.map_err(|reason| Error::new(Code::NotTheNode, format!("{host}: {reason}")))
+            let wanted_rosters =
+                verified_rosters.and_then(|rosters| match versions.contains(&rosters.newest().version) {
+                    true => Ok(rosters),
+                    false => Err("it knows no other roster".to_owned()),
+                });
+            wanted_rosters.map_err(|reason| Error::new(Code::NotTheNode, format!("{host}: {reason}")))
         });
     }
     let mut errors = Vec::new();

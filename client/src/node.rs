@@ -134,6 +134,8 @@ pub(crate) struct SharedContext {
     pub(crate) login: Mutex<Option<v1::LoginReply>>,
     /// Whether a node has presented a different roster from the one that this client uses.
     pub(crate) roster_changed: AtomicBool,
+    /// Whether a node has ever presented another roster, even genesis.
+    pub(crate) has_seen_other_roster: AtomicBool,
 }
 
 /// The client's handle to one node of the cluster, with the connection to it.
@@ -445,6 +447,9 @@ impl Node {
         .map_err(|reason| {
             if matches!(reason, BadHello::LaterRosters { .. }) {
                 net.roster_changed.store(true, Ordering::Release);
+            }
+            if matches!(reason, BadHello::LaterRosters { .. } | BadHello::OtherRoster { .. }) {
+                net.has_seen_other_roster.store(true, Ordering::Release);
             }
             hello::to_error(self.index, &reason)
         })?;

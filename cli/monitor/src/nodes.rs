@@ -102,7 +102,9 @@ pub fn contradicted_log_warning((node, answer): &Answer) -> Option<String> {
 /// Returns whether a node has failed because it has another roster than this client, so that it is running.
 pub fn has_other_roster(error: &Error) -> bool {
     let causes = ["it presented roster", "other roster after genesis"];
-    error.code == Code::NotTheNode && causes.iter().any(|cause| error.to_string().contains(cause))
+    // A node that has moved is unreachable at its former address.
+    matches!(error.code, Code::NotTheNode | Code::Unreachable)
+        && causes.iter().any(|cause| error.to_string().contains(cause))
 }
 
 /// Returns the nodes that operators declared lost. At least t nodes must report this, because a single node may lie.

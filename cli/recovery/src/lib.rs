@@ -31,7 +31,7 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::suggestions::with_cluster_options;
 use symbolon_cli_common::times::{format_timestamp, now_ms, parse_past};
 use symbolon_client::{Client, Code};
-use symbolon_monitor::nodes::{Answer, contradicted_log_warning, frozen_nodes};
+use symbolon_monitor::nodes::{Answer, contradicted_log_warning, frozen_nodes, has_other_roster};
 use symbolon_monitor::restore::{ClusterRestore, STEP_AFTER_CONFIRMATION, confirmed_ms};
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -180,9 +180,11 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
 /// Names the logs that may have further lost changes.
 fn advise_on_other_logs(answers: &[Answer], has_frozen_log: bool, plan: &mut Plan) {
     if !has_frozen_log {
-        for node in frozen_nodes(answers) {
-            let advice =
-                "it is frozen, and its log may have revocations that the export lacks: docs/operations/frozen-node.md";
+        let with_other_roster = answers
+            .iter()
+            .filter(|(_, answer)| answer.as_ref().is_err_and(has_other_roster));
+        for node in with_other_roster.map(|(node, _)| *node).chain(frozen_nodes(answers)) {
+            let advice = "it is frozen or has another roster, and its log may have revocations that the export lacks: docs/operations/frozen-node.md";
             plan.advise(&format!("node {node}"), advice);
         }
         return;

@@ -238,6 +238,14 @@ async fn export_logs(export: &Export, settings: &Settings) -> Result<u8, Error> 
             )),
         );
     }
+    let client = match while_waiting("querying the node", client.node_status(node)).await {
+        Err(error) if matches!(error.code, Code::NotTheNode | Code::Unreachable | Code::Timeout) => {
+            while_waiting("querying the node", client.with_later_roster())
+                .await
+                .unwrap_or(client)
+        }
+        _ => client,
+    };
     let is_new = to.symlink_metadata().is_err();
     let result = match audit_saved_logs::export(&client, node, to).await {
         Ok((log, Some(error))) => {

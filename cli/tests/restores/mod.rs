@@ -147,8 +147,9 @@ impl World {
 
     /// Exports one node's audit log to a directory of its number, once it has an entry with this action.
     async fn export_log_with(&self, action: &str, node: u16) {
-        let export =
-            format!("rm -rf {node}; symbolon audit export --node {node} --to {node}; grep -q {action} {node}/leaves");
+        let export = format!(
+            "rm -rf {node}; symbolon audit export --node {node} --to {node} || test $? = 9; grep -q {action} {node}/leaves"
+        );
         eventually("the export has the change", async || {
             self.line(&export).output().unwrap().status.success()
         })

@@ -291,6 +291,8 @@ async fn a_disk_with_a_lost_change_of_nodes_does_not_stop_the_restored_ones() {
     world.cluster.kill(3).unwrap();
     let entry = crate::replaced_node::create_node(&mut world, 4, "elsewhere").await;
     world.ok(&["node", "replace", "3", &entry, "--yes"]);
+    world.ok(&["agent", "suspend", "billing-bot"]);
+    world.export_log_with("suspendAgent", 2).await;
     world.cluster.stop_all().await.unwrap();
     for node in [1, 3] {
         world.restore(node);
@@ -314,8 +316,10 @@ async fn a_disk_with_a_lost_change_of_nodes_does_not_stop_the_restored_ones() {
     })
     .await;
     world.expect_exit(2, "symbolon operator override 1");
+    world.export_log_with("suspendAgent", 2).await;
     world.cluster.kill(2).unwrap();
     world.run(&["node", "accept-roster", "--yes"]);
+    world.expect_output(0, "symbolon recover --frozen 2 --yes", "repeated 1 revocation");
     world.put("prod/key", b"value");
 }
 
@@ -388,4 +392,34 @@ async fn a_node_restarts_although_a_lost_history_has_declared_it_lost() {
     world.cluster.start(2).unwrap();
     world.wait_until_serving(&[2, 3]).await;
     assert_eq!(world.ok(&["get", "prod/key"]), "new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_node_with_a_lost_move_locks_no_client_out_and_shows_its_revocations() {
+    let mut world = World::with_a_bot().await;
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    [2, 3].into_iter().for_each(|node| world.back_up(node));
+    world.cluster.stop(1).await.unwrap();
+    world.cluster.move_to_new_port(1).unwrap();
+    world.cluster.start(1).unwrap();
+    world.wait_for_warning("node 1 has moved").await;
+    world.wait_until_serving(&NODES).await;
+    world.expect_exit(0, "symbolon node move --yes; symbolon agent suspend billing-bot");
+    world.export_log_with("suspendAgent", 1).await;
+    world.cluster.stop_all().await.unwrap();
+    [2, 3].into_iter().for_each(|node| world.restore(node));
+    let forget_roster = "rm -r .config/symbolon/rosters";
+    world.expect_exit(0, forget_roster);
+    world.continue_without(1, &[2, 3]).await;
+
+    world.cluster.start(1).unwrap();
+    world.wait_for_warning("node 1 runs with another roster").await;
+    world.export_log_with("suspendAgent", 1).await;
+    world.expect_output(0, "symbolon recover --frozen 1 --yes", "repeated 1 revocation");
+    for _ in 0..5 {
+        world.expect_exit(0, forget_roster);
+        (0..2).for_each(|_| assert_eq!(world.ok(&["get", "prod/key"]), "value"));
+    }
 }

@@ -73,9 +73,12 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
             (None, Some(refusal)) => refusal,
             (None, None) => waiting_for(&admission),
         };
-        member.set_serving_state(match admission.is_disputed() || was_outvoted {
-            true => ServingState::Disputed(wait_reason),
-            false => ServingState::Booting(wait_reason),
+        member.set_serving_state(match member.restore.outdated_peers.find_ignoring() {
+            Some(node) => ServingState::Disputed(format!(
+                "node {node} has lost a change of nodes in a restore; see docs/operations/frozen-node.md"
+            )),
+            None if admission.is_disputed() || was_outvoted => ServingState::Disputed(wait_reason),
+            None => ServingState::Booting(wait_reason),
         });
         // The channel never closes: this function holds a sender.
         let report = tokio::select! {

@@ -31,6 +31,7 @@ mod full_disk;
 mod gossip;
 mod histories;
 mod host;
+mod ignored_rosters;
 mod issuer_keys;
 mod known_loss;
 mod logins;

@@ -72,11 +72,12 @@ pub fn verify_introduction(
         return Err(IntroductionError::Untrusted);
     };
     let Some(VerifiedBootStatement { node, boot, .. }) = member.cache_boot(statement) else {
-        return Err(reject_outdated_roster(member, statement));
+        return Err(reject_outdated_roster(member, certified_node, statement));
     };
     if node != certified_node {
         return Err(IntroductionError::Untrusted);
     }
+    member.restore.outdated_peers.remove(node);
     let logged_counter = member.published.load().boots.get(&node).map_or(0, |boot| boot.counter);
     let newer = older_boots::successor(member, node, statement);
     let is_outdated = newer.is_none() && boot.counter < logged_counter;
@@ -215,11 +216,17 @@ fn encode_with_secret(result: peer_response::Result, secret: &SecretBytes) -> By
 
 /// Builds the rejection for a node that was offline while other nodes were replaced. It contains the roster changes
 /// that lead from that node's roster to the newest one.
-fn reject_outdated_roster(member: &Member, statement: &v1::BootKeys) -> IntroductionError {
+fn reject_outdated_roster(member: &Member, certified_node: u16, statement: &v1::BootKeys) -> IntroductionError {
     let verified_boot = check_boot(&member.rosters, member.provider.as_ref(), statement);
     let earlier_roster = member.rosters.of_hash(&statement.roster_hash);
     match (verified_boot, earlier_roster) {
         (Some((node, _)), Some(earlier)) if member.roster.node(node).is_some() => {
+            if !member.is_lost(certified_node) {
+                member
+                    .restore
+                    .outdated_peers
+                    .record(certified_node, statement.boot_counter);
+            }
             let steps = member.rosters.steps_after(earlier.version).to_vec();
             let result = Some(peer_response::Result::Rosters(v1::RostersReply {
                 steps,

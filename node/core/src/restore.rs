@@ -1,6 +1,7 @@
 //! What a restored node finds out while it rejoins: whether it was restored alone or with the whole cluster, and how far
 //! the replicated log has survived. `symbolon status` and `symbolon recover` use it, and it makes saved commands invalid.
 
+use crate::ignored_rosters::OutdatedPeers;
 use crate::machine::ViewAdapter;
 use crate::member::Member;
 use crate::older_boots::Comparisons;
@@ -121,6 +122,7 @@ pub(crate) struct RestoreState {
     /// Whether this process has ever known of a loss of the cluster, confirmed or not.
     pub(crate) has_heard_of_loss: AtomicBool,
     pub(crate) comparisons: Comparisons,
+    pub(crate) outdated_peers: OutdatedPeers,
 }
 
 impl RestoreState {
@@ -149,6 +151,7 @@ impl RestoreState {
             reported_losses: Mutex::default(),
             has_heard_of_loss: AtomicBool::new(false),
             comparisons: Comparisons::default(),
+            outdated_peers: OutdatedPeers::default(),
         })
     }
 
