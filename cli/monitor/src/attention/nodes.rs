@@ -134,7 +134,7 @@ fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
             }
             _ if crate::nodes::has_other_roster(error) => format!(
                 "node {node} runs with another roster. If this lasts, a restore has lost a change of nodes: export the log of each \
-                 node that was not restored, stop it, and run symbolon node accept-roster (docs/operations/frozen-node.md)"
+                 node that still has that change, stop it, and run symbolon node accept-roster (docs/operations/frozen-node.md)"
             ),
             _ if is_reported_lost(*node, answers) => format!(
                 "node {node} gives no answer, and another node says that it was declared lost. If so, do not start it; \
