@@ -49,7 +49,7 @@ impl Deferral {
             // They run in this order.
             flag::register_conditional_default(signal as c_int, Arc::clone(&is_immediate))?;
             flag::register_usize(signal as c_int, Arc::clone(&pending), signal as usize)?;
-            // `timeout` and a closing terminal send their signals twice.
+            // Only a second Ctrl-C ends the wait, because `timeout` and a closing terminal send their signals twice.
             if signal == Signal::SIGINT {
                 flag::register(signal as c_int, Arc::clone(&is_immediate))?;
             }

@@ -329,7 +329,7 @@ pub(super) fn renumber_leak_marks(metadata: &mut MetadataChange, origin: &Origin
             metadata.set.insert(key.to_owned(), version.to_string());
         }
     }
-    // A version that is being imported replaces that one.
+    // The own version needs no mark if this import writes a newer one.
     if let Some(version) = origin
         .leaked_own_version
         .filter(|version| next_version <= Some(*version))

@@ -60,7 +60,7 @@ pub(super) fn compare(agent: &v1::Principal, namesake: Option<&v1::Principal>, c
             let is_shortened = !is_accepted
                 && Some(other_end_ms) < last_import.source_revision(&expiry_key)
                 && other_end_ms.saturating_add(if other_end_ms > now_ms { SAME_RENEWAL_MS } else { 0 }) < end_ms(agent);
-            // A small difference counts once the other one has expired.
+            // A slightly earlier expiry stays unrecorded, so that it becomes a conflict once it has passed.
             if is_accepted
                 || other_end_ms >= end_ms(agent)
                 || Some(other_end_ms) > last_import.source_revision(&expiry_key)

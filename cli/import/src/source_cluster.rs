@@ -39,6 +39,7 @@ impl SourceSecret {
         values_folder_of_key(self.target.as_str()).filter(|_| self.is_in_rule_set)
     }
 
+    /// Returns whether this is the key of a tokenized person.
     pub(super) fn is_person(&self) -> bool {
         self.values_folder().is_some()
     }
