@@ -192,6 +192,7 @@ impl AgentTests<'_> {
         // a request that is under way.
         let call = format!(
             "{CALL_SCRIPT}\nimport time, urllib.error\nseen = ['open']\nwhile len(seen) < 3:\n\
+             \x20   open('seen-%d' % len(seen), 'w').close()\n\
              \x20   try: r.urlopen('https://api.openai.com/v1'); now = 'open'\n\
              \x20   except urllib.error.HTTPError as error: now = error.read().decode()\n\
              \x20   except ConnectionError: assert seen == ['open']; continue\n\
@@ -199,10 +200,11 @@ impl AgentTests<'_> {
         );
         let output = std::thread::scope(|scope| {
             let running = scope.spawn(|| self.run_with_key(&["--ask-every", "1s"], &["python3", "-c", &call, "/v1"]));
-            std::thread::sleep(std::time::Duration::from_secs(3));
-            self.world.ok(&["delete", "prod/openai/key", "--all"]);
-            std::thread::sleep(std::time::Duration::from_secs(3));
-            self.world.ok(&["undelete", "prod/openai/key", "--all"]);
+            for (marker, verb) in [("seen-1", "delete"), ("seen-2", "undelete")] {
+                let wait = format!("timeout 120 sh -c 'until test -e {marker}; do sleep 0.1; done' || true");
+                self.world
+                    .expect_exit(0, &format!("{wait}; symbolon {verb} prod/openai/key --all"));
+            }
             running.join().unwrap()
         });
         let stdout = text(&output.stdout);

@@ -282,12 +282,23 @@ async fn pages_answer_questions_without_reading_a_value() {
     assert_eq!(own_reads(), reads_before);
 
     let secret = console.open("/secret?path=prod/db/password").await;
+    // A client asks again if a node that denied it was behind the others, so one command can be denied twice.
+    let denials = world.ok(&[
+        "audit",
+        "search",
+        "--agent",
+        "billing-bot",
+        "--action",
+        "read",
+        "-o",
+        "jsonl",
+    ]);
     assert_shows(
         &secret,
         &[
             "1 Current Leaked",
             "read prod/db/password nightly Allowed",
-            "Denied No policy permits it. 1",
+            &format!("Denied No policy permits it. {} ", denials.lines().count()),
             "report-bot Conditional",
             "context.logTime",
         ],
