@@ -22,6 +22,7 @@ use symbolon_wire::limits::RESPONSE_BYTES_MAX;
 use symbolon_wire::reply::{ReleasedFragment, decode_response};
 use symbolon_wire::roster::{self, Roster};
 use symbolon_wire::rosters::Rosters;
+use symbolon_wire::statements::roster_hash;
 use symbolon_wire::v1::request::Kind;
 use symbolon_wire::v1::response::Result as Answer;
 use symbolon_wire::{Code, audience, v1};
@@ -445,7 +446,9 @@ impl Node {
             highest_boot_seen,
         )
         .map_err(|reason| {
-            if matches!(reason, BadHello::LaterRosters { .. }) {
+            let presented = unverified.hello.rosters.last();
+            let is_earlier = presented.is_some_and(|roster| net.rosters.of_hash(&roster_hash(&roster.body)).is_some());
+            if matches!(reason, BadHello::LaterRosters { .. }) && !is_earlier {
                 net.roster_changed.store(true, Ordering::Release);
             }
             if matches!(reason, BadHello::LaterRosters { .. } | BadHello::OtherRoster { .. }) {

@@ -107,7 +107,7 @@ impl Unsealer {
         let cached = cached_roster.and_then(|bytes| Rosters::known(bytes, endpoint.genesis(), &AwsLc).ok());
         let rosters = match cached {
             Some(rosters) => rosters,
-            None => fetch_roster(endpoint.hosts(), endpoint.genesis(), &options, ALPN_UNSEAL, ..).await?,
+            None => fetch_roster(endpoint.hosts(), endpoint.genesis(), &options, ALPN_UNSEAL, |_| true).await?,
         };
         let roster = rosters.newest().clone();
         Ok(Self {

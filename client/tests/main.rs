@@ -13,6 +13,7 @@ mod common;
 mod connect;
 mod epochs;
 mod logins;
+mod lost_roster;
 mod query;
 mod read;
 mod replaced_key;

@@ -61,6 +61,9 @@ pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>
             response = response => response,
         };
         let wait_reason = match response {
+            Ok((client, ..)) if client.is_roster_disputed() => {
+                "waits until the cluster's nodes agree on a roster: symbolon status".to_owned()
+            }
             Ok((client, Ok(rosters), next_roster)) => {
                 if rosters.newest().node(config.node).is_some() {
                     break Some(rosters);

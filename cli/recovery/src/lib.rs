@@ -373,9 +373,23 @@ async fn confirm_restore(
     if let Some((node, _)) = answers.iter().find(awaits_gap).filter(|_| unconfirmed.is_none()) {
         return Err(usage(format!("the gap of node {node} is not recorded yet")).next("symbolon audit gap list"));
     }
-    if let Some(warning) = answers.iter().find_map(contradicted_log_warning) {
+    let other_roster_warning = || {
+        let (node, _) = answers
+            .iter()
+            .find(|(_, answer)| answer.as_ref().is_err_and(has_other_roster))?;
+        Some(format!(
+            "node {node} has another roster, so the cluster may lack a change that only its log has"
+        ))
+    };
+    if let Some(warning) = answers
+        .iter()
+        .find_map(contradicted_log_warning)
+        .or_else(other_roster_warning)
+    {
         if unconfirmed.is_none() {
-            return Err(usage(warning).next("first restore or replace it: docs/operations/frozen-node.md"));
+            return Err(
+                usage(warning).next("if that lasts, first restore or replace it: docs/operations/frozen-node.md")
+            );
         }
         say(&format!(
             "warning: {warning}; repeat its revocations before you let clients back: docs/operations/frozen-node.md"

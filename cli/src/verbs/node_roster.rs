@@ -12,7 +12,10 @@ use symbolon_wire::roster::Roster;
 pub(super) async fn accept(yes: bool, settings: &Settings) -> Result<u8, Error> {
     let endpoint = endpoint(settings)?;
     let Some((known_rosters, cluster_rosters)) = detect_roster_rollback(settings, &endpoint).await? else {
-        say("the cluster's roster is not older than the one that this machine knows: nothing to accept");
+        say(
+            "the cluster's roster is not older than the one that this machine knows: nothing to accept\n\
+             if a node still has a change of nodes that a restore has lost, stop it first: docs/operations/frozen-node.md",
+        );
         return Ok(DONE);
     };
     say(&format!(

@@ -317,10 +317,23 @@ async fn a_disk_with_a_lost_change_of_nodes_does_not_stop_the_restored_ones() {
     .await;
     world.expect_exit(2, "symbolon operator override 1");
     world.export_log_with("suspendAgent", 2).await;
-    world.cluster.kill(2).unwrap();
-    world.run(&["node", "accept-roster", "--yes"]);
     world.expect_output(0, "symbolon recover --frozen 2 --yes", "repeated 1 revocation");
     world.put("prod/key", b"value");
+    assert_new_clients_read(&world);
+    world.expect_output(0, "symbolon recover --done --yes", "node 2 has another roster");
+
+    // Now two different rosters have version 1.
+    let entry = crate::replaced_node::create_node(&mut world, 5, "local-2").await;
+    world.ok(&["node", "replace", "2", &entry, "--yes"]);
+    assert!(world.cluster.is_running(2).unwrap());
+    assert_new_clients_read(&world);
+}
+
+fn assert_new_clients_read(world: &World) {
+    for _ in 0..5 {
+        world.expect_exit(0, "rm -r .config/symbolon/rosters");
+        (0..2).for_each(|_| assert_eq!(world.ok(&["get", "prod/key"]), "value"));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -410,16 +423,12 @@ async fn a_node_with_a_lost_move_locks_no_client_out_and_shows_its_revocations()
     world.export_log_with("suspendAgent", 1).await;
     world.cluster.stop_all().await.unwrap();
     [2, 3].into_iter().for_each(|node| world.restore(node));
-    let forget_roster = "rm -r .config/symbolon/rosters";
-    world.expect_exit(0, forget_roster);
+    world.expect_exit(0, "rm -r .config/symbolon/rosters");
     world.continue_without(1, &[2, 3]).await;
 
     world.cluster.start(1).unwrap();
     world.wait_for_warning("node 1 runs with another roster").await;
     world.export_log_with("suspendAgent", 1).await;
     world.expect_output(0, "symbolon recover --frozen 1 --yes", "repeated 1 revocation");
-    for _ in 0..5 {
-        world.expect_exit(0, forget_roster);
-        (0..2).for_each(|_| assert_eq!(world.ok(&["get", "prod/key"]), "value"));
-    }
+    assert_new_clients_read(&world);
 }

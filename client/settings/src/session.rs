@@ -116,6 +116,9 @@ pub async fn connect(
     let rosters = client.rosters();
     let mut warning = None;
     if previous_rosters.as_ref() != Some(&rosters)
+        && !client.is_roster_disputed()
+        // Another process may have stored a later roster meanwhile.
+        && read_cached_rosters(&cache_file) == previous_rosters
         && let Err(error) = replace_file(&cache_file, &rosters, Readers::Owner)
     {
         // The cache only saves a round trip next time.

@@ -80,6 +80,8 @@ pub struct Behaviour {
     pub lookup_time_ms: Option<u64>,
     /// The log time that the node reports in its status, in ms.
     pub status_ms: Option<u64>,
+    /// Whether the node waits for the others, and answers only with its rosters.
+    pub is_booting: bool,
     /// The settings that the node reports for every secret.
     pub settings: Option<v1::SecretSettings>,
     /// A function that modifies the node's replies to watch requests.

@@ -323,6 +323,9 @@ impl FakeNode {
             let steps = steps.skip(request.after as usize).take(1).collect();
             return Some((Answer::Rosters(v1::RostersReply { steps, successor: None }), None));
         }
+        if behaviour.is_booting {
+            return Some((refusal(Code::Booting, "waiting for the other nodes", 0), None));
+        }
         if let Some(error) = &behaviour.refuse_logins {
             return Some((Answer::Error(error.clone()), None));
         }

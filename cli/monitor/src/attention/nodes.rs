@@ -100,14 +100,21 @@ fn failure_margin(serving: usize, nodes: usize, threshold: usize) -> Option<Stri
 /// Returns warnings about nodes that do not answer.
 fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
     let lost = lost_nodes(answers);
+    let restore = crate::restore::ClusterRestore::of(answers);
     // A backup with changes that the cluster has lost would freeze its node.
-    let backup = match crate::restore::ClusterRestore::of(answers) {
+    let backup = match restore {
         None => "any backup, except one that docs/operations/frozen-node.md has ruled out".to_owned(),
         Some(restore) => format!(
             "a backup that was taken while it served after {}, or one that ends by log entry {}",
             symbolon_cli_common::times::format_timestamp(restore.time_ms),
             restore.surviving_index
         ),
+    };
+    let caution = match restore {
+        Some(_) => {
+            "\n  if it may have a change of nodes that the cluster's restore has lost, first read docs/operations/frozen-node.md"
+        }
+        None => "",
     };
     let unreachable = answers
         .iter()
@@ -142,7 +149,7 @@ fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
             ),
             _ => format!(
                 "node {node} gives no answer: start symbolon-node on its machine if it is not running. If its disk is lost, \
-                 restore it with its token and {backup} (symbolon-node restore); without these: symbolon node replace {node}"
+                 restore it with its token and {backup} (symbolon-node restore); without these: symbolon node replace {node}{caution}"
             ),
         })
         .collect()

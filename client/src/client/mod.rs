@@ -1,5 +1,7 @@
 //! The client, which holds a verified roster, one identity, and a connection to each node.
 
+mod roster_choice;
+
 use crate::clock::LogClock;
 use crate::confirm::OutcomeQueries;
 use crate::dial::Dialer;
@@ -15,7 +17,6 @@ use crate::roster_chain::fetch_roster_chain;
 use crate::session::SessionSlot;
 use crate::write::PathCache;
 use bytes::Bytes;
-use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -136,48 +137,26 @@ impl Client {
         let is_first_contact = cached.is_none();
         let rosters = match cached {
             Some(rosters) => rosters,
-            None => fetch_roster(endpoint.hosts(), endpoint.genesis(), &options, ALPN_CLIENT, ..).await?,
+            None => fetch_roster(endpoint.hosts(), endpoint.genesis(), &options, ALPN_CLIENT, |_| true).await?,
         };
-        let state = Arc::new(Inner::new(rosters, identity, options, endpoint)?);
+        let mut state = Arc::new(Inner::new(rosters, identity, options, endpoint)?);
         let mut connect_result = state.connect_nodes(WaitFor::ThresholdOrNewRoster).await;
         if state.net.roster_changed.swap(false, Ordering::AcqRel) {
             if let Some(next) = state.connect_to_newer_roster().await {
-                return Ok(Self { initial_state: next });
+                (state, connect_result) = (next, Ok(()));
+            } else {
+                // A node claims that there is a later roster, but no node can prove it, so use the other nodes.
+                connect_result = state.connect_nodes(WaitFor::Threshold).await;
+                // If they are too few, the claim still matters.
+                state.net.roster_changed.fetch_or(state.is_disputed(), Ordering::AcqRel);
             }
-            // A node claims that there is a later roster, but no node can prove it, so use the other nodes.
-            connect_result = state.connect_nodes(WaitFor::Threshold).await;
         }
         // The first node to answer may have a roster that a restore has lost.
-        if is_first_contact
-            && state.net.roster.version > 0
-            && state.is_disputed()
-            && let Some(earlier) = state
-                .for_other_roster(state.endpoint.hosts(), ..state.net.roster.version)
-                .await
-            && earlier.reaches_quorum_in(&state.net.roster).await
-        {
-            return Ok(Self { initial_state: earlier });
+        if is_first_contact && let Some(initial_state) = state.resolve_dispute(0, state.endpoint.hosts()).await {
+            return Ok(Self { initial_state });
         }
         connect_result?;
         Ok(Self { initial_state: state })
-    }
-
-    /// Returns a separate client for a later roster, even if too few nodes have it. That reaches a node whose change of
-    /// nodes the others have lost in a restore.
-    pub async fn with_later_roster(&self) -> Option<Self> {
-        let inner = self.inner();
-        let mut hosts = inner.known_hosts();
-        for status in self.status().await.into_iter().filter_map(|(_, status)| status.ok()) {
-            hosts.extend(
-                status
-                    .moved
-                    .into_iter()
-                    .take(inner.nodes.len())
-                    .map(|moved| moved.address),
-            );
-        }
-        let initial_state = inner.for_other_roster(&hosts, inner.net.roster.version + 1..).await?;
-        Some(Self { initial_state })
     }
 
     /// Returns the client's connections and caches for the newest known roster. If the nodes have changed, the new
@@ -421,63 +400,6 @@ impl Inner {
         }
     }
 
-    /// Fetches a newer roster and connects to its nodes. Returns `None` if either step fails, or if t of its own nodes still
-    /// have the current roster, as after a restore that has lost the newer one.
-    async fn connect_to_newer_roster(&self) -> Option<Arc<Self>> {
-        let (hosts, mut version) = (self.known_hosts(), self.net.roster.version);
-        loop {
-            let next = self.for_other_roster(&hosts, version + 1..).await?;
-            let result = next.connect_nodes(WaitFor::Threshold).await;
-            if !(next.is_disputed() && self.reaches_quorum_in(&next.net.roster).await) {
-                return result.ok().map(|()| next);
-            }
-            // An even later roster may have replaced the nodes that reject this one.
-            version = next.net.roster.version;
-        }
-    }
-
-    /// Includes the roster's nodes, because the hosts in the cluster's address may have been removed long ago.
-    fn known_hosts(&self) -> Vec<String> {
-        let members = self.net.roster.nodes.iter().map(|node| node.address.clone());
-        self.endpoint.hosts().iter().cloned().chain(members).collect()
-    }
-
-    /// Returns whether fewer than t nodes are connected, and another one has presented a different roster.
-    fn is_disputed(&self) -> bool {
-        self.net.has_seen_other_roster.load(Ordering::Acquire)
-            && self.nodes.iter().filter(|node| node.is_connected()).count() < self.threshold()
-    }
-
-    /// Returns whether t members of `later` still have this roster. A node that it has replaced must not help to reject it.
-    async fn reaches_quorum_in(&self, later: &Roster) -> bool {
-        let mut connect_tasks = JoinSet::new();
-        for node in self.nodes.iter().filter(|node| later.node(node.index).is_some()) {
-            let node = Arc::clone(node);
-            connect_tasks.spawn(async move { node.get_or_connect().await.is_ok() });
-        }
-        let mut missing_count = self.threshold();
-        while (1..=connect_tasks.len()).contains(&missing_count) {
-            missing_count -= usize::from(matches!(connect_tasks.join_next().await, Some(Ok(true))));
-        }
-        missing_count == 0
-    }
-
-    /// Fetches a roster with one of these `versions` from `hosts`, and returns a state for it that has no connection yet.
-    async fn for_other_roster(&self, hosts: &[String], versions: impl RangeBounds<u64>) -> Option<Arc<Self>> {
-        let options = &self.net.options;
-        let newest = fetch_roster(hosts, self.endpoint.genesis(), options, ALPN_CLIENT, versions)
-            .await
-            .ok()?;
-        let next = Self::new(
-            newest,
-            Arc::clone(&self.net.identity),
-            options.clone(),
-            self.endpoint.clone(),
-        )
-        .ok()?;
-        Some(Arc::new(next))
-    }
-
     /// Opens connections to all nodes. Returns as soon as t are open, or with fewer when the others take too long.
     async fn connect_nodes(&self, wait_for: WaitFor) -> Result<(), Error> {
         let deadline =
@@ -545,20 +467,19 @@ impl Inner {
 /// # Errors
 /// [`Code::Unreachable`], [`Code::Sealed`], or [`Code::NotTheNode`] if no host shows such rosters.
 pub async fn later_rosters(endpoint: &Endpoint, after: Option<u64>, options: &Options) -> Result<Rosters, Error> {
-    let versions = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-    fetch_roster(endpoint.hosts(), endpoint.genesis(), options, ALPN_CLIENT, versions).await
+    let is_later = move |roster: &Roster| Some(roster.version) > after;
+    fetch_roster(endpoint.hosts(), endpoint.genesis(), options, ALPN_CLIENT, is_later).await
 }
 
 /// Fetches the cluster's roster history from `hosts`, connecting with a temporary identity. Returns the first history
-/// that verifies against the trusted hash `genesis`, and whose newest roster has one of these `versions`.
+/// that verifies against the trusted hash `genesis`, and whose newest roster is wanted.
 pub(crate) async fn fetch_roster(
     hosts: &[String],
     genesis: &Hash,
     options: &Options,
     protocol: &'static [u8],
-    versions: impl RangeBounds<u64>,
+    is_wanted: impl Fn(&Roster) -> bool + Copy + Send + 'static,
 ) -> Result<Rosters, Error> {
-    let versions = (versions.start_bound().cloned(), versions.end_bound().cloned());
     let throwaway = Identity::generate(THROWAWAY_NAME, &mut random::rng());
     let throwaway = Arc::new(throwaway.map_err(|error| Error::new(Code::Internal, error.to_string()))?);
     let dialer = Arc::new(Dialer::with_protocol(protocol));
@@ -573,11 +494,10 @@ pub(crate) async fn fetch_roster(
             let connection = link::connect(&dialer, &host, 0, &throwaway, None, timeout).await;
             let connection = connection.map_err(|error| Error::new(error.code(), error.to_string()))?;
             let verified_rosters = fetch_roster_chain(&connection, &pinned, timeout).await;
-            let wanted_rosters =
-                verified_rosters.and_then(|rosters| match versions.contains(&rosters.newest().version) {
-                    true => Ok(rosters),
-                    false => Err("it knows no other roster".to_owned()),
-                });
+            let wanted_rosters = verified_rosters.and_then(|rosters| match is_wanted(rosters.newest()) {
+                true => Ok(rosters),
+                false => Err("it knows no other roster".to_owned()),
+            });
             wanted_rosters.map_err(|reason| Error::new(Code::NotTheNode, format!("{host}: {reason}")))
         });
     }
