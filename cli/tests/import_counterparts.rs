@@ -621,3 +621,17 @@ async fn the_removal_of_an_entry_is_a_conflict_even_if_the_metadata_is_full() {
     old.ok(&["metadata", "set", "prod/key", "--remove", "k1"]);
     new.expect_output(8, IMPORT, "may have removed the metadata key k1");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_own_value_is_marked_although_its_leaked_original_was_never_imported() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"first");
+    new.expect_exit(0, IMPORT);
+    new.put("prod/key", b"leaked");
+    old.put("prod/key", b"leaked");
+    old.put("prod/key", b"replacement");
+    old.ok(&["metadata", "set", "prod/key", "leaked=2"]);
+    new.expect_exit(8, IMPORT);
+    new.expect_output(0, "symbolon metadata get prod/key -o jsonl", r#""leaked":"2""#);
+}

@@ -614,12 +614,13 @@ async fn a_terminated_import_still_knows_the_values_that_it_has_replaced() {
 async fn an_import_takes_no_folder_for_a_rule_set_because_of_its_names() {
     let (old, new) = old_and_new().await;
     let [revoked, updated] = ["data/hr/people/slackwebhook", "data/hr/people/refreshtoken"];
-    for path in ["data/hr/keys", "data/hr/rules", revoked, updated] {
+    for path in ["data/hr/keys", "data/hr/keys", "data/hr/rules", revoked, updated] {
         old.put(path, b"first");
     }
     new.expect_exit(0, IMPORT);
     new.put(revoked, b"own");
     old.put(updated, b"second");
+    old.ok(&["delete", "data/hr/keys", "--versions", "1"]);
     old.ok(&["destroy", revoked, "--all", "--yes"]);
     new.expect_exit(0, IMPORT);
     assert_eq!([revoked, updated].map(|path| new.ok(&["get", path])), ["own", "second"]);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use symbolon_client::{Client, Code};
 
 use crate::KeySummary;
+use crate::rule_set::parse_rules;
 
 /// What one cluster's folders below `data` hold. Each is checked only once.
 pub struct RuleSetFolders<'a> {
@@ -23,7 +24,8 @@ impl<'a> RuleSetFolders<'a> {
         }
     }
 
-    /// Returns false only if `path` is known to belong to no rule set, so that no error can skip an erasure.
+    /// Returns false only if the folder of `path` lacks `keys` or `rules`, or their values show that it holds no rule set.
+    /// An error alone must not skip an erasure.
     pub async fn may_contain(&mut self, path: &str) -> bool {
         let Some((name, _)) = path.strip_prefix("data/").and_then(|rest| rest.split_once('/')) else {
             return false;
@@ -31,12 +33,14 @@ impl<'a> RuleSetFolders<'a> {
         if let Some(verdict) = self.verdicts.get(name) {
             return *verdict;
         }
-        let verdict = match self.has_real_keys(name).await {
-            Some(verdict) => verdict,
-            None => {
-                self.may_exist(&format!("data/{name}/keys")).await
-                    && self.may_exist(&format!("data/{name}/rules")).await
-            }
+        let verdict = match self.inspect(name, "keys", are_keys).await {
+            Contents::RuleSetPart => true,
+            Contents::Missing | Contents::Ordinary => false,
+            keys => match self.inspect(name, "rules", are_rules).await {
+                Contents::RuleSetPart | Contents::Unknown => true,
+                Contents::PartlyOrdinary => keys == Contents::Unknown,
+                Contents::Missing | Contents::Ordinary => false,
+            },
         };
         self.verdicts.insert(name.to_owned(), verdict);
         verdict
@@ -44,37 +48,61 @@ impl<'a> RuleSetFolders<'a> {
 
     /// Notes that the rules of `name` may have existed, although a restore has lost them.
     pub async fn add_lost_rules(&mut self, name: &str) {
-        if self.verdicts.get(name) != Some(&true) {
-            let verdict = self.has_real_keys(name).await.unwrap_or(true);
-            self.verdicts.insert(name.to_owned(), verdict);
-        }
+        let keys = self.inspect(name, "keys", are_keys).await;
+        self.verdicts.insert(name.to_owned(), keys != Contents::Ordinary);
     }
 
-    /// Returns whether any version of the secret `keys` has a rule set's keys, or `None` if that is unknown.
-    async fn has_real_keys(&self, name: &str) -> Option<bool> {
-        let path = format!("data/{name}/keys");
-        let mut verdict = None;
-        let versions = self.client.metadata(&path).await.ok()?.versions;
+    /// Reads the versions of one secret of the folder `name`, until `is_part` accepts one.
+    async fn inspect(&self, name: &str, secret: &str, is_part: fn(&[u8]) -> bool) -> Contents {
+        let path = format!("data/{name}/{secret}");
+        let versions = match self.client.metadata(&path).await {
+            Ok(metadata) => metadata.versions,
+            Err(error) if error.code == Code::NotFound => return Contents::Missing,
+            Err(_) => return Contents::Unknown,
+        };
+        let mut has_ordinary_value = false;
+        let mut has_hidden_value = versions.iter().any(|version| version.deleted && !version.destroyed);
         for version in versions.iter().filter(|version| !version.deleted) {
-            let keys = self
+            match self
                 .client
                 .get(&path, Some(version.version), "check for a rule set")
                 .await
-                .ok()?;
-            if KeySummary::of(keys.value.expose()).is_some() {
-                return Some(true);
+            {
+                Ok(opened) if is_part(opened.value.expose()) => return Contents::RuleSetPart,
+                Ok(_) => has_ordinary_value = true,
+                // It has expired.
+                Err(error) if error.code == Code::NotFound => has_hidden_value = true,
+                Err(_) => return Contents::Unknown,
             }
-            verdict = Some(false);
         }
-        // Undeleting a version may repair a rule set.
-        verdict.filter(|_| versions.iter().all(|version| version.destroyed || !version.deleted))
+        match (has_ordinary_value, has_hidden_value) {
+            (false, _) => Contents::Unknown,
+            (true, true) => Contents::PartlyOrdinary,
+            (true, false) => Contents::Ordinary,
+        }
     }
+}
 
-    async fn may_exist(&self, path: &str) -> bool {
-        !self
-            .client
-            .metadata(path)
-            .await
-            .is_err_and(|error| error.code == Code::NotFound)
-    }
+/// What the versions of a secret named `keys` or `rules` hold.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Contents {
+    Missing,
+    /// At least one belongs to a rule set.
+    RuleSetPart,
+    Ordinary,
+    /// The readable ones are ordinary, but undeleting another may repair a rule set.
+    PartlyOrdinary,
+    Unknown,
+}
+
+fn are_keys(value: &[u8]) -> bool {
+    KeySummary::of(value).is_some()
+}
+
+/// Also accepts rules with a typing error, or with a setting of a later build.
+fn are_rules(value: &[u8]) -> bool {
+    parse_rules(value).is_ok()
+        || value
+            .split(|byte| *byte == b'\n')
+            .any(|line| line.trim_ascii_start().starts_with(b"[fields"))
 }

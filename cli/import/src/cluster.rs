@@ -20,7 +20,7 @@ use crate::differences::Differences;
 use crate::equal_values::describe_rollback;
 use crate::late_revocations::Original;
 use crate::metadata::{self, renumber_leak_marks};
-use crate::origin::{self, KnownCopy};
+use crate::origin::{self, KnownCopy, Origin};
 use crate::outside_copies::report_moved_copy;
 use crate::restrictions::{self, defines_rule_set, is_personal};
 use crate::rule_set_keys::{KeyChange, report_own_rule_set};
@@ -67,8 +67,15 @@ pub(super) async fn compare(
         .await;
     let mut paths_with_rules = BTreeSet::new();
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
-    for (secret, stored) in secrets.into_iter().zip(stored) {
+    for (mut secret, stored) in secrets.into_iter().zip(stored) {
         let copy = stored.as_ref().map(Option::as_ref);
+        if let Ok(Some(copy)) = copy
+            && !Origin::of(Some(copy), &secret.metadata)
+                .source_versions
+                .contains_key(&copy.latest)
+        {
+            secret.read_leaked_versions(old).await;
+        }
         differences.originals.insert(
             secret.target.to_string(),
             Original::of(&secret, copy.unwrap_or_default()),

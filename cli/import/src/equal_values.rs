@@ -123,11 +123,12 @@ async fn has_leaked_own_value(
     let (path, source) = (secret.target.as_str(), &secret.metadata);
     let mut leaked_copies = origin.source_versions.clone();
     leaked_copies.retain(|_, original| *original != 0 && has_leaked(source, *original));
-    let leaked_latest = secret
-        .latest
-        .as_ref()
-        .filter(|latest| has_leaked(source, latest.version));
-    if origin.source_versions.contains_key(&stored.latest) || leaked_copies.is_empty() && leaked_latest.is_none() {
+    let leaked_latest = secret.latest.iter().filter(|latest| has_leaked(source, latest.version));
+    let leaked_values: Vec<_> = leaked_latest
+        .map(Ok)
+        .chain(secret.leaked.iter().map(Result::as_ref))
+        .collect();
+    if origin.source_versions.contains_key(&stored.latest) || leaked_copies.is_empty() && leaked_values.is_empty() {
         return Ok(false);
     }
     let read = async |version| match client.get(path, Some(version), READ_PURPOSE).await {
@@ -143,7 +144,12 @@ async fn has_leaked_own_value(
             return Ok(true);
         }
     }
-    Ok(leaked_latest.is_some_and(is_equal))
+    for value in leaked_values {
+        if is_equal(value.map_err(Error::clone)?) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Treats a version as this cluster's own again if an import has deleted it for its value, and an operator has then marked

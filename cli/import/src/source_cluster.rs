@@ -10,6 +10,7 @@ use symbolon_client::{Client, Opened, PutOptions, v1};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_data::erase::{is_erased, is_hidden, values_folder_of_key};
 use symbolon_data::{KeySummary, RuleSetFolders};
+use symbolon_monitor::secrets::has_leaked;
 use symbolon_recovery::revocation::cluster_time_ms;
 use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::Code;
@@ -27,6 +28,8 @@ pub(super) struct SourceSecret {
     pub(super) metadata: v1::MetadataReply,
     /// Its latest version, unless that is deleted, destroyed or expired, or cannot be read.
     pub(super) latest: Option<Opened>,
+    /// Its earlier versions that have leaked, once [`Self::read_leaked_versions`] has run.
+    pub(super) leaked: Vec<Result<Opened, Error>>,
     /// Why its latest version cannot be read, although it has not been revoked.
     pub(super) read_error: Option<Error>,
     /// Whether its folder may hold a rule set. Once it is compared, that includes its folder in this cluster.
@@ -34,6 +37,18 @@ pub(super) struct SourceSecret {
 }
 
 impl SourceSecret {
+    /// Reads the earlier versions that have leaked and still exist, so that a value can be compared with them.
+    pub(super) async fn read_leaked_versions(&mut self, client: &Client) {
+        let undeleted = self.metadata.versions.iter().filter(|version| !version.deleted);
+        let is_wanted = |number: &u64| *number < self.metadata.latest && has_leaked(&self.metadata, *number);
+        for number in undeleted.map(|version| version.version).filter(is_wanted) {
+            match client.get(self.path.as_str(), Some(number), READ_PURPOSE).await {
+                Err(error) if error.code == Code::NotFound || error.are_fragments_lost() => {}
+                result => self.leaked.push(result),
+            }
+        }
+    }
+
     /// Returns the folder of the person's stored values in this cluster, if this is a person's key.
     pub(super) fn values_folder(&self) -> Option<String> {
         values_folder_of_key(self.target.as_str()).filter(|_| self.is_in_rule_set)
@@ -141,6 +156,7 @@ pub(super) async fn read(
             target,
             metadata,
             latest: result.ok(),
+            leaked: Vec::new(),
             read_error,
             is_in_rule_set,
         }));
