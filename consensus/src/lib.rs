@@ -33,6 +33,7 @@ mod receive;
 mod record_cache;
 mod records;
 mod runtime;
+mod send_window;
 mod settings;
 mod snapshot;
 mod storage;

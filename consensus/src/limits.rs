@@ -22,6 +22,16 @@ pub const APPEND_BYTES_MAX: usize = 1280 * 1024;
 /// Maximum number of entries in one AppendEntries frame. It is also openraft's own limit (`max_payload_entries`).
 pub const APPEND_ENTRIES_MAX: usize = 1024;
 
+/// The size of the log entries that may always be on their way to one member, so that small requests are pipelined even on a
+/// slow link. The request that reaches the limit is the last.
+pub const SEND_WINDOW_BYTES_MIN: usize = 256 * 1024;
+
+/// The same limit for a member that answers promptly. It fits a whole pipeline of the largest frames.
+pub const SEND_WINDOW_BYTES_MAX: usize = 16 * FRAME_BYTES_MAX;
+
+/// The bandwidth of the slowest link for which the timeout of a request allows, in bytes per millisecond (2 Mbit/s).
+pub const LINK_BYTES_PER_MS_MIN: u64 = 250;
+
 /// The approximate maximum size of the records in one snapshot chunk.
 pub const CHUNK_BYTES_MAX: usize = 1536 * 1024;
 

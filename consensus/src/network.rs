@@ -15,10 +15,11 @@ use openraft::raft::{
 
 use crate::frame::{AppendReply, Ballot, Refusal, Reply, Request};
 use crate::gate::AdmissionGate;
-use crate::limits::{CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
+use crate::limits::{CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX, LINK_BYTES_PER_MS_MIN};
 use crate::pipeline::Pipeline;
 use crate::rate_limit::RateLimit;
 use crate::receive::{clamp_term, term_raise_limit};
+use crate::send_window::SendWindow;
 use crate::snapshot::{SnapshotData, SnapshotGuard, Source};
 use crate::transport::{Transport, TransportError};
 use crate::types::{NOBODY, RaftSnapshot, TypeConfig, Vote};
@@ -53,6 +54,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     async fn new_client(&mut self, target: u64, _node: &()) -> Peer {
         Peer {
             last_snapshot_error: None,
+            window: SendWindow::new(),
             node: self.node,
             target,
             transport: Arc::clone(&self.transport),
@@ -73,13 +75,16 @@ pub(crate) struct Peer {
     transport: Arc<dyn Transport>,
     guard: Arc<dyn SnapshotGuard>,
     gate: Arc<AdmissionGate>,
-    call_timeout: Duration,
+    pub(crate) call_timeout: Duration,
+    pub(crate) window: SendWindow,
     leader_claim_limit: RateLimit,
 }
 
 impl Peer {
     async fn call(&self, kind: RPCTypes, request: &Request, timeout: Duration) -> Result<Reply, RpcFailure> {
-        let reply = self.transport.call(self.target, request.encode(), timeout).await;
+        let frame = request.encode();
+        let timeout = timeout + Duration::from_millis(frame.len() as u64 / LINK_BYTES_PER_MS_MIN);
+        let reply = self.transport.call(self.target, frame, timeout).await;
         let reply = reply.map_err(|error| self.to_rpc_failure(kind, timeout, &error))?;
         match Reply::decode(reply) {
             Ok(Reply::Refused(refusal)) => {
@@ -363,6 +368,9 @@ mod tests {
     use crate::limits::TERMS_AHEAD_MAX;
     use crate::snapshot::NoSnapshots;
     use crate::transport::Call;
+    use crate::types::{Entry, EntryPayload, KIND_APPLICATION, Payload, log_id};
+    use futures::StreamExt;
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
     const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -379,6 +387,7 @@ mod tests {
     fn peer(reply: Reply) -> Peer {
         Peer {
             last_snapshot_error: None,
+            window: SendWindow::new(),
             node: 1,
             target: 2,
             transport: Arc::new(FixedReply(reply)),
@@ -386,6 +395,68 @@ mod tests {
             gate: Arc::new(AdmissionGate::new_open()),
             call_timeout: CALL_TIMEOUT,
             leader_claim_limit: leader_claim_limit(),
+        }
+    }
+
+    /// A transport whose concurrent calls share `bytes_per_ms` equally, and then take 100 ms.
+    struct SharedLink {
+        bytes_per_ms: usize,
+        active_calls: AtomicUsize,
+        most_calls: AtomicUsize,
+    }
+
+    impl Transport for SharedLink {
+        fn call(&self, to: u64, frame: bytes::Bytes, timeout: Duration) -> Call<'_> {
+            let transfer = async move {
+                self.most_calls
+                    .fetch_max(self.active_calls.fetch_add(1, Relaxed) + 1, Relaxed);
+                let mut sent = 0;
+                while sent < frame.len() {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                    sent += 10 * self.bytes_per_ms / self.active_calls.load(Relaxed);
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                self.active_calls.fetch_sub(1, Relaxed);
+                Reply::Append(AppendReply::Done).encode()
+            };
+            Box::pin(
+                tokio::time::timeout(timeout, transfer)
+                    .map(move |reply| reply.map_err(|_| TransportError::Broken { to })),
+            )
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backlog_crosses_a_slow_link_and_fills_the_pipeline_of_a_fast_one() {
+        let payload = EntryPayload::Normal(Payload {
+            kind: KIND_APPLICATION,
+            bytes: vec![0; 1 << 20].into(),
+        });
+        for (megabits, expected_calls) in [(5, 1..=1), (50, 2..=8), (10_000, 16..=16)] {
+            let link = Arc::new(SharedLink {
+                bytes_per_ms: megabits * 125,
+                active_calls: 0.into(),
+                most_calls: 0.into(),
+            });
+            let peer = Peer {
+                transport: link.clone(),
+                ..peer(Reply::Accepted)
+            };
+            let requests = (1..=50).map(|index| AppendEntriesRequest {
+                vote: Vote::new_committed(1, 1),
+                prev_log_id: Some(log_id(1, index)),
+                entries: vec![Entry {
+                    log_id: log_id(1, index + 1),
+                    payload: payload.clone(),
+                }],
+                leader_commit: None,
+            });
+            let answers: Vec<_> = Pipeline::reply_stream(&peer, futures::stream::iter(requests))
+                .collect()
+                .await;
+            assert_eq!(answers.into_iter().flatten().flatten().count(), 50, "{megabits} Mbit/s");
+            let most_calls = link.most_calls.load(Relaxed);
+            assert!(expected_calls.contains(&most_calls), "{megabits} Mbit/s: {most_calls}");
         }
     }
 

@@ -2,6 +2,7 @@
 //! another region would get only one request per round trip. Nearby members answer before the next request is due, and
 //! get all new entries in one request.
 
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
@@ -9,8 +10,9 @@ use std::time::Duration;
 use futures::stream::{Fuse, FuturesOrdered, Stream, StreamExt};
 use futures::{FutureExt, select_biased};
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
 
+use crate::entry::kind_and_bytes;
 use crate::network::Peer;
 use crate::types::TypeConfig;
 
@@ -28,6 +30,8 @@ pub(crate) struct Pipeline<'a, S> {
     peer: &'a Peer,
     requests: Fuse<S>,
     in_flight: FuturesOrdered<PendingAnswer<'a>>,
+    /// The size of the entries in each of those requests.
+    sizes: VecDeque<usize>,
 }
 
 impl<'a, S> Pipeline<'a, S>
@@ -40,10 +44,12 @@ where
             peer,
             requests: requests.fuse(),
             in_flight: FuturesOrdered::new(),
+            sizes: VecDeque::new(),
         };
         futures::stream::unfold(Some(pipeline), |pipeline| async {
             let mut pipeline = pipeline?;
             let answer = pipeline.next_answer().await?;
+            pipeline.sizes.pop_front();
             let succeeded = matches!(answer, Ok(Ok(_)));
             Some((answer, succeeded.then_some(pipeline)))
         })
@@ -60,7 +66,8 @@ where
                 answer = self.in_flight.next() => return answer,
                 () = send_delay => {}
             }
-            if self.in_flight.len() >= IN_FLIGHT_MAX || self.requests.is_done() {
+            let is_window_full = self.sizes.iter().sum::<usize>() >= self.peer.window.bytes();
+            if is_window_full || self.in_flight.len() >= IN_FLIGHT_MAX || self.requests.is_done() {
                 return self.in_flight.next().await;
             }
             select_biased! {
@@ -75,10 +82,24 @@ where
     fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        let size = request
+            .entries
+            .iter()
+            .map(|entry| kind_and_bytes(&entry.payload).1.len())
+            .sum();
+        self.sizes.push_back(size);
         let peer = self.peer;
+        // Light traffic says nothing about the link's bandwidth.
+        let tests_link = self.sizes.iter().sum::<usize>() >= peer.window.bytes() / 2;
         self.in_flight.push_back(Box::pin(async move {
-            let answer = peer.append(request).await?;
-            Ok(answer.into_stream_result(previous, last))
+            let start = tokio::time::Instant::now();
+            let answer = peer.append(request).await;
+            if !matches!(answer, Ok(AppendEntriesResponse::Success)) || start.elapsed() >= peer.call_timeout / 2 {
+                peer.window.reset();
+            } else if tests_link {
+                peer.window.grow(size);
+            }
+            Ok(answer?.into_stream_result(previous, last))
         }));
     }
 }
