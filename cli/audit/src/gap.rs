@@ -29,6 +29,11 @@ pub enum GapCause {
     Replaced,
     /// Other nodes contradict the node, so the cluster may lack changes that its log has.
     Frozen,
+    /// The cluster has lost changes, which entries that were read earlier may show as applied.
+    Undone {
+        /// When the cluster continued without them, in Unix milliseconds.
+        time_ms: u64,
+    },
 }
 
 /// Entries of one node's log that were not read. Unless they are archived, their number is unknown, and may be zero.
@@ -85,6 +90,11 @@ impl fmt::Display for Gap {
                 f,
                 "other nodes contradict node {node}, so the cluster may lack a change that its log has, and only operators \
                  can read that log; follow docs/operations/frozen-node.md"
+            ),
+            GapCause::Undone { .. } => write!(
+                f,
+                "node {node} reports that the cluster may have lost changes which earlier entries show as applied; a lost \
+                 revocation counts only once symbolon recover or an operator has repeated it"
             ),
             GapCause::Replaced => write!(
                 f,

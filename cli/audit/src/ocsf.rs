@@ -113,6 +113,7 @@ pub fn gap_finding(gap: &Gap, cluster: &str, now_ms: u64) -> Value {
         GapCause::Extended { time_ms } => ("extended", MEDIUM, None, Some(time_ms)),
         GapCause::Rewritten => ("rewritten", HIGH, None, None),
         GapCause::Frozen => ("frozen", HIGH, None, None),
+        GapCause::Undone { time_ms } => ("undone", HIGH, None, Some(time_ms)),
         GapCause::Replaced => ("replaced", MEDIUM, None, None),
     };
     let uid = format!(

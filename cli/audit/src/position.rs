@@ -51,6 +51,8 @@ pub struct Position {
     node_key: Option<String>,
     /// The number and the surviving size of the last rollback that was reported. A restart only gives it a later time.
     rollback: Option<(u64, u64)>,
+    /// The time of the cluster's last loss of changes that has been reported, in Unix milliseconds.
+    undone_ms: Option<u64>,
 }
 
 impl Position {
@@ -73,6 +75,7 @@ impl Position {
             is_frozen: self.is_frozen,
             node_key: self.node_key.clone(),
             rollback: self.rollback,
+            undone_ms: self.undone_ms,
         }
     }
 }
@@ -95,6 +98,7 @@ enum StoredPosition {
         is_frozen: bool,
         node_key: Option<String>,
         rollback: Option<(u64, u64)>,
+        undone_ms: Option<u64>,
     },
 }
 
@@ -116,6 +120,7 @@ impl From<StoredPosition> for Position {
                 is_frozen,
                 node_key,
                 rollback,
+                undone_ms,
             } => Self {
                 next,
                 last_hash,
@@ -127,6 +132,7 @@ impl From<StoredPosition> for Position {
                 is_frozen,
                 node_key,
                 rollback,
+                undone_ms,
             },
         }
     }
@@ -211,6 +217,7 @@ pub(crate) async fn read_page(
     if let Some(gap) = rollback.filter(|_| !reader.page.has_more) {
         reader.report(gap);
     }
+    reader.report_undone_changes(&status);
     Ok(reader.page)
 }
 
@@ -221,6 +228,25 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    /// Reports a loss of changes since the last read. A reader that runs periodically may never see the frozen node.
+    fn report_undone_changes(&mut self, status: &StatusReply) {
+        let losses = [
+            status.known_loss,
+            status.restore.and_then(|restore| restore.cluster_loss()),
+        ];
+        let times = losses.into_iter().flatten().map(|loss| loss.time_ms);
+        // A time in the future would hide each loss until then.
+        let past_times = times.filter(|time_ms| *time_ms <= status.clock_ms);
+        let time_ms = past_times.fold(status.restore_confirmed_ms, u64::max);
+        let position = &mut self.page.position;
+        if time_ms > *position.undone_ms.get_or_insert(time_ms) {
+            position.undone_ms = Some(time_ms);
+            self.page
+                .gaps
+                .push(Gap::new(self.node, position.next, GapCause::Undone { time_ms }));
+        }
+    }
+
     async fn fetch(&self, index: u64, limit: u32) -> Result<AuditPage, Error> {
         self.client
             .audit_entries(self.node, AuditRange::From { index, limit })
@@ -260,6 +286,7 @@ impl Reader<'_> {
                 self.page.position.restored_ms = Some(since_ms);
             }
         }
+        self.page.position.undone_ms = self.page.position.restored_ms;
         Ok(())
     }
 
@@ -545,6 +572,7 @@ mod tests {
             is_frozen: true,
             node_key: Some("ab".to_owned()),
             rollback: Some((1, 5)),
+            undone_ms: Some(6),
         };
         cursor.insert(3, complete);
         assert_eq!(

@@ -150,6 +150,8 @@ async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_eras
     world.restore(3);
     world.continue_without(1, &[2, 3]).await;
     (0..30).for_each(|_| world.put("prod/key", b"value"));
+    let events = world.line(siem_export).output().unwrap().stdout;
+    assert!(String::from_utf8_lossy(&events).contains(r#""cause":"undone""#));
     world.cluster.start(1).unwrap();
     let export = "symbolon audit export --node 1 --to frozen-1";
     world.wait_for_warning(export).await;
