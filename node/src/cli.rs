@@ -283,11 +283,19 @@ fn prepare_for_backup_files() {
 fn restore(path: &Path, from: &Path, old_data: OldData<'_>) -> Result<(), Box<dyn std::error::Error>> {
     prepare_for_backup_files();
     let config = Config::read(path)?;
-    if !from.join(backup::STORE_DIR).exists()
-        && let Some(newest) = backup::newest_in(&config, from)?
-    {
+    let is_backup = from.join(backup::STORE_DIR).exists();
+    let newest = match backup::newest_in(&config, from) {
+        // The names of dated backups depend on the node's rosters, which may be what is damaged.
+        Err(_) if is_backup => None,
+        result => result?,
+    };
+    if let Some(newest) = newest {
+        let alternative = match is_backup {
+            true => ". The directory is itself a backup too; to restore that one, first move the others out of it",
+            false => "",
+        };
         return Err(format!(
-            "choose one of the backups in this directory; the newest is {}",
+            "choose one of the backups in this directory; the newest is {}{alternative}",
             newest.display()
         )
         .into());
@@ -317,7 +325,7 @@ fn drill(path: &Path, from: &Path, scratch: Option<&Path>) -> Result<(), Box<dyn
         say!("testing {}", newest.display());
     }
     if newest.is_some() && from.join(backup::STORE_DIR).exists() {
-        say!("warning: this directory is itself a backup too, which restore takes unless you name the tested file");
+        say!("warning: this directory is itself a backup too, which this drill does not test");
     }
     let source = Source::open(newest.as_deref().unwrap_or(from))?;
     let scratch = scratch

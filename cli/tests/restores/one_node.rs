@@ -747,3 +747,16 @@ async fn a_gap_includes_the_rollback_that_a_backup_has_preserved() {
     world.cluster.start(3).unwrap();
     assert_eq!(last_gap_start(&world).await, rollback);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_restore_takes_no_directory_that_also_has_later_backups() {
+    let mut world = World::with_a_bot().await;
+    let (program, config) = (world.cluster.binaries().node.clone(), world.cluster.paths().config(3));
+    let node = |arguments: &str| format!("{program:?} {arguments} --config {config:?}");
+    world.expect_exit(0, &node("backup --to mixed"));
+    world.expect_exit(0, &node("backup --into mixed"));
+    world.cluster.stop(3).await.unwrap();
+    world.expect_output(1, &node("restore --replace --from mixed"), "itself a backup too");
+    world.expect_exit(0, &node("restore --replace --from mixed/*.tar"));
+}

@@ -124,6 +124,8 @@ fn degraded_reason(member: &Member, node_state: &ServingState) -> Option<String>
         _ => return None,
     };
     if let Err(fault) = member.store.check_writable(write_kind) {
+        // Name the space with which the node serves, which is more than it needs to catch up.
+        let fault = member.store.check_writable(WriteKind::New).err().unwrap_or(fault);
         let StoreFault::DiskFull {
             free_bytes,
             reserve_bytes,

@@ -85,11 +85,24 @@ pub(crate) fn restore(config: &Config, source: Source, old_data: OldData<'_>) ->
         if old_data.may_replace {
             *fragment_count.get_or_insert(0) += copy_replaced_fragments(data, backup)?;
             require_stopped(config)?;
+        }
+        // From here until the backup is in place, the node has no data.
+        let signal_delay = crate::temporary::delay_signals().map_err(file_error(data))?;
+        if old_data.may_replace {
             move_aside(data)?;
         }
-        Ok(())
+        Ok(signal_delay)
     };
     let taken_ms = restore_with(config, source, &Room::at(data, config)?, use_old_data)?;
+    if let Err(BackupCommandError::NoRoom { needed_bytes, .. }) =
+        Room::at(data, config).and_then(|room| room.require(0))
+    {
+        say!(
+            "warning: the node serves only once {} has more than {} MiB free",
+            data.display(),
+            needed_bytes >> 20
+        );
+    }
     if let Ok(target) = link {
         say!(
             "warning: the restored database is in {}, which was a link to {}. If it needs that disk, move it there and link \
@@ -256,18 +269,19 @@ fn require_same_node(old_data: &Path, backup: &Path) -> Result<(), BackupCommand
     }
 }
 
-/// Does what [`restore_data`] does, and calls `complete` on the verified backup before it becomes the node's data.
-fn restore_with(
+/// Does what [`restore_data`] does, and calls `complete` on the verified backup before it becomes the node's data. Its
+/// result is held until then.
+fn restore_with<Guard>(
     config: &Config,
     source: Source,
     room: &Room,
-    complete: impl FnOnce(&Path) -> Result<(), BackupCommandError>,
+    complete: impl FnOnce(&Path) -> Result<Guard, BackupCommandError>,
 ) -> Result<Option<u64>, BackupCommandError> {
     let (staging, _removal) = working_directory(&config.data, STAGING_DIR)?;
     token::create_data_directory(&staging).map_err(file_error(&staging))?;
     let restored = archive::unpack(source.0, &staging, room).and_then(|()| {
         let taken_ms = verify(config, &staging)?;
-        complete(&staging)?;
+        let _guard = complete(&staging)?;
         move_into_place(&staging, &config.data, taken_ms).map(|()| taken_ms)
     });
     remove_working_directory(&staging)?;

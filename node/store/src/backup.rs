@@ -221,12 +221,19 @@ fn frozen_directories(store: &Path) -> Result<Vec<PathBuf>, BackupError> {
 }
 
 fn check_database(database: &Path) -> Result<CheckSummary, BackupError> {
-    let read_error = crate::rocks::fault::rocksdb_error("reading the backup");
+    let read_error = |error| match crate::rocks::fault::rocksdb_error("reading the backup")(error) {
+        // The store's own error would advise restarting a node that has no fault.
+        StoreFault::Io { detail, .. } => BackupError::File {
+            path: database.to_owned(),
+            source: std::io::Error::other(detail.to_string()),
+        },
+        fault => fault.into(),
+    };
     // The default would accept a damaged write-ahead log, with which no node starts.
     let mut options = Options::default();
     options.set_wal_recovery_mode(rocksdb::DBRecoveryMode::TolerateCorruptedTailRecords);
     let db = DB::open_cf_descriptors_read_only(&options, database, family_descriptors(BLOCK_CACHE_BYTES), false)
-        .map_err(&read_error)?;
+        .map_err(read_error)?;
     completeness::check(&db)?;
     let mut summary = CheckSummary::default();
     for space in Space::ALL {
@@ -237,7 +244,7 @@ fn check_database(database: &Path) -> Result<CheckSummary, BackupError> {
         options.set_verify_checksums(true);
         options.fill_cache(false);
         for pair in db.iterator_cf_opt(family, options, IteratorMode::Start) {
-            let (key, value) = pair.map_err(&read_error)?;
+            let (key, value) = pair.map_err(read_error)?;
             summary.records += 1;
             summary.bytes += (key.len() + value.len()) as u64;
         }
