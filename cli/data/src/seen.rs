@@ -65,10 +65,16 @@ impl PersonHistory {
             }
             spellings => spellings?,
         };
+        let key_paths: Vec<String> = spellings.iter().map(|person| rule_set.person_path(*person)).collect();
         // This note is optional, so the user needs no permission for it.
-        let keys = client.metadata(&rule_set.path("keys")).await;
-        if keys.is_ok_and(|keys| keys.custom.iter().any(|entry| entry.key == IMPORTED_FROM_KEY)) {
-            say("note: this rule set was imported; earlier access is only in the other cluster's audit logs");
+        for path in key_paths.iter().chain([&rule_set.path("keys")]) {
+            let metadata = client.metadata(path).await;
+            if metadata.is_ok_and(|key| key.custom.iter().any(|entry| entry.key == IMPORTED_FROM_KEY)) {
+                say(
+                    "note: this person or rule set was imported; earlier access is only in the other cluster's audit logs",
+                );
+                break;
+            }
         }
         let active_policies = match client.policies().await {
             Ok(policies) => Some(policies.sources),
@@ -76,7 +82,7 @@ impl PersonHistory {
             Err(error) => return Err(error),
         };
         Ok(Self {
-            key_paths: spellings.iter().map(|person| rule_set.person_path(*person)).collect(),
+            key_paths,
             values_folders: spellings
                 .iter()
                 .map(|person| rule_set.values_folder(*person) + "/")
@@ -146,7 +152,7 @@ impl PersonHistory {
             .collect();
         settings.output.list(
             &records,
-            "the audit log shows nobody who saw this person; check that this is the exact value of their person field",
+            "this cluster's audit log shows nobody who saw this person; check that this is the exact value of their person field",
         )
     }
 

@@ -37,6 +37,7 @@ pub(crate) async fn find_lost_changes(
     }
     let (mut exported, mut skipped) = (Tally::default(), Vec::new());
     let (mut used_keys, mut unseal_generation) = (BTreeMap::new(), 0);
+    let (mut next_entry, mut last_index) = (0, 0);
     let mut progress = SharedProgress::default();
     let (frozen, counts) = scan_export(export, client.endpoint().genesis(), WHOLE_LOG, |entry| {
         if entry.leaf.allowed && !entry.leaf.source.is_empty() {
@@ -48,6 +49,11 @@ pub(crate) async fn find_lost_changes(
         progress.frozen_ms = progress.frozen_ms.max(entry.leaf.log_time_ms);
         exported.add(&entry, |_| true);
         skipped.extend(skipped_indices(&entry.leaf));
+        // Of entries in missing archive files, the export has only the hashes.
+        if entry.index > next_entry && entry.leaf.state_index > last_index {
+            skipped.push(last_index + 1..=entry.leaf.state_index);
+        }
+        (next_entry, last_index) = (entry.index + 1, entry.leaf.state_index);
         Ok(())
     })?;
     warn_of_missing_entries(&export.display().to_string(), &counts);

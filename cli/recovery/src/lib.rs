@@ -148,7 +148,16 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
     for reminder in &plan.reminders {
         say(&printable(&format!("note: {reminder}")));
     }
-    if let Some(first) = changes.lost.first().filter(|_| recover.frozen.is_some()) {
+    let first_lost = changes.lost.first().filter(|_| recover.frozen.is_some());
+    let first_unknown = changes.skipped.iter().map(|indices| *indices.start()).min();
+    if let Some((_, unknown)) = first_lost
+        .zip(first_unknown)
+        .filter(|(first, unknown)| *unknown < first.log_index)
+    {
+        say(&format!(
+            "changes from log entry {unknown} on may be lost, so the first lost one is unknown"
+        ));
+    } else if let Some(first) = first_lost {
         let time = format_timestamp(first.log_time_ms);
         say(&format!(
             "the first lost change is log entry {}, from {time}. The frozen node needs a backup that ends before it; \
@@ -265,7 +274,7 @@ async fn make_plan(client: &Client, changes: &LostChanges, operators: &Operators
 fn report_uncertain_changes(changes: &LostChanges, principals: &[v1::Principal], plan: &mut Plan) {
     for indices in &changes.skipped {
         let advice = format!(
-            "the frozen node got them in a snapshot, so its log lacks their revocations, and any lifting of those above; \
+            "the frozen node got them in a snapshot or has archived them elsewhere, so its log lacks their revocations, and any lifting of those above; \
              repeat both from an earlier export (--from) or your own records, and restore a backup that ends before entry {}",
             indices.start()
         );

@@ -20,8 +20,8 @@ fn missing_counts(answers: &[Answer]) -> impl Iterator<Item = (u16, u64)> {
     counts.filter(|(_, count)| *count > 0)
 }
 
-/// Takes the versions that no repair can bring back out of the missing fragments in `answers`, so that nothing waits for
-/// them. Returns the path of each.
+/// Returns the path of each version that no repair can bring back. A node in `answers` that lacks only those then counts as
+/// complete, so that nothing waits for them.
 pub(super) async fn leave_out(client: &Client, answers: &mut [Answer]) -> Vec<String> {
     let tolerated = tolerated_losses(client, answers);
     if missing_counts(answers).count() <= tolerated {
@@ -40,7 +40,9 @@ pub(super) async fn leave_out(client: &Client, answers: &mut [Answer]) -> Vec<St
     for (node, answer) in answers {
         let Ok(status) = answer else { continue };
         let count = lacking_nodes.values().filter(|nodes| nodes.contains(node)).count();
-        status.fragments_missing = status.fragments_missing.saturating_sub(count as u64);
+        if status.fragments_missing <= count as u64 {
+            status.fragments_missing = 0;
+        }
     }
     lacking_nodes.into_keys().map(|(path, _)| path).collect()
 }

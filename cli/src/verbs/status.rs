@@ -35,8 +35,14 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
     // A person gets a new key automatically, and the lost one must stay.
     lost_paths.retain(|path| symbolon_data::erase::values_folder_of_key(path).is_none());
     if !lost_paths.is_empty() {
+        // A node lists only the first few thousand.
+        let may_lack_more = repairable
+            .iter()
+            .flat_map(|(_, answer)| answer)
+            .any(|status| status.fragments_missing > 0);
+        let qualifier = if may_lack_more { "at least " } else { "" };
         print_warning(&format!(
-            "too few nodes have their fragments of {}. If this lasts and no old disk has them, store each again that is \
+            "too few nodes have their fragments of {qualifier}{}. If this lasts and no old disk has them, store each again that is \
              the latest and not deleted, and then destroy the lost one. Replace a key for tokens or certificates instead: \
              symbolon list --lost-fragments",
             symbolon_cli_common::output::format_count(lost_paths.len(), "version", "versions")
