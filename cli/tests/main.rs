@@ -24,6 +24,7 @@ mod company_ca;
 mod console;
 mod every_step;
 mod followed_messages;
+mod import_after_losses;
 mod import_counterparts;
 mod import_guards;
 mod import_order;

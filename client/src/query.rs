@@ -11,7 +11,7 @@ use crate::round::{Agreement, Event, Round, find_agreement};
 use crate::submit::Submitted;
 use bytes::Bytes;
 use futures::future::join_all;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -169,6 +169,23 @@ impl Client {
     /// Node errors as for [`Client::get`]; [`Code::NotTheNode`] if a change lacks a required signature.
     pub async fn operators(&self) -> Result<Operators, Error> {
         Ok(self.changes_of_operators().await?.1)
+    }
+
+    /// Returns the names of the operators who have been removed.
+    ///
+    /// # Errors
+    /// As for [`Client::operators`].
+    pub async fn removed_operators(&self) -> Result<BTreeSet<String>, Error> {
+        let (changes, current) = self.changes_of_operators().await?;
+        let mut operators = Operators::of_roster(self.inner().net.rosters.genesis());
+        let mut names = BTreeSet::new();
+        for change in changes {
+            names.extend(operators.list.iter().map(|operator| operator.name.clone()));
+            let next = operators.through(&[change], &AwsLc);
+            operators = next.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
+        }
+        names.retain(|name| current.list.iter().all(|operator| operator.name != *name));
+        Ok(names)
     }
 
     /// Fetches and verifies every change of operators since genesis. Returns the changes and the current operators.

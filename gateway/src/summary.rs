@@ -96,6 +96,19 @@ impl RotationSummary {
         }
     }
 
+    /// Returns whether the rotation must run again because of a restore at `restored_ms`. A paused one need not, unless
+    /// it is unfinished.
+    #[must_use]
+    pub fn needs_repair_after(&self, restored_ms: u64) -> bool {
+        self.changed_ms < restored_ms && (!self.is_paused || self.is_in_progress)
+    }
+
+    /// Returns whether a rotation has started and not finished.
+    #[must_use]
+    pub fn is_in_progress(&self) -> bool {
+        self.is_in_progress
+    }
+
     /// Stores this as the summary of `version` of the record at `record_path`.
     pub(crate) async fn store(&self, client: &Client, record_path: &str, version: u64) -> Result<(), Error> {
         client

@@ -391,8 +391,8 @@ impl AgentComparison<'_, '_> {
                     let combined = shared.map(|shared| with_changes(agent, [&shared, original]));
                     needs_full_suspension |= self.may_restrict(part, agent, combined.as_ref().unwrap_or(original));
                     self.shared.differences.permission_conflict(format!(
-                        "{text}, and {}; make it the same in both: symbolon agent change",
-                        changed.describe_conflict()
+                        "{text}, and {}; {}",
+                        changed.describe_conflict(), changed.describe_remedy("agent change")
                     ));
                 }
             }

@@ -398,8 +398,8 @@ fn should_follow(
             .differences
             .note(format!("{name} has this cluster's own settings, and keeps them")),
         _ => comparison.differences.permission_conflict(format!(
-            "{name} differs, and {}; make it the same in both: symbolon issuer add",
-            changed.describe_conflict()
+            "{name} differs, and {}; {}",
+            changed.describe_conflict(), changed.describe_remedy("issuer add")
         )),
     }
     false

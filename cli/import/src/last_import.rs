@@ -41,6 +41,16 @@ impl Changed {
         }
     }
 
+    /// Says how to settle the conflict with `subcommand`. In the wrong cluster, that would undo a revocation.
+    pub(super) fn describe_remedy(self, subcommand: &str) -> String {
+        match self {
+            Self::MaybeRestored => format!(
+                "if so, repeat it there: symbolon --context OLD {subcommand}; only if it was changed there since: symbolon {subcommand}"
+            ),
+            _ => format!("make it the same in both: symbolon {subcommand}"),
+        }
+    }
+
     /// Adds what the revisions of an agent or issuer show. The registration is the first revision, and a cluster that
     /// does not count them reports 0. What remains uncertain becomes [`Self::Both`].
     pub(super) fn refined_by(self, revision_here: u64, revision_there: u64) -> Self {

@@ -44,6 +44,7 @@ mod rule_set_keys;
 mod selection;
 mod source;
 mod source_cluster;
+mod stale_rotations;
 mod versions;
 mod visibility;
 mod write_permissions;
@@ -98,7 +99,7 @@ pub struct Import {
     /// Also import its policies and agents; the agents keep their identities
     #[arg(long, requires = "from")]
     access: bool,
-    /// Import this agent or issuers/NAME, although it may have been revoked (repeatable)
+    /// Accept this agent, operator or issuers/NAME, although it may be revoked (repeatable)
     #[arg(long, requires = "from", value_name = "NAME")]
     accept: Vec<String>,
     /// Import again what this cluster has lost in a restore; first repeat its lost revocations in the other one

@@ -10,6 +10,7 @@ use symbolon_wire::limits::METADATA_ENTRIES_MAX;
 use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
+use crate::last_import::Changed;
 use crate::origin::{self, Origin};
 use crate::restrictions::{has_more_hosts, lacks_rule_set};
 
@@ -120,8 +121,7 @@ pub(super) fn merge(
         .as_ref()
         .and_then(|imported| find_imported(&ours, &theirs, imported));
     let was_imported = |key: &str| imported.as_ref().is_some_and(|imported| imported.contains_key(key));
-    let restore_reason =
-        (restored_ms > checked_restore).then_some("the other cluster may have lost a change in its restore");
+    let restore_reason = (restored_ms > checked_restore).then_some(Changed::MaybeRestored.describe_conflict());
     let is_untraceable = imported_hash.is_some() && imported.is_none() && !is_unchanged_there;
     let needs_check = is_untraceable && origin::checked_version(stored) < stored.latest;
     let may_have_removed_hosts = is_untraceable || imported_hash.is_none() && source.metadata_version >= 2;
@@ -191,8 +191,13 @@ pub(super) fn merge(
         differences
             .unprotected_paths
             .extend((*key == HOSTS_KEY).then(|| path.to_string()));
+        let changed = match restore_reason == Some(*reason) {
+            true => Changed::MaybeRestored,
+            false => Changed::Both,
+        };
         differences.conflict(format!(
-            "the metadata key {key} of {path} differs, and {reason}; make it the same in both: symbolon metadata set"
+            "the metadata key {key} of {path} differs, and {reason}; {}",
+            changed.describe_remedy("metadata set")
         ));
     }
     // This cluster may still take its own grant back, after the other one has made the same.

@@ -19,6 +19,7 @@ use crate::origin::{KEEP_KEY, METADATA_KEY, Origin, has_other_origin, marked_ver
 use crate::possible_copies::note_revocations;
 use crate::restrictions;
 use crate::source_cluster::SourceSecret;
+use crate::stale_rotations::describe_stale_rotation;
 use crate::versions::{carry_revocations, is_copy_of, is_superseded};
 
 /// What is known about a secret that may have to be written.
@@ -169,6 +170,9 @@ impl Selection {
             }
             return self.add_unreadable(secret, stored.as_ref(), &origin, differences);
         };
+        if let Some(conflict) = describe_stale_rotation(secret, stored.as_ref(), self.restored_ms) {
+            return differences.conflict(conflict);
+        }
         let is_own_copy = |stored| is_copy_of(stored, (&secret.metadata, latest.version), path, differences);
         if stored.as_ref().is_some_and(is_own_copy) || self.erased_folders.contains(secret.target.split().0) {
             return;

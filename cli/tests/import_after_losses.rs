@@ -1,0 +1,67 @@
+//! Tests imports of what depends on facts that only the other cluster knows, such as its restore or its former operators.
+
+use symbolon_devcluster::limits::READY_TIMEOUT;
+
+use crate::import_guards::{IMPORT, old_and_new};
+use crate::leases::write_script;
+use crate::on_a_cluster::World;
+
+async fn restore_and_confirm(world: &mut World) {
+    (1..=3).for_each(|node| world.restore(node));
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.wait_until_log_time_catches_up().await;
+    world.ok(&["recover", "--done"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_rotation_is_imported_only_once_it_has_run_after_the_restore() {
+    let (mut old, new) = old_and_new().await;
+    write_script(&old.path(".config/symbolon/rotation/door"), "cat >/dev/null");
+    old.put("prod/door", b"first");
+    old.expect_exit(0, "symbolon rotation add prod/door --program door --every 30d");
+    old.wait_for_replication();
+    (1..=3).for_each(|node| old.back_up(node));
+    restore_and_confirm(&mut old).await;
+    new.expect_output(8, IMPORT, "rotation run prod/door");
+    new.expect_output(0, "symbolon rotation list", "no rotations");
+    old.ok(&["rotation", "run", "prod/door"]);
+    new.expect_exit(0, IMPORT);
+    new.expect_output(0, "symbolon rotation list", "prod/door");
+    assert_eq!(new.ok(&["get", "prod/door"]), old.ok(&["get", "prod/door"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_removed_operator_gets_no_value_under_another_key() {
+    let (old, new) = old_and_new().await;
+    let name = "spiffe://acme/operator/leaver";
+    for world in [&old, &new] {
+        let add = format!("symbolon operator new {name} --out leaver; symbolon operator add leaver.pub --signatures 1");
+        world.expect_exit(0, &add);
+    }
+    old.put("prod/key", b"before");
+    new.expect_exit(0, IMPORT);
+    old.ok(&["operator", "remove", name, "--signatures", "1"]);
+    old.put("prod/key", b"after");
+    new.expect_output(8, IMPORT, "has removed the operator");
+    assert_eq!(new.ok(&["get", "prod/key"]), "before");
+    new.expect_exit(0, &format!("{IMPORT} --accept {name}"));
+    assert_eq!(new.ok(&["get", "prod/key"]), "after");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_conflict_advises_repeating_a_lost_revocation_where_it_was_lost() {
+    let (mut old, new) = old_and_new().await;
+    old.add_bots(&["bot"]);
+    old.wait_for_replication();
+    (1..=3).for_each(|node| old.back_up(node));
+    let leave = "symbolon agent change bot --leave bots";
+    old.expect_exit(0, leave);
+    new.expect_exit(0, IMPORT);
+    restore_and_confirm(&mut old).await;
+    new.expect_output(8, IMPORT, "repeat it there: symbolon --context old agent change");
+    old.expect_exit(0, leave);
+    new.expect_exit(0, IMPORT);
+}
