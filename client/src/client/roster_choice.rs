@@ -147,7 +147,7 @@ impl Inner {
 
     async fn reaches_quorum_among(&self, nodes: &[Arc<Node>]) -> bool {
         let mut connect_tasks = JoinSet::new();
-        for node in nodes.iter().cloned() {
+        for node in nodes.iter().map(Arc::clone) {
             connect_tasks.spawn(async move { node.get_or_connect().await.is_ok() });
         }
         let mut missing_count = self.threshold();
