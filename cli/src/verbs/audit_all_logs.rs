@@ -1,27 +1,23 @@
 //! Reads a period of all audit logs, for conclusions that depend on nothing being missing.
 
-use std::collections::BTreeSet;
-
 use symbolon_audit::follow::Entry;
 use symbolon_audit::gap::describe_loss;
 use symbolon_audit::scan::{
-    Archives, CLOCK_SKEW_MAX_MS, ScanRange, first_index_since, known_rosters, replaced_nodes, replacement_ms, scan,
+    Archives, ScanRange, first_index_since, known_rosters, replaced_nodes, replacement_ms, scan,
 };
 use symbolon_cli_common::failure::Error;
-use symbolon_cli_common::output::{printable, say, with_thousands_separators};
+use symbolon_cli_common::output::{printable, with_thousands_separators};
 use symbolon_cli_common::progress::StepProgress;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{Client, Code};
-use symbolon_wire::v1::AuditGap;
 
 use super::audit_saved_logs;
 
 /// The progress line changes after this many entries.
 const PROGRESS_STEP: u64 = 100_000;
 
-/// Passes each entry within `span` to `visit`, one log after another. Returns a description of each gap that may
-/// hide a use.
+/// Passes each entry within `span` to `visit`, one log after another. Returns a description of each gap.
 pub(super) async fn scan_all(
     client: &Client,
     span: ScanRange,
@@ -31,7 +27,7 @@ pub(super) async fn scan_all(
 ) -> Result<Vec<String>, Error> {
     let progress_line = StepProgress::new("Ctrl-C stops it.");
     let (mut entry_count, mut visit_error) = (0, None);
-    let (mut gaps, mut nodes_with_gaps, mut losses) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut gaps, mut nodes_with_gaps) = (Vec::new(), Vec::new());
     let mut replaced = replaced_nodes(client)?;
     if !replaced.is_empty() && all_served_before(client, span.since_ms).await {
         // A new node may have replayed older changes.
@@ -57,7 +53,7 @@ pub(super) async fn scan_all(
             return Err(error);
         }
         if let Ok(Some(counts)) = &result {
-            losses.extend_from_slice(&counts.gaps);
+            gaps.extend(counts.gaps.iter().map(describe_loss));
             gaps.extend(counts.unrecorded_gap.as_deref().map(printable));
             nodes_with_gaps.extend((!counts.gaps.is_empty()).then_some(node));
         }
@@ -90,26 +86,7 @@ pub(super) async fn scan_all(
         }
     }
     progress_line.finish();
-    let hiding = losses
-        .iter()
-        .filter(|loss| may_hide_use(loss, &losses, client.roster().threshold.into()));
-    gaps.extend(hiding.map(describe_loss));
-    if gaps.is_empty() {
-        for loss in losses.iter().map(describe_loss) {
-            say(&format!("note: {loss}; each use of that time is in another log"));
-        }
-    }
     Ok(gaps)
-}
-
-/// Returns whether `threshold` logs, including that of `gap`, lack a part of its time. Each use is in that many logs.
-fn may_hide_use(gap: &AuditGap, all: &[AuditGap], threshold: usize) -> bool {
-    let (since_ms, until_ms) = (
-        gap.from_ms.saturating_sub(CLOCK_SKEW_MAX_MS),
-        gap.until_ms.saturating_add(CLOCK_SKEW_MAX_MS),
-    );
-    let overlapping = all.iter().filter(|other| other.overlaps(since_ms, until_ms));
-    overlapping.map(|other| other.node).collect::<BTreeSet<_>>().len() >= threshold
 }
 
 /// Returns whether the logs of all current nodes begin before `time_ms`.

@@ -444,17 +444,3 @@ async fn the_exports_of_two_lost_histories_hide_no_revocation() {
     world.expect_output(0, "symbolon recover --from first --from second --yes", "--leave bots");
     world.expect_exit(7, "symbolon get prod/key --reveal");
 }
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: make test-restores"]
-async fn only_overlapping_gaps_keep_unused_permissions_from_being_found() {
-    let mut world = World::with_a_bot().await;
-    [2, 3].into_iter().for_each(|node| world.back_up(node));
-    for (node, code, message) in [(2, 0, "is in another log"), (3, 9, "the audit logs have gaps")] {
-        world.restore_and_start(node).await;
-        world.wait_for_warning("audit gap").await;
-        world.expect_exit(0, &format!("symbolon audit gap record {node}"));
-        world.wait_for_replication();
-        world.expect_output(code, "symbolon access --unused", message);
-    }
-}
