@@ -3,6 +3,7 @@
 use symbolon_devcluster::limits::READY_TIMEOUT;
 
 use crate::import_guards::{IMPORT, old_and_new};
+use crate::import_order::apply;
 use crate::leases::write_script;
 use crate::on_a_cluster::World;
 
@@ -64,4 +65,68 @@ async fn a_conflict_advises_repeating_a_lost_revocation_where_it_was_lost() {
     new.expect_output(8, IMPORT, "repeat it there: symbolon --context old agent change");
     old.expect_exit(0, leave);
     new.expect_exit(0, IMPORT);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn policies_are_not_imported_while_their_names_and_ids_could_mean_somebody_else() {
+    let (old, new) = old_and_new().await;
+    for (world, name) in [(&old, "leaver"), (&old, "limited"), (&new, "limited")] {
+        let create = format!("symbolon operator new spiffe://acme/operator/{name} --out {name}");
+        world.expect_exit(0, &format!("{create}; symbolon operator add {name}.pub --signatures 1"));
+    }
+    old.ok(&[
+        "operator",
+        "remove",
+        "spiffe://acme/operator/leaver",
+        "--signatures",
+        "1",
+    ]);
+    let forbid = |world: &World| {
+        let id = world.expect_exit(
+            0,
+            "symbolon identity show --identity limited --field principal 2>/dev/null",
+        );
+        format!(
+            r#"forbid(principal, action, resource) when {{ principal.id == "{}" }};"#,
+            id.trim()
+        )
+    };
+    for (policy, conflict) in [
+        (
+            r#"permit(principal == Operator::"spiffe://acme/operator/leaver", action, resource);"#,
+            "permits for the removed operator",
+        ),
+        (
+            r#"permit(principal, action == Action::"read", resource) when { context.platform.contains("k8s:sub=web") };"#,
+            "issuers/k8s",
+        ),
+        (&forbid(&old), "restricts the operator"),
+        (
+            &forbid(&old).replace("forbid", "permit").replace("when", "unless"),
+            "restricts the operator",
+        ),
+    ] {
+        apply(&old, "names", policy);
+        new.expect_output(8, IMPORT, conflict);
+    }
+    apply(&old, "names", &[forbid(&old), forbid(&new)].join("\n"));
+    new.expect_exit(0, IMPORT);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_copy_that_was_undeleted_and_deleted_again_between_imports_does_not_return() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"leaked");
+    new.expect_exit(0, IMPORT);
+    old.ok(&["delete", "prod/key", "--all"]);
+    new.expect_exit(
+        0,
+        &format!("{IMPORT}; symbolon undelete prod/key --all; symbolon delete prod/key --all"),
+    );
+    old.ok(&["undelete", "prod/key", "--all"]);
+    old.put("prod/key", b"leaked");
+    new.expect_output(8, IMPORT, "has stored the value again");
+    new.expect_exit(7, "symbolon get prod/key --reveal");
 }

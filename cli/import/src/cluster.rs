@@ -22,6 +22,7 @@ use crate::late_revocations::Original;
 use crate::metadata::{self, renumber_leak_marks};
 use crate::origin::{self, KnownCopy, Origin};
 use crate::outside_copies::report_moved_copy;
+use crate::recent_changes::Undeletions;
 use crate::restrictions::{self, defines_rule_set, is_personal};
 use crate::rule_set_keys::{KeyChange, report_own_rule_set};
 use crate::selection::{Candidate, Selection};
@@ -136,6 +137,7 @@ pub(super) async fn compare(
         .map(|item| (item, Change::Metadata))
         .collect();
     let (mut renumbered_count, mut keys_with_store) = (0, Vec::new());
+    let mut undeletions = Undeletions::default();
     // The keys come first among the secrets of a rule set.
     for ((mut item, mut change), candidate) in items.into_iter().zip(changes).zip(candidates) {
         differences.is_comparing_rules = paths_with_rules.contains(&item.path);
@@ -164,8 +166,15 @@ pub(super) async fn compare(
             Some((stored, client)) if candidate.origin.source_versions.is_empty() => {
                 describe_rollback(client, &item, stored).await
             }
-            Some((stored, _)) => {
-                describe_revival(&item, (old, &candidate.source_path), stored, &candidate.origin).await?
+            Some((stored, client)) => {
+                describe_revival(
+                    &item,
+                    (old, &candidate.source_path),
+                    (client, &mut undeletions),
+                    stored,
+                    &candidate.origin,
+                )
+                .await?
             }
             None => None,
         };

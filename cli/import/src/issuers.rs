@@ -166,12 +166,23 @@ async fn report_unbound_names(existing: &BTreeSet<String>, comparison: &mut Comp
 /// Returns the issuers whose jobs a cluster's permits name, as in `Group::"ci:sub=deploy"`.
 async fn names_in_permits(client: &Client) -> Result<BTreeSet<String>, Error> {
     let files = client.policies().await?.sources;
-    let permits: String = files.iter().flat_map(|file| permits_in(&file.text)).collect();
+    Ok(files
+        .iter()
+        .flat_map(|file| permits_in(&file.text))
+        .flat_map(|permit| issuers_in(&permit))
+        .collect())
+}
+
+/// Returns the issuers whose claims a permit tests, through a group or through `context.platform`.
+fn issuers_in(permit: &str) -> Vec<String> {
     let issuer_of = |text: &str| {
-        let (name, claim) = text.split_once('"')?.0.split_once(':')?;
-        claim.contains('=').then(|| name.to_owned())
+        let (name, claim) = text.split('"').next()?.split_once(':')?;
+        (claim.contains('=') && !claim.starts_with(['/', ':'])).then(|| name.to_owned())
     };
-    Ok(permits.split("Group::\"").skip(1).filter_map(issuer_of).collect())
+    match permit.contains("context.platform") || permit.contains(r#"context["platform"]"#) {
+        true => permit.split('"').skip(1).filter_map(issuer_of).collect(),
+        false => permit.split("Group::\"").skip(1).filter_map(issuer_of).collect(),
+    }
 }
 
 /// Handles an issuer that each cluster has added itself. The other one may have replaced a leaked key since.

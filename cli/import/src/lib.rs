@@ -25,6 +25,7 @@ mod metadata;
 mod missing_originals;
 mod move_secrets;
 mod namesakes;
+mod operators;
 mod origin;
 mod other_files;
 mod outside_copies;

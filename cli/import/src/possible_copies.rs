@@ -123,6 +123,9 @@ pub(super) fn report_missing_expiry(
     let path = secret.target.as_str();
     let mut own = unchecked_versions(&secret.metadata, stored, origin);
     let is_latest_own = own.contains(&stored.latest);
+    // When moving back, the expired value came from here, and the versions before its original cannot be copies.
+    let originals = Origin::of(Some(&secret.metadata), stored).source_versions;
+    own.retain(|number| Some(number) >= originals.get(&expired.version));
     own.retain(|number| {
         stored
             .versions

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use symbolon_audit::changes::{Change, Tally};
+use symbolon_audit::changes::{Change, Effect, Tally};
 use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanRange, scan};
 use symbolon_client::{Client, v1};
 
@@ -40,6 +40,28 @@ pub(super) async fn read(client: &Client, action: &str, since_ms: u64) -> Option
         is_confirmed: nodes.len() >= threshold,
     };
     (complete_logs >= threshold).then(|| tally.into_changes().map(to_logged).collect())
+}
+
+/// The undeletions in a cluster's logs, which are read only as far back as they are needed.
+#[derive(Default)]
+pub(super) struct Undeletions {
+    since_ms: Option<u64>,
+    changes: Option<Vec<LoggedChange>>,
+}
+
+impl Undeletions {
+    /// Returns false only if the logs show that nobody has undeleted `version` of `path`.
+    pub(super) async fn may_include(&mut self, client: &Client, path: &str, version: &v1::VersionInfo) -> bool {
+        if self.since_ms.is_none_or(|since_ms| version.created_ms < since_ms) {
+            self.since_ms = Some(version.created_ms);
+            self.changes = read(client, "undelete", version.created_ms).await;
+        }
+        let includes = |LoggedChange { change, .. }: &LoggedChange| {
+            change.subject == path
+                && matches!(change.effect(), Effect::Undeleted(versions) if versions.may_include(version.version))
+        };
+        self.changes.as_ref().is_none_or(|changes| changes.iter().any(includes))
+    }
 }
 
 /// Returns the changes of `subject`, newest first, up to the `count`th confirmed one.

@@ -24,20 +24,7 @@ pub(super) async fn compare(comparison: &mut Comparison<'_>) -> Result<(), Error
         .iter()
         .map(|operator| Bytes::copy_from_slice(&operator.key.fingerprint()));
     ids.extend(revoked(comparison.old, keys.collect()).await?.unwrap_or_default());
-    let removed_names = comparison.old.removed_operators().await?;
-    for operator in &operators.list {
-        let name = &operator.name;
-        if ids.contains(&operator.key.fingerprint()[..]) {
-            comparison.differences.permission_conflict(format!(
-                "the other cluster has revoked the key of the operator {name}: symbolon operator replace, or operator remove"
-            ));
-        } else if removed_names.contains(name) && !comparison.is_accepted(name) {
-            comparison.differences.permission_conflict(format!(
-                "the other cluster has removed the operator {name}; if they are to stay, add --accept {name} each time; \
-                 otherwise: symbolon operator remove {name}"
-            ));
-        }
-    }
+    crate::operators::compare(comparison, &operators, &ids).await?;
     let registered = new.principals().await?.principals;
     let revoked_here = revoked(new, ids.iter().cloned().collect()).await?.unwrap_or_default();
     for id in registered.iter().flat_map(id_and_key_hashes).chain(revoked_here) {

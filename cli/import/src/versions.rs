@@ -14,6 +14,7 @@ use crate::differences::Differences;
 use crate::metadata;
 use crate::origin::{self, CHECKED_KEY, DIFFERS_KEY, Origin, REPLACE_KEY};
 use crate::possible_copies::{note_deleted_versions, report_missing_expiry, report_possible_copies};
+use crate::recent_changes::Undeletions;
 use crate::restrictions::{has_more_hosts, is_lease_role};
 use crate::rule_set_keys::has_same_key;
 use crate::source_cluster::{READ_PURPOSE, SourceSecret, in_other_cluster};
@@ -220,6 +221,7 @@ fn superseded_copy<'a>(latest: &Opened, stored: &'a v1::MetadataReply, origin: &
 pub(super) async fn describe_revival(
     item: &ImportItem,
     (old, source_path): (&Client, &Path),
+    (client, undeletions): (&Client, &mut Undeletions),
     stored: &v1::MetadataReply,
     origin: &Origin,
 ) -> Result<Option<String>, Error> {
@@ -244,8 +246,11 @@ pub(super) async fn describe_revival(
         }
         match old.get(source_path.as_str(), Some(original), READ_PURPOSE).await {
             Ok(original) if original.value.expose() == item.value.as_slice() => {
-                // The newest copy of this value decides.
-                if is_deleted_by_import(copy) {
+                // The newest copy of this value decides. After an undeletion, an operator may have deleted it again.
+                if is_deleted_by_import(copy)
+                    && (holds_rules(item.path.as_str())
+                        || !undeletions.may_include(client, item.path.as_str(), copy).await)
+                {
                     break;
                 }
                 return Ok(Some(format!(
