@@ -268,6 +268,8 @@ fn describe_last_use(time_ms: Option<u64>, actions: &[&str], may_lack_uses: bool
         .any(|action| actions.contains(&action.name()));
     match time_ms {
         None if is_unattributed => "unknown; see changes.csv".to_owned(),
+        // A change is in every log, but only one may have named its permit.
+        None if may_lack_uses && actions != [Action::Read.name()] => "unknown; see use.csv".to_owned(),
         time_ms => last_day(time_ms.unwrap_or(0), may_lack_uses),
     }
 }
@@ -320,6 +322,16 @@ pub(crate) async fn certificates_table(client: &Client, now_ms: u64) -> Result<S
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_gap_makes_the_last_use_of_a_permit_for_writes_unknown() {
+        assert_eq!(
+            describe_last_use(None, &["read", "write"], true),
+            "unknown; see use.csv"
+        );
+        assert_eq!(describe_last_use(None, &["read"], true), "not in the remaining logs");
+        assert_eq!(describe_last_use(None, &["write"], false), "not in the period");
+    }
 
     #[test]
     fn an_imported_value_is_as_old_as_its_original() {
