@@ -324,6 +324,14 @@ fn drill(path: &Path, from: &Path, scratch: Option<&Path>) -> Result<(), Box<dyn
         backup::require_in_use(&config, from, newest)?;
         say!("testing {}", newest.display());
     }
+    if newest.is_none() && from.is_dir() && matches!(from.join(backup::STORE_DIR).try_exists(), Ok(false)) {
+        return Err(format!(
+            "{} has no backup of node {}; pass the directory or the .tar file that backup has written",
+            from.display(),
+            config.node
+        )
+        .into());
+    }
     if newest.is_some() && from.join(backup::STORE_DIR).exists() {
         say!("warning: this directory is itself a backup too, which this drill does not test");
     }

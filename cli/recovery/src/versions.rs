@@ -2,6 +2,7 @@
 //! versions that existed before a lost change are touched.
 
 use symbolon_audit::changes::{Change, Effect};
+use symbolon_wire::limits::VERSIONS_MAX;
 use symbolon_wire::v1;
 
 use crate::plan::Plan;
@@ -44,6 +45,7 @@ fn fate_of(version: &v1::VersionInfo, limit: u64, lost: &[&Change], later: &[&Ch
         Effect::Destroyed(versions) if versions.includes(number) => Fate::Destroyed,
         Effect::Destroyed(versions) if versions.may_include(number) => Fate::PossiblyDestroyed,
         Effect::Written(written) if limit != 0 && number + limit <= written => fate.max(Fate::Displaced),
+        Effect::Written(written) if number + VERSIONS_MAX <= written => fate.max(Fate::Displaced),
         Effect::Deleted(versions) if versions.includes(number) => fate.max(Fate::Deleted),
         Effect::Deleted(versions) if versions.may_include(number) => fate.max(Fate::PossiblyDeleted),
         Effect::Undeleted(versions) if versions.includes(number) => Fate::Kept,

@@ -123,6 +123,10 @@ impl FragmentInventory {
         let listed = latest.listed.lock().clone();
         let mut versions = Vec::with_capacity(listed.len());
         for (id, version) in listed {
+            // It may have been repaired since the count. If that cannot be checked, it stays listed.
+            if has_usable_fragment(member, id, version).is_ok_and(|is_repaired| is_repaired) {
+                continue;
+            }
             // A version that was destroyed since the count no longer needs a fragment.
             if query::version(&view, id, version)?.is_some_and(|(_, state)| !state.destroyed) {
                 // A version without a secret is the carrier of a signing key.

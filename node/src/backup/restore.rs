@@ -176,6 +176,8 @@ fn copy_old_disk_fragments(directory: &Path, backup: &Path) -> Result<u64, Backu
 /// Warns of damage in the old data in `directory`. That is the usual reason for a restore, and the other nodes can repair
 /// what is missing.
 fn warn_of_damage(error: &dyn std::error::Error, directory: &Path) {
+    // A signal removes the unpacked backup, which looks like damage. This then waits until the process ends.
+    let _signal_delay = crate::temporary::delay_signals();
     say!(
         "warning: not all fragments in {} can be kept: {error}",
         directory.display()
