@@ -13,6 +13,7 @@ async fn chosen_version(replacement_count: usize, is_node_4_booting: bool) -> u6
     let mut genesis = Cluster::start_with(3, |index, keys| {
         let has_asked_node_3 = Arc::clone(&has_asked_node_3);
         keys.hello = Some(Arc::new(move |hello| {
+            // The first nodes present no roster until node 3 is asked, so that node 4 answers first. Then they present genesis.
             let may_answer = has_asked_node_3.fetch_or(index == 3, Ordering::AcqRel) || index == 3;
             hello.rosters.truncate(usize::from(may_answer));
         }));

@@ -36,7 +36,10 @@ pub(super) async fn compare(
     let (theirs, ours) = (old.policies().await?.sources, new.policies().await?.sources);
     // A cluster never gives out the name of an operator whom it has removed itself.
     for name in &removed_names - &new.removed_operators().await? {
-        let (permits, own_permits) = (naming(&theirs, permits_in, &name), naming(&ours, permits_in, &name));
+        let (permits, own_permits) = (
+            policies_naming(&theirs, permits_in, &name),
+            policies_naming(&ours, permits_in, &name),
+        );
         let conflict = format!(
             "the other cluster has permits for the removed operator {name}. Anybody who is added here under that name \
              would get them; remove them there, or add --accept {name} each time"
@@ -48,9 +51,19 @@ pub(super) async fn compare(
             comparison.differences.conflict(conflict);
         }
     }
-    for original in old.operators().await?.list {
+    report_changed_ids(comparison, [&old.operators().await?, operators], [&theirs, &ours]);
+    Ok(())
+}
+
+/// Reports the operators whom the other cluster's policies restrict by an id that they do not have here.
+fn report_changed_ids(
+    comparison: &mut Comparison<'_>,
+    [originals, operators]: [&Operators; 2],
+    [theirs, ours]: [&[PolicySource]; 2],
+) {
+    for original in &originals.list {
         let (name, original_id) = (&original.name, hex::encode(original.id.bytes()));
-        let limits = naming(&theirs, limits_in, &original_id);
+        let limits = policies_naming(theirs, restrictions_and_exceptions_in, &original_id);
         if limits.is_empty() || comparison.is_accepted(name) || operators.list.iter().any(|own| own.id == original.id) {
             continue;
         }
@@ -61,7 +74,7 @@ pub(super) async fn compare(
             continue;
         };
         let id = hex::encode(own.id.bytes());
-        let repeated = &naming(&theirs, restrictions_in, &id) | &naming(&ours, restrictions_in, &id);
+        let repeated = &policies_naming(theirs, restrictions_in, &id) | &policies_naming(ours, restrictions_in, &id);
         if !limits
             .iter()
             .all(|policy| policy.contains(&id) || repeated.contains(&policy.replace(&original_id, &id)))
@@ -72,11 +85,10 @@ pub(super) async fn compare(
             ));
         }
     }
-    Ok(())
 }
 
 /// Returns the restrictions of a policy file, and its permits that make an exception.
-fn limits_in(text: &str) -> BTreeSet<String> {
+fn restrictions_and_exceptions_in(text: &str) -> BTreeSet<String> {
     let has_exception = |permit: &String| permit.contains("unless{") || permit.contains('!');
     permits_in(text)
         .into_iter()
@@ -86,7 +98,7 @@ fn limits_in(text: &str) -> BTreeSet<String> {
 }
 
 /// Returns the policies that `select` takes from `files`, as far as they have the string `name`.
-fn naming(files: &[PolicySource], select: fn(&str) -> BTreeSet<String>, name: &str) -> BTreeSet<String> {
+fn policies_naming(files: &[PolicySource], select: fn(&str) -> BTreeSet<String>, name: &str) -> BTreeSet<String> {
     let quoted = format!("\"{name}\"");
     files
         .iter()

@@ -3,6 +3,7 @@
 
 use symbolon_client::v1::MetadataReply;
 use symbolon_gateway::summary::RotationSummary;
+use symbolon_recovery::secrets::ROTATION_RECORDS;
 
 use crate::source_cluster::SourceSecret;
 
@@ -12,7 +13,7 @@ pub(super) fn describe_stale_rotation(
     stored: Option<&MetadataReply>,
     restored_ms: Option<u64>,
 ) -> Option<String> {
-    let (path, restored_ms) = (secret.target.as_str().strip_prefix("rotation/secrets/")?, restored_ms?);
+    let (path, restored_ms) = (secret.target.as_str().strip_prefix(ROTATION_RECORDS)?, restored_ms?);
     let summary = RotationSummary::from_metadata(&secret.metadata);
     let is_stale = match &summary {
         Some(summary) => summary.needs_repair_after(restored_ms),

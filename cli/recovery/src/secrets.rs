@@ -17,7 +17,7 @@ use crate::revocation::{Revocation, describe_versions};
 use crate::versions::{Certainty, plan_versions};
 
 /// How the paths of the records of rotations begin.
-const ROTATION_RECORDS: &str = "rotation/secrets/";
+pub const ROTATION_RECORDS: &str = "rotation/secrets/";
 
 /// The advice for an erasure that only one log has.
 const ERASE_AGAIN: &str = "this person was erased; if your records confirm that: symbolon data erase RULE-SET ID";
