@@ -63,7 +63,8 @@ impl World {
         self.expect_exit(
             0,
             &format!(
-                "chown -R {NOBODY}:{NOBODY} {own_files}; find . -type d -user root -exec chmod a+x {{}} +; \
+                "chown -R {NOBODY}:{NOBODY} {own_files}; \
+                 find . -ignore_readdir_race -path '*/data/node-*' -prune -o -type d -user root -exec chmod a+x {{}} +; \
                  chmod a+r {:?}; test -e {copy:?} || ln {original:?} {copy:?} || cp {original:?} {copy:?}",
                 paths.genesis()
             ),
@@ -86,7 +87,7 @@ impl World {
     }
 
     fn files_of_root(&self, directory: &Path) -> String {
-        self.expect_exit(0, &format!("find {directory:?} -user root"))
+        self.expect_exit(0, &format!("find {directory:?} -ignore_readdir_race -user root"))
     }
 }
 
@@ -143,6 +144,10 @@ async fn commands_that_root_runs_leave_the_files_with_the_node_s_user() {
     }
     world.wait_for_replication();
     world.back_up(3);
+    eventually("the node removes its temporary copy", async || {
+        !data.join("copy").exists()
+    })
+    .await;
     assert_eq!(world.files_of_root(&data), "");
     assert!(world.cluster.is_ready(3).await.unwrap());
     let backup = world.path("backups").read_dir().unwrap().next().unwrap().unwrap();
@@ -175,7 +180,9 @@ async fn a_backup_needs_no_space_on_the_node_s_disk_and_its_age_is_shown() {
     let mut output = backup.stdout.take().unwrap();
     output.read_exact(&mut [0; 4096]).unwrap();
     // The database may compact its own files meanwhile, so only those beside it count.
-    let large_copies = format!("find {data:?} -path {data:?}/db -prune -o -size +1M -newer started -links 1 -print");
+    let large_copies = format!(
+        "find {data:?} -ignore_readdir_race -path {data:?}/db -prune -o -size +1M -newer started -links 1 -print"
+    );
     assert_eq!(world.expect_exit(0, &large_copies), "");
     let rest_bytes = std::io::copy(&mut output, &mut std::io::sink()).unwrap();
     assert!(backup.wait().unwrap().success() && rest_bytes > 1024 * VALUES * VALUE_KIB);

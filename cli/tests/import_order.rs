@@ -37,13 +37,17 @@ fn import_around(change: &str, options: &str) -> String {
 }
 
 /// Asserts that the last uses of these actions were in this order.
-#[track_caller]
-fn assert_order(world: &World, actions: &[&str]) {
-    world.wait_for_replication();
-    let log = world.ok(&["audit", "tail", "--node", "1", "--limit", "500", "-o", "jsonl"]);
+async fn assert_order(world: &World, actions: &[&str]) {
+    // A node logs changes in order, but a moment after it has applied them.
+    let marker = format!("marker-{}", rand::random::<u32>());
+    world.add_bots(&[&marker]);
+    let tail = "symbolon audit tail --node 1 --limit 500 -o jsonl";
+    world.wait_for_output(tail, &marker).await;
+    let output = world.expect_exit(0, tail);
+    let log: String = output.lines().filter(|entry| !entry.contains("marker-")).collect();
     let positions: Vec<_> = actions
         .iter()
-        .map(|action| log.rfind(&format!(r#""action":"{action}""#)))
+        .map(|action| log.rfind(&format!(r#""source":"","action":"{action}""#)))
         .collect();
     assert!(positions[0].is_some() && positions.is_sorted(), "{actions:?} in {log}");
 }
@@ -63,18 +67,18 @@ async fn a_new_reader_never_meets_the_revoked_value_nor_a_former_one_its_success
     replace("1");
     apply(&old, "team", &permit("first", "team"));
     new.expect_exit(0, IMPORT);
-    assert_order(&new, &["write", "destroy", "applyPolicies"]);
+    assert_order(&new, &["write", "destroy", "applyPolicies"]).await;
 
     replace("2");
     apply(&old, "team", &permit("second", "team"));
     new.expect_output(0, IMPORT, "will have no value while the permissions change");
-    assert_order(&new, &["destroy", "applyPolicies", "write"]);
+    assert_order(&new, &["destroy", "applyPolicies", "write"]).await;
     assert!(new.can_read(&old.path("second"), "team/key") && !new.can_read(&old.path("first"), "team/key"));
 
     old.ok(&["data", "erase", "clinic", "1002", "--yes"]);
     apply(&old, "clinic", &permit("first", "data/clinic"));
     new.expect_exit(0, IMPORT);
-    assert_order(&new, &["destroy", "applyPolicies"]);
+    assert_order(&new, &["destroy", "applyPolicies"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -393,7 +397,7 @@ async fn a_grant_waits_for_the_change_of_its_lease_role() {
     assert!(!new.can_read(&old.path("intern"), "leases/main/reports"));
     new.expect_exit(0, "symbolon metadata set leases/main/reports import-replace=2");
     new.expect_exit(0, IMPORT);
-    assert_order(&new, &["write", "applyPolicies"]);
+    assert_order(&new, &["write", "applyPolicies"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -415,7 +419,7 @@ async fn an_agent_leaves_a_renamed_group_last_and_a_short_renewal_arrives() {
         );
         new.expect_exit(0, IMPORT);
     }
-    assert_order(&new, &["applyPolicies", "changeAgent"]);
+    assert_order(&new, &["applyPolicies", "changeAgent"]).await;
     assert!(new.can_read(&old.path("bot"), "team/key"));
     new.ok(&["get", "team/key", "--version", "2"]);
     new.expect_output(0, IMPORT, "already up to date");
@@ -437,7 +441,7 @@ async fn a_further_key_waits_for_conflicts_and_a_replacement_for_its_suspension(
     );
     new.expect_exit(0, "symbolon agent change bot --join second");
     new.expect_exit(8, IMPORT);
-    assert_order(&new, &["suspendAgent", "changeAgent"]);
+    assert_order(&new, &["suspendAgent", "changeAgent"]).await;
     assert_eq!(
         ["bot", "bot-2"].map(|key| new.can_read(&old.path(key), "prod/key")),
         [true, false]

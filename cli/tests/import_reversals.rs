@@ -29,6 +29,8 @@ async fn a_grant_that_only_this_cluster_has_withdrawn_is_a_conflict() {
         "symbolon agent change bot --leave hr; symbolon metadata set prod/key --remove hosts; \
          symbolon issuer remove vendor",
     );
+    new.wait_for_output("symbolon audit search --action removeIssuer -o jsonl", "issuers/vendor")
+        .await;
     for _ in 0..2 {
         let output = new.expect_exit(8, IMPORT);
         for conflict in [

@@ -53,6 +53,13 @@ fn copy(from: &std::path::Path, to: &std::path::Path) {
     assert!(status.success());
 }
 
+/// Counts the stored versions in the output of a search. A slow node's late lookup of a path is a row of its own.
+fn count_writes(rows: &str) -> usize {
+    rows.lines()
+        .filter(|row| row.contains(r#""action":"write""#) && !row.contains(r#""version":0,"#))
+        .count()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_node_takes_the_place_of_a_burnt_one() {
     let mut world = World::with(Spec::default()).await;
@@ -108,7 +115,7 @@ async fn a_new_node_takes_the_place_of_a_burnt_one() {
         world.expect_output(0, &format!("python3 -B {script} {proof} {genesis}"), "proven");
     }
     let writes = world.expect_exit(0, "symbolon audit search prod --action write -o jsonl");
-    assert_eq!(writes.matches(r#""action":"write""#).count(), 3, "{writes}");
+    assert_eq!(count_writes(&writes), 3, "{writes}");
     assert!(writes.contains("the log of node 3 is missing"), "{writes}");
     world.expect_output(0, "symbolon audit search --action changeNodes", "rosters/");
 
@@ -319,7 +326,7 @@ async fn the_log_of_a_working_node_is_saved_and_clients_accept_a_restored_cluste
         "{output}"
     );
     let writes = world.expect_exit(0, "symbolon audit search prod --action write -o jsonl");
-    assert_eq!(writes.matches(r#""action":"write""#).count(), 6, "{writes}");
+    assert_eq!(count_writes(&writes), 6, "{writes}");
     assert!(writes.contains("\"3:") && !writes.contains("missing"), "{writes}");
     eventually("node 3 ends", async || !world.cluster.is_running(3).unwrap()).await;
     let (program, config) = (&world.cluster.binaries().node, world.cluster.paths().config(3));

@@ -118,6 +118,7 @@ async fn no_entry_is_lost_when_the_export_is_killed_its_file_is_rotated_or_the_d
         read_secret(&world, 10 * round, "before the kill").await;
     }
     let export = world.start(&follow, "export.log");
+    world.wait_for_log("export.log", "following").await;
     wait_until_exported(&world).await;
     world.expect_output(1, &format!("symbolon {EXPORT}"), "another export is using cursor");
     fs::rename(world.path("audit.jsonl"), world.path("audit.jsonl.1")).unwrap();

@@ -246,8 +246,7 @@ async fn a_restore_replaces_data_only_with_a_verified_backup_and_keeps_its_fragm
     let mut world = World::with_a_bot().await;
     world.back_up(2);
     world.back_up(3);
-    world.put("prod/key", b"value");
-    world.wait_for_replication();
+    world.expect_exit(0, "printf value | symbolon put prod/key - --wait full");
     let data = world.cluster.paths().data(3);
     let restore = world.node_line(3, "restore --from backups/node-3-*.tar");
     let replace = format!("umask 277; {restore} --replace");
