@@ -114,6 +114,9 @@ fn add_lookup(change: &mut Request, lookup: &Entry) -> bool {
         leaf.source.clone_from(&lookup.leaf.source);
         leaf.purpose.clone_from(&lookup.leaf.purpose);
         leaf.policies.extend(lookup.leaf.policies.iter().cloned());
+    } else if leaf.purpose.is_empty() {
+        // A client may look the path up twice, and state its purpose only once.
+        leaf.purpose.clone_from(&lookup.leaf.purpose);
     }
     change.push(lookup.clone());
     true
@@ -306,5 +309,11 @@ mod tests {
             .iter()
             .map(|request| (request.len(), request[0].leaf.source.as_str()));
         assert_eq!(Vec::from_iter(summaries), [(4, "10.0.0.9"), (2, ""), (1, "10.0.0.9")]);
+
+        for with_purpose in 0..2 {
+            let mut entries = vec![entry(1, 10, "10.0.0.9"), entry(2, 10, "10.0.0.9"), entry(1, 11, "")];
+            entries[with_purpose].leaf.purpose = "ticket 7".into();
+            assert_eq!(group_by_request(entries, 3, 2)[0][0].leaf.purpose, "ticket 7");
+        }
     }
 }
