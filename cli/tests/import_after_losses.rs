@@ -101,10 +101,14 @@ async fn policies_are_not_imported_while_their_names_and_ids_could_mean_somebody
             r#"permit(principal, action == Action::"read", resource) when { context.platform.contains("k8s:sub=web") };"#,
             "issuers/k8s",
         ),
-        (&forbid(&old), "restricts the operator"),
+        (
+            r#"permit(principal, action, resource) when { principal.name like "*/leaver" };"#,
+            "permits for the removed operator",
+        ),
+        (&forbid(&old), "restricts or exempts the operator"),
         (
             &forbid(&old).replace("forbid", "permit").replace("when", "unless"),
-            "restricts the operator",
+            "restricts or exempts the operator",
         ),
     ] {
         apply(&old, "names", policy);
@@ -129,4 +133,49 @@ async fn a_copy_that_was_undeleted_and_deleted_again_between_imports_does_not_re
     old.put("prod/key", b"leaked");
     new.expect_output(8, IMPORT, "has stored the value again");
     new.expect_exit(7, "symbolon get prod/key --reveal");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_copy_that_was_revoked_again_does_not_return_although_its_original_stays_deleted() {
+    let (old, new) = old_and_new().await;
+    let paths = ["prod/deleted", "prod/destroyed", "prod/untouched"];
+    paths.iter().for_each(|path| old.put(path, b"leaked"));
+    new.expect_exit(0, IMPORT);
+    for path in paths {
+        old.ok(&["delete", path, "--all"]);
+    }
+    new.expect_exit(0, IMPORT);
+    new.expect_exit(
+        0,
+        "symbolon undelete prod/deleted --all; symbolon delete prod/deleted --all",
+    );
+    new.expect_exit(0, "symbolon destroy prod/destroyed --all --yes");
+    paths.iter().for_each(|path| old.put(path, b"leaked"));
+    new.expect_output(8, IMPORT, "import-differs=1");
+    for (path, code) in paths.into_iter().zip([7, 7, 0]) {
+        new.expect_exit(code, &format!("symbolon get {path} --reveal"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn moving_back_applies_a_change_that_the_last_import_found_in_one_cluster_only() {
+    let (old, new) = old_and_new().await;
+    old.add_old_context(&new, &new.cluster.paths().identity("op-1"));
+    // One machine runs all imports.
+    let import = format!(
+        "mkdir -p {0:?}; ln -sfn {0:?} .config/symbolon/imports; {IMPORT}",
+        old.path("records")
+    );
+    old.add_bots(&["bot"]);
+    old.put("prod/key", b"value");
+    old.ok(&["agent", "change", "bot", "--join", "trial"]);
+    new.expect_exit(
+        0,
+        &format!("{import}; symbolon agent change bot --leave trial; {import}"),
+    );
+    old.expect_exit(0, &import);
+    assert!(old.can_read(&old.path("bot"), "prod/key"));
+    assert!(!old.ok(&["agent", "list", "-o", "json"]).contains("trial"));
 }

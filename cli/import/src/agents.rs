@@ -311,6 +311,7 @@ impl AgentComparison<'_, '_> {
             }
             // An operator has registered this agent here.
             Changed::Unknown if original.revision == 1 => Changed::Here,
+            Changed::Unknown if last_import.was_changed_only_there(part, agent, original) => Changed::There,
             Changed::Unknown if last_import.exists => Changed::Both,
             changed => changed.refined_by(revision, original.revision),
         };

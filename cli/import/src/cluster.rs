@@ -27,7 +27,7 @@ use crate::restrictions::{self, defines_rule_set, is_personal};
 use crate::rule_set_keys::{KeyChange, report_own_rule_set};
 use crate::selection::{Candidate, Selection};
 use crate::source_cluster::{Source, SourceSecret};
-use crate::versions::{describe_harm, describe_revival};
+use crate::versions::{describe_harm, describe_revival, oldest_deleted_copy_ms};
 
 /// Returns the secrets to import from `old`, each with what that changes, and adds everything else to `differences`. `client`
 /// is `None` if this cluster has no policies yet, so that it can neither have nor show a secret. If values are held
@@ -137,7 +137,13 @@ pub(super) async fn compare(
         .map(|item| (item, Change::Metadata))
         .collect();
     let (mut renumbered_count, mut keys_with_store) = (0, Vec::new());
-    let mut undeletions = Undeletions::default();
+    let with_new_values = candidates
+        .iter()
+        .zip(&changes)
+        .filter(|(_, change)| change.writes_value());
+    let times = with_new_values
+        .filter_map(|(candidate, _)| oldest_deleted_copy_ms(candidate.stored.as_ref()?, &candidate.origin));
+    let mut undeletions = Undeletions::since(times.min().unwrap_or_default());
     // The keys come first among the secrets of a rule set.
     for ((mut item, mut change), candidate) in items.into_iter().zip(changes).zip(candidates) {
         differences.is_comparing_rules = paths_with_rules.contains(&item.path);

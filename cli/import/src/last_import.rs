@@ -122,6 +122,8 @@ pub(super) struct LastImport {
     now_ms: u64,
     file: RecordFile,
     record: Record,
+    /// The record of the imports in the other direction.
+    reverse: Record,
     /// The values that an import which did not finish may have written.
     unfinished: BTreeMap<String, String>,
     /// The revisions that are dealt with once this import has finished.
@@ -151,18 +153,23 @@ impl LastImport {
     /// `reverse` is the record of the imports in the other direction.
     fn from_records(mut record: Record, reverse: Record) -> Self {
         let exists = !(record.shared.is_empty() && record.planned.is_empty());
-        record
-            .policy_versions
-            .extend(reverse.policy_versions.into_iter().map(|[ours, theirs]| [theirs, ours]));
+        record.policy_versions.extend(
+            reverse
+                .policy_versions
+                .iter()
+                .cloned()
+                .map(|[ours, theirs]| [theirs, ours]),
+        );
         if !exists {
             // Agents of the same name are recorded under both ids, so this holds in either direction.
-            record.counterparts.extend(reverse.counterparts);
+            record.counterparts.extend(reverse.counterparts.iter().cloned());
         }
         Self {
             exists,
             is_first_move_back: !exists && !reverse.shared.is_empty(),
             unfinished: std::mem::take(&mut record.planned),
             record,
+            reverse,
             ..Self::default()
         }
     }
@@ -374,6 +381,17 @@ impl LastImport {
         };
         maybe_lost.remove(subject);
         changed
+    }
+
+    /// Returns whether an import in the other direction has found that only the other cluster has changed `part`, and
+    /// neither has changed it since.
+    pub(super) fn was_changed_only_there(&self, part: Part, agent: &v1::Principal, original: &v1::Principal) -> bool {
+        let (subject, reverse) = (part.subject(agent), &self.reverse);
+        reverse.revisions.get(&subject) == Some(&agent.revision)
+            && agent.revision != 0
+            && !reverse.unchecked.contains(&subject)
+            && reverse.shared.get(&subject).and_then(|hashes| hashes.last()) == Some(&hash(&part.value(agent)))
+            && reverse.own_values.get(&subject) == Some(&hash(&part.value(original)))
     }
 
     /// Remembers the groups of an agent of the other cluster, so that a later import can tell what has changed.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use symbolon_cli_common::failure::Error;
 use symbolon_client::v1::PolicySource;
 use symbolon_wire::operators::Operators;
+use symbolon_wire::roster::Operator;
 
 use crate::comparison::Comparison;
 use crate::permits::{permits_in, restrictions_in};
@@ -36,10 +37,7 @@ pub(super) async fn compare(
     let (theirs, ours) = (old.policies().await?.sources, new.policies().await?.sources);
     // A cluster never gives out the name of an operator whom it has removed itself.
     for name in &removed_names - &new.removed_operators().await? {
-        let (permits, own_permits) = (
-            policies_naming(&theirs, permits_in, &name),
-            policies_naming(&ours, permits_in, &name),
-        );
+        let (permits, own_permits) = (permits_naming(&theirs, &name), permits_naming(&ours, &name));
         let conflict = format!(
             "the other cluster has permits for the removed operator {name}. Anybody who is added here under that name \
              would get them; remove them there, or add --accept {name} each time"
@@ -51,38 +49,54 @@ pub(super) async fn compare(
             comparison.differences.conflict(conflict);
         }
     }
-    report_changed_ids(comparison, [&old.operators().await?, operators], [&theirs, &ours]);
+    report_changed_identities(comparison, [&old.operators().await?, operators], [&theirs, &ours]);
     Ok(())
 }
 
-/// Reports the operators whom the other cluster's policies restrict by an id that they do not have here.
-fn report_changed_ids(
+/// Returns each way in which a policy can refer to `operator`, with its text.
+fn identifiers(operator: &Operator) -> [(&'static str, String); 3] {
+    [
+        ("id", hex::encode(operator.id.bytes())),
+        ("key", hex::encode(operator.key.fingerprint())),
+        ("name", operator.name.clone()),
+    ]
+}
+
+/// Reports the operators whom the other cluster's policies restrict by an id, key or name that they do not have here.
+fn report_changed_identities(
     comparison: &mut Comparison<'_>,
     [originals, operators]: [&Operators; 2],
     [theirs, ours]: [&[PolicySource]; 2],
 ) {
+    let limits_of = |identifier: &str| policies_matching(theirs, restrictions_and_exceptions_in, identifier);
     for original in &originals.list {
-        let (name, original_id) = (&original.name, hex::encode(original.id.bytes()));
-        let limits = policies_naming(theirs, restrictions_and_exceptions_in, &original_id);
-        if limits.is_empty() || comparison.is_accepted(name) || operators.list.iter().any(|own| own.id == original.id) {
+        let (name, original_identifiers) = (&original.name, identifiers(original));
+        if comparison.is_accepted(name) {
             continue;
         }
-        let Some(own) = operators.list.iter().find(|own| own.name == *name) else {
-            comparison.differences.note(format!(
-                "a policy restricts the operator {name} by id, so add them here only with the identity that they have there"
-            ));
-            continue;
-        };
-        let id = hex::encode(own.id.bytes());
-        let repeated = &policies_naming(theirs, restrictions_in, &id) | &policies_naming(ours, restrictions_in, &id);
-        if !limits
-            .iter()
-            .all(|policy| policy.contains(&id) || repeated.contains(&policy.replace(&original_id, &id)))
+        let mut counterparts: Vec<_> = operators.list.iter().map(identifiers).collect();
+        counterparts.retain(|own| own.iter().any(|identifier| original_identifiers.contains(identifier)));
+        if counterparts.is_empty()
+            && original_identifiers
+                .iter()
+                .any(|(_, text)| limits_of(text).iter().any(|policy| singles_out(policy, text)))
         {
-            comparison.differences.permission_conflict(format!(
-                "a policy restricts the operator {name} by the id {original_id}, but here they have {id}; name both ids in \
-                 the other cluster's policy, or add --accept {name} each time"
+            comparison.differences.note(format!(
+                "a policy restricts the operator {name}, so add them here only with the identity that they have there"
             ));
+        }
+        for ((kind, before), (_, now)) in counterparts.iter().flat_map(|own| original_identifiers.iter().zip(own)) {
+            let repeated =
+                &policies_matching(theirs, restrictions_in, now) | &policies_matching(ours, restrictions_in, now);
+            let still_applies = |policy: &String| {
+                mentions(policy, now).next().is_some() || repeated.contains(&policy.replace(before, now))
+            };
+            if !limits_of(before).iter().all(still_applies) {
+                comparison.differences.permission_conflict(format!(
+                    "a policy restricts or exempts the operator {name} by the {kind} {before}, but here they have {now}; name both in \
+                     the other cluster's policy, or add --accept {name} each time"
+                ));
+            }
         }
     }
 }
@@ -97,12 +111,81 @@ fn restrictions_and_exceptions_in(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Returns the policies that `select` takes from `files`, as far as they have the string `name`.
-fn policies_naming(files: &[PolicySource], select: fn(&str) -> BTreeSet<String>, name: &str) -> BTreeSet<String> {
-    let quoted = format!("\"{name}\"");
+/// Returns the policies that `select` takes from `files`, as far as they can apply by `identifier`.
+fn policies_matching(
+    files: &[PolicySource],
+    select: fn(&str) -> BTreeSet<String>,
+    identifier: &str,
+) -> BTreeSet<String> {
     files
         .iter()
         .flat_map(|file| select(&file.text))
-        .filter(|policy| policy.contains(&quoted))
+        .filter(|policy| mentions(policy, identifier).next().is_some())
         .collect()
+}
+
+/// Returns the permits that single out `name`. A wider pattern is meant for newcomers too.
+fn permits_naming(files: &[PolicySource], name: &str) -> BTreeSet<String> {
+    let mut permits = policies_matching(files, permits_in, name);
+    permits.retain(|permit| singles_out(permit, name));
+    permits
+}
+
+fn singles_out(policy: &str, identifier: &str) -> bool {
+    let last_part = identifier.rsplit('/').next();
+    mentions(policy, identifier).any(|text| text.split(['*', '/']).rfind(|part| !part.is_empty()) == last_part)
+}
+
+/// Returns the strings and patterns in `policy`, which has no spacing, that match a principal's `identifier`.
+fn mentions<'a>(policy: &'a str, identifier: &'a str) -> impl Iterator<Item = &'a str> {
+    let attributes: &[&str] = if identifier.contains('/') {
+        &["namelike\""]
+    } else {
+        &["idlike\"", "clientKeylike\""]
+    };
+    let patterns = attributes
+        .iter()
+        .flat_map(|start| policy.split(start).skip(1))
+        .filter_map(|rest| rest.split('"').next());
+    let exact = policy.contains(&format!("\"{identifier}\"")).then_some(identifier);
+    patterns.filter(|pattern| is_like(identifier, pattern)).chain(exact)
+}
+
+/// Evaluates Cedar's `like` for a pattern without escapes.
+fn is_like(text: &str, pattern: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let (Some(first), Some(last)) = (parts.next(), parts.next_back()) else {
+        return text == pattern;
+    };
+    let middle = text.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    middle
+        .and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1)))
+        .is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_names_an_operator_only_if_it_singles_them_out() {
+        for (pattern, is_named) in [
+            ("*/operator/sre", true),
+            ("*sre*", true),
+            ("spiffe://*/sre", true),
+            ("*/operator/*", false),
+            ("*/agent/sre", false),
+            ("*/sre/*", false),
+            ("spiffe://acme/operator/*/sre", false),
+            ("*", false),
+        ] {
+            let text = format!("permit(principal, action, resource) when {{ principal.name like \"{pattern}\" }};");
+            let permit = permits_in(&text).pop_first().unwrap();
+            assert_eq!(
+                singles_out(&permit, "spiffe://acme/operator/sre"),
+                is_named,
+                "{pattern}"
+            );
+        }
+    }
 }

@@ -90,6 +90,8 @@ pub(super) struct Origin {
     pub(super) forgotten_copy: Option<u64>,
     /// The version in the other cluster, by the version in this one.
     pub(super) source_versions: BTreeMap<u64, u64>,
+    /// The versions that the other cluster has not destroyed. They are not part of the entry.
+    pub(super) undestroyed_originals: BTreeSet<u64>,
     /// The time at which each version was created in the other cluster, by its number there.
     created_ms: BTreeMap<u64, u64>,
     /// The earlier times of those that were imported there.
@@ -195,7 +197,9 @@ impl Origin {
         let spared = (0..64)
             .filter(|bit| spared_bits >> bit & 1 == 1)
             .filter_map(|bit| last_revoked?.checked_sub(bit));
+        let undestroyed = source.versions.iter().filter(|version| !version.destroyed);
         Self {
+            undestroyed_originals: undestroyed.map(|version| version.version).collect(),
             spared: spared.collect(),
             uncopied_count: field(pairs, "uncopied")
                 .and_then(|text| text.parse().ok())

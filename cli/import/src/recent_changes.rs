@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use symbolon_audit::changes::{Change, Effect, Tally};
 use symbolon_audit::scan::{Archives, CLOCK_SKEW_MAX_MS, ScanRange, scan};
+use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, v1};
 
 use crate::agent_parts::Part;
@@ -17,50 +18,78 @@ pub(super) struct LoggedChange {
     is_confirmed: bool,
 }
 
-/// Returns the changes with this action from `since_ms` on, or `None` if fewer than t logs are readable and complete.
-pub(super) async fn read(client: &Client, action: &str, since_ms: u64) -> Option<Vec<LoggedChange>> {
-    let range = ScanRange {
-        since_ms: since_ms.saturating_sub(CLOCK_SKEW_MAX_MS),
-        until_ms: u64::MAX,
-    };
-    let (mut tally, mut complete_logs, archives) = (Tally::default(), 0, Archives::default());
-    for node in client.roster().indices() {
-        let scanning = scan(client, node, range, &archives, |entry| {
-            tally.add(&entry, |change| change.action == action);
-            Ok(())
-        });
-        let is_complete = scanning
-            .await
-            .is_ok_and(|counts| counts.unavailable == 0 && counts.gaps.is_empty());
-        complete_logs += usize::from(is_complete);
-    }
-    let threshold = usize::from(client.roster().threshold);
-    let to_logged = |(change, nodes): (Change, BTreeSet<u16>)| LoggedChange {
-        change,
-        is_confirmed: nodes.len() >= threshold,
-    };
-    (complete_logs >= threshold).then(|| tally.into_changes().map(to_logged).collect())
+/// What a cluster's logs show about one action.
+struct Logs {
+    changes: Vec<LoggedChange>,
+    /// The gaps of each log whose other entries could all be read.
+    gaps: Vec<Vec<v1::AuditGap>>,
+    threshold: usize,
 }
 
-/// The undeletions in a cluster's logs, which are read only as far back as they are needed.
-#[derive(Default)]
+impl Logs {
+    async fn read(client: &Client, action: &str, since_ms: u64) -> Self {
+        let range = ScanRange {
+            since_ms: since_ms.saturating_sub(CLOCK_SKEW_MAX_MS),
+            until_ms: u64::MAX,
+        };
+        let (mut tally, mut gaps, archives) = (Tally::default(), Vec::new(), Archives::default());
+        for node in client.roster().indices() {
+            let scanning = scan(client, node, range, &archives, |entry| {
+                tally.add(&entry, |change| change.action == action);
+                Ok(())
+            });
+            let counts = scanning.await.ok().filter(|counts| counts.unavailable == 0);
+            gaps.extend(counts.map(|counts| counts.gaps));
+        }
+        let threshold = usize::from(client.roster().threshold);
+        let to_logged = |(change, nodes): (Change, BTreeSet<u16>)| LoggedChange {
+            change,
+            is_confirmed: nodes.len() >= threshold,
+        };
+        Self {
+            changes: tally.into_changes().map(to_logged).collect(),
+            gaps,
+            threshold,
+        }
+    }
+
+    /// Returns whether t logs are readable and complete from `since_ms` on.
+    fn are_complete_since(&self, since_ms: u64) -> bool {
+        let is_relevant = |gap: &v1::AuditGap| gap.overlaps(since_ms.saturating_sub(CLOCK_SKEW_MAX_MS), u64::MAX);
+        self.gaps.iter().filter(|gaps| !gaps.iter().any(is_relevant)).count() >= self.threshold
+    }
+}
+
+/// Returns the changes with this action from `since_ms` on, or `None` if fewer than t logs are readable and complete.
+pub(super) async fn read(client: &Client, action: &str, since_ms: u64) -> Option<Vec<LoggedChange>> {
+    let logs = Logs::read(client, action, since_ms).await;
+    logs.are_complete_since(since_ms).then_some(logs.changes)
+}
+
+/// The undeletions in a cluster's logs, which are read when they are first needed.
 pub(super) struct Undeletions {
-    since_ms: Option<u64>,
-    changes: Option<Vec<LoggedChange>>,
+    since_ms: u64,
+    logs: Option<Logs>,
 }
 
 impl Undeletions {
-    /// Returns false only if the logs show that nobody has undeleted `version` of `path`.
-    pub(super) async fn may_include(&mut self, client: &Client, path: &str, version: &v1::VersionInfo) -> bool {
-        if self.since_ms.is_none_or(|since_ms| version.created_ms < since_ms) {
-            self.since_ms = Some(version.created_ms);
-            self.changes = read(client, "undelete", version.created_ms).await;
-        }
-        let includes = |LoggedChange { change, .. }: &LoggedChange| {
+    /// Covers the versions that were created from `since_ms` on.
+    pub(super) fn since(since_ms: u64) -> Self {
+        Self { since_ms, logs: None }
+    }
+
+    /// Returns whether somebody has undeleted `version` of `path`, or `None` if the logs cannot show that.
+    pub(super) async fn include(&mut self, client: &Client, path: &str, version: &v1::VersionInfo) -> Option<bool> {
+        let logs = match &mut self.logs {
+            Some(logs) => logs,
+            unread => unread
+                .insert(while_waiting("reading the audit logs", Logs::read(client, "undelete", self.since_ms)).await),
+        };
+        let is_undeleted = logs.changes.iter().any(|LoggedChange { change, .. }| {
             change.subject == path
                 && matches!(change.effect(), Effect::Undeleted(versions) if versions.may_include(version.version))
-        };
-        self.changes.as_ref().is_none_or(|changes| changes.iter().any(includes))
+        });
+        (is_undeleted || logs.are_complete_since(version.created_ms)).then_some(is_undeleted)
     }
 }
 

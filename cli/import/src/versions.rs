@@ -216,6 +216,12 @@ fn superseded_copy<'a>(latest: &Opened, stored: &'a v1::MetadataReply, origin: &
     }
 }
 
+/// Returns when the oldest imported version of `stored` that is deleted now was created.
+pub(super) fn oldest_deleted_copy_ms(stored: &v1::MetadataReply, origin: &Origin) -> Option<u64> {
+    let is_deleted_copy = |copy: &&v1::VersionInfo| copy.deleted && origin.source_versions.contains_key(&copy.version);
+    stored.versions.iter().find(is_deleted_copy).map(|copy| copy.created_ms)
+}
+
 /// Explains why `item` is skipped, if its value may be that of an imported version which somebody has deleted or destroyed
 /// in this cluster.
 pub(super) async fn describe_revival(
@@ -249,7 +255,7 @@ pub(super) async fn describe_revival(
                 // The newest copy of this value decides. After an undeletion, an operator may have deleted it again.
                 if is_deleted_by_import(copy)
                     && (holds_rules(item.path.as_str())
-                        || !undeletions.may_include(client, item.path.as_str(), copy).await)
+                        || undeletions.include(client, item.path.as_str(), copy).await == Some(false))
                 {
                     break;
                 }
@@ -273,6 +279,14 @@ pub(super) async fn describe_revival(
             Err(_) if !is_deleted_by_import(copy) && is_revoked_only_here(copy, stored, origin) => {
                 return Ok(Some(describe_possible_revival(&item.path, copy.version)));
             }
+            // An import has deleted the copy, but an operator may have revoked it again since.
+            Err(_) if !holds_rules(item.path.as_str()) && needs_check(copy, stored) => {
+                if copy.destroyed && origin.undestroyed_originals.contains(&original)
+                    || undeletions.include(client, item.path.as_str(), copy).await == Some(true)
+                {
+                    return Ok(Some(describe_possible_revival(&item.path, copy.version)));
+                }
+            }
             _ => {}
         }
     }
@@ -288,7 +302,12 @@ pub(super) fn is_cumulative(path: &str) -> bool {
 /// Returns whether the deleted `copy` was revoked by choice and not by an import, and no operator has checked it.
 pub(super) fn is_revoked_only_here(copy: &v1::VersionInfo, stored: &v1::MetadataReply, origin: &Origin) -> bool {
     let is_own = !origin.has_handled(copy.version) || Some(copy.version) == origin.last_withdrawn;
-    is_own && copy.version > origin::marked_version(stored, DIFFERS_KEY) && !exceeds_limit(copy.version, stored)
+    is_own && needs_check(copy, stored)
+}
+
+/// Returns whether the deleted `copy` was not merely displaced, and no operator has confirmed that new values differ from it.
+fn needs_check(copy: &v1::VersionInfo, stored: &v1::MetadataReply) -> bool {
+    copy.version > origin::marked_version(stored, DIFFERS_KEY) && !exceeds_limit(copy.version, stored)
 }
 
 fn describe_possible_revival(path: &Path, version: u64) -> String {
