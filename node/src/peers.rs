@@ -65,8 +65,8 @@ pub(crate) struct Peers {
     /// The channel that reports evidence of a newer boot of this same node. Another node sends that boot's signed keys
     /// when it rejects the current boot as superseded.
     newer_boot_sender: mpsc::UnboundedSender<v1::BootKeys>,
-    /// The reason why another node rejects every boot of this node.
-    rejection_reason: parking_lot::Mutex<Option<String>>,
+    /// The reasons of the nodes that reject every boot of this node.
+    rejections: parking_lot::Mutex<BTreeMap<u16, String>>,
     /// The roster changes that another node has sent, which lead from this node's roster to a later one.
     received_roster_steps: parking_lot::Mutex<Vec<v1::RosterStep>>,
     /// The source address of each node's last connection. A node listens there too, because it has only one socket.
@@ -114,7 +114,7 @@ impl Peers {
             roster,
             fences,
             newer_boot_sender,
-            rejection_reason: parking_lot::Mutex::default(),
+            rejections: parking_lot::Mutex::default(),
             received_roster_steps: parking_lot::Mutex::default(),
             source_addresses: parking_lot::Mutex::default(),
             moved_addresses: parking_lot::Mutex::default(),
@@ -187,11 +187,11 @@ impl Peers {
             self.nodes_with_older_boots.lock().insert(node);
             return None;
         }
-        self.introduce(connection).await
+        self.introduce(node, connection).await
     }
 
     /// Sends this boot's statement, and returns the connection if the other node accepts it.
-    async fn introduce(&self, connection: Connection) -> Option<Connection> {
+    async fn introduce(&self, node: u16, connection: Connection) -> Option<Connection> {
         let response = send_request(&connection, self.introduction.clone()).await?;
         match response.result {
             Some(peer_response::Result::Superseded(newer)) => {
@@ -203,10 +203,13 @@ impl Peers {
                 None
             }
             Some(peer_response::Result::Error(error)) => {
-                *self.rejection_reason.lock() = Some(error.message);
+                self.rejections.lock().insert(node, error.message);
                 None
             }
-            _ => Some(connection),
+            _ => {
+                self.rejections.lock().remove(&node);
+                Some(connection)
+            }
         }
     }
 
@@ -373,7 +376,9 @@ impl symbolon_node_core::Peers for Peers {
         // The connection is not kept, so that no other request can use it.
         let exchange = async move {
             self.nodes_with_older_boots.lock().take(&node)?;
-            let connection = self.introduce(self.dial(node, self.peers.get(&node)?).await?).await?;
+            let connection = self
+                .introduce(node, self.dial(node, self.peers.get(&node)?).await?)
+                .await?;
             send_request(&connection, v1::PeerRequest { kind: Some(kind) }.encode_to_vec().into()).await
         };
         Box::pin(async move {
@@ -437,8 +442,8 @@ impl symbolon_node_core::Peers for Peers {
         })
     }
 
-    fn rejection_reason(&self) -> Option<String> {
-        self.rejection_reason.lock().clone()
+    fn rejections(&self) -> BTreeMap<u16, String> {
+        self.rejections.lock().clone()
     }
 
     fn take_roster_steps(&self) -> Vec<v1::RosterStep> {

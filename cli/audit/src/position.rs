@@ -157,7 +157,7 @@ pub(crate) async fn read_page(
     start: Start,
 ) -> Result<Page, Error> {
     let status = client.node_status(node).await?;
-    let is_frozen = status.state == "frozen" || status.disputed;
+    let is_frozen = status.state == "frozen" || status.disputed && status.state != "removed";
     let has_just_frozen = is_frozen && position.as_ref().is_some_and(|position| !position.is_frozen);
     // A restore is dated when the node rejoins, and two dates would pass for two restores.
     if status.restore.is_some_and(|restore| !restore.rejoined) && !has_just_frozen {

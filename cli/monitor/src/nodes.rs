@@ -94,7 +94,7 @@ pub fn frozen_nodes(answers: &[Answer]) -> Vec<u16> {
 pub fn contradicted_log_warning((node, answer): &Answer) -> Option<String> {
     let is_contradicted = answer
         .as_ref()
-        .is_ok_and(|status| status.state == "frozen" || status.disputed);
+        .is_ok_and(|status| status.state == "frozen" || status.disputed && status.state != "removed");
     is_contradicted
         .then(|| format!("other nodes contradict node {node}, so the cluster may lack a change that only its log has"))
 }

@@ -245,8 +245,13 @@ async fn copy_logs(
                     );
                 }
                 if status.state == "frozen" || status.disputed {
+                    let state = if status.state == "removed" {
+                        "declared lost"
+                    } else {
+                        "frozen"
+                    };
                     add_gap(
-                        format!("node {node} is frozen, so the cluster may lack the changes that only its log has"),
+                        format!("node {node} is {state}, so the cluster may lack the changes that only its log has"),
                         0..0,
                     );
                 }

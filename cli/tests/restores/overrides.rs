@@ -432,3 +432,27 @@ async fn a_node_with_a_lost_move_locks_no_client_out_and_shows_its_revocations()
     world.expect_output(0, "symbolon recover --frozen 1 --yes", "repeated 1 revocation");
     assert_new_clients_read(&world);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_node_that_was_declared_lost_shows_its_revocations_only_to_operators() {
+    let mut world = World::with_a_bot().await;
+    world.wait_for_replication();
+    world.back_up(3);
+    world.cluster.stop(2).await.unwrap();
+    world.ok(&["agent", "suspend", "billing-bot"]);
+    world.export_log_with("suspendAgent", 1).await;
+    world.cluster.kill(1).unwrap();
+    world.restore(3);
+    world.continue_without(1, &[2, 3]).await;
+    world.expect_exit(0, "symbolon operator lost 1");
+    world.cluster.start(1).unwrap();
+    world.export_log_with("suspendAgent", 1).await;
+    assert_eq!(world.cluster.http(1, "/health").await.unwrap().status, 503);
+    world.expect_output(
+        6,
+        "symbolon --identity bot audit export --node 1 --to bot-export",
+        "lost",
+    );
+    world.expect_output(0, "symbolon recover --frozen 1 --yes", "repeated 1 revocation");
+}

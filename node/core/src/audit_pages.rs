@@ -17,8 +17,12 @@ impl RequestContext<'_> {
         // A frozen node cannot decide by policy, but operators need its log to see what the other nodes lack.
         let state = self.member.serving_state();
         if state.is_contradicted() {
+            let message = format!("node {}: {}", self.member.node, state.reason());
+            // Its log can be exported, but must not count as one of those that show what the cluster has done since.
+            if request.entries_only && self.member.is_rejected_as_lost() {
+                return Err(error(Code::Booting, message, "see: symbolon status"));
+            }
             if !self.is_operator() {
-                let message = format!("node {}: {}", self.member.node, state.reason());
                 return Err(error(Code::Frozen, message, "see: symbolon status"));
             }
             return Ok(response::Result::Audit(match request.entries_only {

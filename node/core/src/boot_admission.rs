@@ -64,7 +64,7 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
             return Err(StartError::DuplicateProcess { message });
         }
         declaring_node = declaring_node.filter(|node| admission.missing().contains(node));
-        let wait_reason = match (declaring_node, member.peers.rejection_reason()) {
+        let wait_reason = match (declaring_node, member.peers.rejections().into_values().next()) {
             (Some(node), _) => {
                 format!(
                     "it is declared lost in the disputed history of node {node}; see docs/operations/frozen-node.md"
@@ -78,6 +78,8 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
                 "node {node} has lost a change of nodes in a restore; see docs/operations/frozen-node.md"
             )),
             None if admission.is_disputed() || was_outvoted => ServingState::Disputed(wait_reason),
+            // The others no longer compare their history with this one, which may have a change that they lack.
+            None if member.is_rejected_as_lost() => ServingState::Disputed(wait_reason),
             None => ServingState::Booting(wait_reason),
         });
         // The channel never closes: this function holds a sender.

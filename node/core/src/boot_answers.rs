@@ -168,6 +168,11 @@ pub(crate) fn encode_rejection(reason: String) -> Bytes {
     v1::PeerResponse { result }.encode_to_vec().into()
 }
 
+/// Returns the reason with which a lost node is rejected. That node recognizes the text, so it must not change.
+pub(crate) fn describe_loss(node: u16) -> String {
+    format!("operators declared node {node} lost: it takes no part any more")
+}
+
 /// Encodes the response that tells a node's process that a later boot of the same node has replaced it. `newer` is the
 /// later boot's statement.
 pub(crate) fn encode_superseded(newer: v1::BootKeys) -> Bytes {

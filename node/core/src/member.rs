@@ -60,6 +60,7 @@ pub enum ServingState {
     /// boot keys to appear in the log.
     Booting(String),
     /// The node is booting, and has found that another node's log differs. No majority has decided between them yet.
+    /// Or the others have declared it lost, so that the logs cannot be compared.
     Disputed(String),
     /// The node serves requests.
     Serving,
@@ -477,7 +478,14 @@ impl Member {
     /// Returns whether this node has been removed from the cluster: it has applied the entry that declares it lost or
     /// replaces it.
     pub fn is_removed(&self) -> bool {
-        self.is_lost(self.node)
+        self.is_lost(self.node) || self.is_rejected_as_lost()
+    }
+
+    /// Returns whether t nodes say that this one was declared lost. A node that was down has no log entry about that.
+    pub(crate) fn is_rejected_as_lost(&self) -> bool {
+        let reasons = self.peers.rejections().into_values();
+        let declarations = reasons.filter(|reason| *reason == crate::boot_answers::describe_loss(self.node));
+        declarations.count() >= usize::from(self.roster.threshold)
     }
 
     /// Returns whether `node` has signed two conflicting histories, or operators have declared it permanently lost.

@@ -86,9 +86,7 @@ pub fn verify_introduction(
     let refusal = if member.is_loss_disputed(node) {
         None
     } else if member.is_lost(node) {
-        Some(boot_answers::encode_rejection(format!(
-            "operators declared node {node} lost: it takes no part any more"
-        )))
+        Some(boot_answers::encode_rejection(boot_answers::describe_loss(node)))
     } else if too_old {
         tracing::warn!(node, "a node's build is too old for this cluster: upgrade it");
         Some(boot_answers::encode_rejection(format!(

@@ -64,8 +64,8 @@ pub trait Peers: Send + Sync + 'static {
     /// Closes the connection to `node` permanently, because it signed conflicting histories or was declared lost.
     fn exclude(&self, node: u16) -> BoxFuture<'_, ()>;
 
-    /// Returns the reason why another node rejects every boot of this node, if one does.
-    fn rejection_reason(&self) -> Option<String>;
+    /// Returns the reasons of the nodes that reject every boot of this node.
+    fn rejections(&self) -> BTreeMap<u16, String>;
 
     /// Removes and returns the roster changes that other nodes have sent because this node's roster is outdated.
     /// Usually there are none.

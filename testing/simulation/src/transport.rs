@@ -36,8 +36,8 @@ pub(crate) struct PeerTransport {
     others: Vec<u16>,
     boot: Arc<v1::BootKeys>,
     excluded: Mutex<BTreeSet<u16>>,
-    /// The reason that another node gave for refusing every boot of this node.
-    refusal: Mutex<Option<String>>,
+    /// The reasons of the nodes that reject every boot of this node.
+    rejections: Mutex<BTreeMap<u16, String>>,
     /// Steps to a later roster that another node has shown.
     received_steps: Mutex<Vec<v1::RosterStep>>,
     /// The channel for the newer boot statements with which other nodes refuse this boot.
@@ -58,7 +58,7 @@ impl PeerTransport {
             others: roster.indices().into_iter().filter(|other| *other != node).collect(),
             boot: Arc::new(boot.clone()),
             excluded: Mutex::default(),
-            refusal: Mutex::default(),
+            rejections: Mutex::default(),
             received_steps: Mutex::default(),
             refusal_sender,
         };
@@ -114,10 +114,13 @@ impl Peers for PeerTransport {
                     Err(PeerError::Unreachable(node))
                 }
                 Some(peer_response::Result::Error(error)) if error.code == Code::Superseded as u32 => {
-                    *self.refusal.lock() = Some(error.message);
+                    self.rejections.lock().insert(node, error.message);
                     Err(PeerError::Unreachable(node))
                 }
-                answer => answer.map(|answer| (answer, secret)).ok_or(PeerError::NoAnswer(node)),
+                answer => {
+                    self.rejections.lock().remove(&node);
+                    answer.map(|answer| (answer, secret)).ok_or(PeerError::NoAnswer(node))
+                }
             }
         })
     }
@@ -137,8 +140,8 @@ impl Peers for PeerTransport {
         Box::pin(std::future::ready(()))
     }
 
-    fn rejection_reason(&self) -> Option<String> {
-        self.refusal.lock().clone()
+    fn rejections(&self) -> BTreeMap<u16, String> {
+        self.rejections.lock().clone()
     }
 
     fn take_roster_steps(&self) -> Vec<v1::RosterStep> {

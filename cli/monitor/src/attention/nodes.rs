@@ -175,6 +175,11 @@ fn not_serving_warnings(answers: &[Answer], statuses: &[NodeStatus<'_>]) -> Vec<
                  --to frozen-{node}",
                 status.reason
             )),
+            "removed" if status.disputed => warnings.push(format!(
+                "node {node} was declared lost, and runs again. If another node was restored meanwhile, it may have the only \
+                 copy of a revocation, so before you stop it: symbolon audit export --node {node} --to lost-{node}; \
+                 symbolon recover --frozen lost-{node}"
+            )),
             _ if status.disputed => warnings.push(format!(
                 "node {node} is booting: {}{}\n  another node has a different history, so start any missing node. If this \
                  lasts, save its log, and follow docs/operations/frozen-node.md: symbolon audit export --node {node} --to \
