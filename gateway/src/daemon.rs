@@ -285,8 +285,9 @@ impl Gateway {
             )
             .await
             {
-                Ok(records) => {
-                    *known_rotations.lock() = records.iter().map(|(path, _)| rotation_path(path.as_str())).collect();
+                Ok(rotations::FinishedRun { checked_paths, records }) => {
+                    // A rotation that was added during this run must still start the next one.
+                    *known_rotations.lock() = checked_paths.iter().map(|path| rotation_path(path.as_str())).collect();
                     *self.rotation_metrics.lock() = metrics::format_rotation_metrics(&records, self.now_ms());
                     HOURLY.mul_f64(rand::random_range(0.9..1.0))
                 }

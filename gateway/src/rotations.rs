@@ -191,12 +191,14 @@ pub async fn run_due(
     programs: &Programs,
     scope: RotationScope,
     on_progress: ProgressFn<'_>,
-) -> Result<Vec<(Path, Rotation)>, Error> {
+) -> Result<FinishedRun, Error> {
     let replies = client.status().await;
     let times = ClusterTimes::of(client, &replies);
     require_finished_restore(client, &replies, times.restored_ms).await?;
     let mut groups = BTreeMap::<String, Vec<_>>::new();
+    let mut checked_paths = Vec::new();
     for (path, rotation_record) in list_rotations(client, on_progress).await? {
+        checked_paths.push(path.clone());
         groups
             .entry(rotation_record.by.to_string())
             .or_default()
@@ -209,7 +211,16 @@ pub async fn run_due(
             run_group(&cluster, programs, group, times, on_progress)
         })
         .await;
-    publish_overdue(client, scope, on_progress).await
+    let records = publish_overdue(client, scope, on_progress).await?;
+    Ok(FinishedRun { checked_paths, records })
+}
+
+/// The result of [`run_due`].
+pub struct FinishedRun {
+    /// The secrets whose rotations existed when the run began.
+    pub checked_paths: Vec<Path>,
+    /// All rotations afterwards, including those that were added meanwhile.
+    pub records: Vec<(Path, Rotation)>,
 }
 
 /// Fails for anybody but an operator until the steps after a restore are confirmed. A rotation may have been paused or

@@ -380,7 +380,9 @@ async fn run_due(metrics: Option<&FilePath>, settings: &Settings) -> Result<u8, 
         );
         print_outcome(progress);
     };
-    let all_rotations = rotations::run_due(
+    let rotations::FinishedRun {
+        records: all_rotations, ..
+    } = rotations::run_due(
         &client,
         &program_directories(settings),
         RotationScope::All,
