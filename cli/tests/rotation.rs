@@ -82,6 +82,14 @@ async fn a_password_changes_itself_as_the_page_says() {
     let status = text(&world.run(&["status"]).stderr);
     assert!(status.contains(warning), "{status}");
     drop(old_session);
+    let admin = server.client("admin", "admin").await.unwrap();
+    crate::live::eventually("the session has ended", async || {
+        let sessions = admin
+            .query("SELECT FROM pg_stat_activity WHERE usename = 'shop'", &[])
+            .await;
+        sessions.unwrap().is_empty()
+    })
+    .await;
     let run = world.run(&["rotation", "run", "--metrics", "rotation.prom"]);
     assert_eq!(run.status.code(), Some(0), "{}", text(&run.stderr));
     let status = text(&world.run(&["status"]).stderr);

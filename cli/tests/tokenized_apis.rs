@@ -398,7 +398,7 @@ import json, sys
 for line in sys.stdin:
     print(line, end="", file=open("received", "a"))
     print("query returned Smith", file=sys.stderr)
-    for reply in open("replies"):
+    for reply in open("replies").readlines():
         print(reply.strip().replace('"ID"', json.dumps(json.loads(line)["id"])), flush=True)
 "#;
 

@@ -39,6 +39,8 @@ async fn the_proposal_keeps_what_was_used_and_needs_all_logs() {
     world.expect_exit(4, &as_billing("delete prod/stripe/key --all"));
 
     world.cluster.kill(3).unwrap();
+    // This waits for a new leader, if node 3 has led.
+    world.ok(&["agent", "list"]);
     let output = world.line("symbolon access --unused --timeout 2s").output().unwrap();
     let message = String::from_utf8_lossy(&output.stderr);
     assert!(

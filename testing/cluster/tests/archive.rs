@@ -68,6 +68,12 @@ async fn old_audit_entries_move_to_an_archive_and_every_proof_stays() {
 
     let moved_archive = run.cluster.paths().root().join("away");
     std::fs::rename(&directory, &moved_archive).unwrap();
+    wait_until("the entries have left the database", TIMEOUT, async || {
+        audit::verify(&run.operator, NODE)
+            .await
+            .is_ok_and(|log| log.archived >= 256)
+    })
+    .await;
     let error = audit::prove(&run.operator, &entry(5), TIMEOUT).await.unwrap_err();
     assert_eq!(error.code, Code::NotFound, "{error}");
     assert!(

@@ -249,6 +249,7 @@ async fn every_wrong_spelling_of_a_path_is_refused_by_the_node_itself() {
         keys: vec![key.verifying_key().spki().to_vec().into()],
     };
     run.operator.register(register).await.unwrap();
+    crate::common::wait_for_replication(&run.operator).await;
     let identity = tls::self_signed(key.to_pkcs8_der().unwrap().expose(), now_s() - 60, now_s() + 600).unwrap();
     let connection = dial(&run, tls_config(&run, identity, ALPN_CLIENT)).await.unwrap();
     let spellings: Vec<String> = [

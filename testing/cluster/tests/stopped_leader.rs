@@ -151,18 +151,23 @@ async fn a_leader_stopped_in_the_middle_of_a_revocation_gives_nobody_a_value_and
     let id = run.reader.identity().principal();
     let stop = Arc::new(AtomicBool::new(false));
     let revoked = Arc::new(AtomicBool::new(false));
+    let has_read = Arc::new(AtomicBool::new(false));
     let readers: Vec<_> = (0..6)
         .map(|_| {
             let client = shared(&run.reader);
             let stop = Arc::clone(&stop);
             let revoked = Arc::clone(&revoked);
+            let has_read = Arc::clone(&has_read);
             tokio::spawn(async move {
                 let (mut opened, mut refused) = (0_u64, 0_u64);
                 while !stop.load(Ordering::Relaxed) {
                     let after_revocation = revoked.load(Ordering::SeqCst);
                     match client.get("prod/key", None, "").await {
                         Ok(_) if after_revocation => panic!("a value after the revocation was acknowledged"),
-                        Ok(_) => opened += 1,
+                        Ok(_) => {
+                            opened += 1;
+                            has_read.store(true, Ordering::SeqCst);
+                        }
                         Err(_) if after_revocation => refused += 1,
                         Err(_) => {}
                     }
@@ -171,7 +176,7 @@ async fn a_leader_stopped_in_the_middle_of_a_revocation_gives_nobody_a_value_and
             })
         })
         .collect();
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    wait_until("a read succeeds", TIMEOUT, async || has_read.load(Ordering::SeqCst)).await;
     // The leader is suspended while the revocation is under way: before, during or after its commit.
     let leader = run.cluster.leader(&run.operator).await.unwrap();
     let leaves_before = leaves(&run, leader, 0).await.len();

@@ -66,6 +66,19 @@ pub async fn start_busy_cluster(spec: Spec) -> RunningCluster {
     start(spec, CLUSTER_PERMITS.acquire_many(BUSY_PERMITS).await.unwrap()).await
 }
 
+/// Waits until all nodes have applied what any of them has now.
+pub async fn wait_for_replication(operator: &Client) {
+    let applied = async || {
+        let answers = operator.status().await.into_iter();
+        answers.map(|(_, answer)| answer.map_or(0, |status| status.applied))
+    };
+    let newest = applied().await.max();
+    wait_until("all nodes have caught up", Duration::from_secs(60), async || {
+        applied().await.min() >= newest
+    })
+    .await;
+}
+
 async fn start(spec: Spec, permit: SemaphorePermit<'static>) -> RunningCluster {
     let directory = tempfile::Builder::new().prefix("symbolon-e2e").tempdir().unwrap();
     let mut cluster = Cluster::create(directory.path().join("cluster"), spec).await.unwrap();
@@ -89,6 +102,7 @@ async fn start(spec: Spec, permit: SemaphorePermit<'static>) -> RunningCluster {
         .register_agent(&operator, AgentSpec::new("reader", &["readers"]))
         .await
         .unwrap();
+    wait_for_replication(&operator).await;
     let writer = cluster.client(writer, Options::default()).await.unwrap();
     let reader = cluster.client(reader, Options::default()).await.unwrap();
     RunningCluster {
