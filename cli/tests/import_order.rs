@@ -257,6 +257,26 @@ async fn what_the_other_cluster_revokes_before_the_confirmation_is_not_created()
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: make test-restores"]
+async fn a_leak_or_a_revocation_outside_the_folder_before_the_confirmation_is_noticed() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/key", b"first");
+    old.put("test/key", b"first");
+    new.expect_exit(0, IMPORT);
+    let in_old = "env -u SYMBOLON_ENDPOINT -u SYMBOLON_IDENTITY symbolon --context old";
+
+    old.put("test/key", b"second");
+    let leak = format!("{in_old} metadata set test/key leaked_before=3");
+    new.expect_exit(0, &import_around(&leak, ""));
+    new.expect_output(0, "symbolon metadata get test/key", "leaked_before");
+
+    old.add_bots(&["bot"]);
+    let destruction = format!("{in_old} destroy prod/key --all --yes");
+    new.expect_output(8, &import_around(&destruction, "test"), "prod/key");
+    assert!(!new.can_read(&old.path("bot"), "prod/key"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn changes_of_agents_before_the_confirmation_cost_neither_a_value_nor_a_revocation() {
     let (old, new) = old_and_new().await;
     old.add_bots(&["removed", "rekeyed"]);

@@ -19,6 +19,7 @@ use crate::comparison::Comparison;
 use crate::differences::Differences;
 use crate::last_import::LastImport;
 use crate::origin::{KnownCopy, Origin};
+use crate::outside_copies::OutsideCheck;
 use crate::permissions::with_signature_advice;
 use crate::plan::{Plan, first_error};
 use crate::record_file::RecordFile;
@@ -99,7 +100,7 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
     if !import.secrets_only && (import.access || old.roster().cluster != client.roster().cluster) {
         let earlier_differences = plan.access_differences.clone();
         if import.access {
-            planner.check_outside(folder, &mut plan.access_differences).await?;
+            planner.check_outside(folder, &mut plan).await?;
         }
         is_first = planner.add_access(&mut plan, old_settings).await?;
         // Imported agents join groups even without --access.
@@ -108,9 +109,7 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
             && plan.access.as_ref().is_some_and(AccessImport::may_add_readers)
         {
             plan.access_differences = earlier_differences;
-            planner
-                .check_outside(to.unwrap_or(folder), &mut plan.access_differences)
-                .await?;
+            planner.check_outside(to.unwrap_or(folder), &mut plan).await?;
             planner.add_access(&mut plan, old_settings).await?;
         }
     }
@@ -153,16 +152,14 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     /// Adds a conflict if more access could expose something outside `folder`.
-    async fn check_outside(&self, folder: &str, differences: &mut Differences) -> Result<(), Error> {
-        if !folder.is_empty()
-            && self.client.policies().await?.version > 0
-            && let Err(error) =
-                outside_copies::report_outside((self.old, self.client), (folder, self.restored_ms), differences).await
-        {
-            differences.permission_conflict(format!(
-                "the secrets outside {folder} cannot be compared: {}",
-                error.message
-            ));
+    async fn check_outside(&self, folder: &str, plan: &mut Plan) -> Result<(), Error> {
+        if !folder.is_empty() && self.client.policies().await?.version > 0 {
+            let check = OutsideCheck {
+                folder: folder.to_owned(),
+                restored_ms: self.restored_ms,
+            };
+            check.run((self.old, self.client), &mut plan.access_differences).await;
+            plan.outside_check = Some(check);
         }
         Ok(())
     }

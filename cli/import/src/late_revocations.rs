@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_cli_common::bulk_write::{Change, ImportItem, fetch_metadata};
 use symbolon_cli_common::failure::Error;
-use symbolon_cli_common::marks::{HOSTS_KEY, RULE_SET_KEY};
+use symbolon_cli_common::marks::{HOSTS_KEY, LEAKED_BEFORE_KEY, LEAKED_KEY, RULE_SET_KEY};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, v1};
 use symbolon_data::erase::{is_erased, values_folder_of_key};
@@ -12,6 +12,7 @@ use symbolon_recovery::revocation::Revocation;
 use symbolon_recovery::secrets::rule_set_of_keys;
 
 use crate::access::AccessImport;
+use crate::differences::Differences;
 use crate::execution::drop_writes;
 use crate::late_access_changes::{LateChanges, report_conflict};
 use crate::metadata::{Entries, comparable_entries};
@@ -68,15 +69,19 @@ impl Original {
         current.versions.last().is_some_and(ends_earlier) || is_revoked(current, self.version)
     }
 
-    /// Returns whether the `current` secret has lost a host, or got another rule set.
+    /// Returns whether the `current` secret has lost a host, got another rule set, or was marked as leaked.
     fn has_stricter_metadata(&self, current: &v1::MetadataReply) -> bool {
         let planned: Entries<'_> = self
             .restrictions
             .iter()
             .map(|entry| (entry.key.as_str(), entry.text.as_str()))
             .collect();
+        let has_new_leak = current.custom.iter().any(|entry| {
+            [LEAKED_KEY, LEAKED_BEFORE_KEY].contains(&entry.key.as_str()) && !self.restrictions.contains(entry)
+        });
         let current = comparable_entries(current);
-        has_more_hosts(&planned, &current)
+        has_new_leak
+            || has_more_hosts(&planned, &current)
             || current
                 .get(RULE_SET_KEY)
                 .is_some_and(|name| planned.get(RULE_SET_KEY) != Some(name))
@@ -101,7 +106,7 @@ fn restrictions_of(secret: &v1::MetadataReply) -> Vec<v1::MetadataEntry> {
     secret
         .custom
         .iter()
-        .filter(|entry| [HOSTS_KEY, RULE_SET_KEY].contains(&entry.key.as_str()))
+        .filter(|entry| [HOSTS_KEY, RULE_SET_KEY, LEAKED_KEY, LEAKED_BEFORE_KEY].contains(&entry.key.as_str()))
         .cloned()
         .collect()
 }
@@ -123,7 +128,8 @@ pub(super) async fn check((old, new): (&Client, &Client), plan: &mut Plan, may_r
     let mut secrets = RestrictedSecrets::default();
     let mut result = while_waiting("checking", secrets.find(old, plan)).await;
     let unreplaced = &replaced_paths(plan) & &secrets.skipped;
-    if may_retry && !(secrets.outdated.is_empty() && unreplaced.is_empty()) {
+    let outside = check_outside_again((old, new), plan).await;
+    if may_retry && (!secrets.outdated.is_empty() || !unreplaced.is_empty() || outside.has_outdated_permissions) {
         return false;
     }
     if let Some(access) = &mut plan.access {
@@ -132,6 +138,10 @@ pub(super) async fn check((old, new): (&Client, &Client), plan: &mut Plan, may_r
             Ok(changes) if may_retry && changes.need_new_plan(&plan.access_differences) => return false,
             Ok(changes) => changes.restrict_plan(access, &mut plan.access_differences),
             Err(error) => result = result.and(Err(error)),
+        }
+        if outside.has_outdated_permissions {
+            outside.print_notes();
+            access.is_outdated = true;
         }
     }
     drop_writes(plan, |item, _| secrets.skipped.contains(item.path.as_str()));
@@ -167,6 +177,18 @@ pub(super) async fn check((old, new): (&Client, &Client), plan: &mut Plan, may_r
         differences.unprotected_paths.insert(path);
     }
     true
+}
+
+/// Compares the secrets outside the imported folder again, if the plan gives anybody more access.
+async fn check_outside_again(clients: (&Client, &Client), plan: &Plan) -> Differences {
+    let mut differences = Differences::default();
+    if let Some(check) = &plan.outside_check
+        && plan.access.as_ref().is_some_and(AccessImport::may_add_readers)
+        && !plan.access_differences.has_outdated_permissions
+    {
+        check.run(clients, &mut differences).await;
+    }
+    differences
 }
 
 /// Keeps a person hidden whose key is skipped. A rule set would otherwise treat them as new, and show their records.

@@ -95,8 +95,27 @@ fn describe_moved_rule_set(path: &str) -> String {
     format!("{path} belongs to an outdated rule set; repeat its import with --to")
 }
 
+/// The secrets outside an imported folder, which must be current before anybody gets more access.
+pub(super) struct OutsideCheck {
+    pub(super) folder: String,
+    /// When the other cluster was last restored or rolled back.
+    pub(super) restored_ms: Option<u64>,
+}
+
+impl OutsideCheck {
+    /// Adds a conflict about permissions if more access could expose one of those secrets.
+    pub(super) async fn run(&self, clients: (&Client, &Client), differences: &mut Differences) {
+        if let Err(error) = report_outside(clients, (&self.folder, self.restored_ms), differences).await {
+            differences.permission_conflict(format!(
+                "the secrets outside {} cannot be compared: {}",
+                self.folder, error.message
+            ));
+        }
+    }
+}
+
 /// Reports the copies outside `folder` whose originals in `old` are revoked. Imported agents could read those too.
-pub(super) async fn report_outside(
+async fn report_outside(
     (old, client): (&Client, &Client),
     (folder, restored_ms): (&str, Option<u64>),
     differences: &mut Differences,

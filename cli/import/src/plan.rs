@@ -13,6 +13,7 @@ use crate::Import;
 use crate::access::AccessImport;
 use crate::differences::Differences;
 use crate::execution::execute;
+use crate::outside_copies::OutsideCheck;
 use crate::rollback::Position;
 use crate::{late_revocations, protection};
 
@@ -32,6 +33,8 @@ pub(super) struct Plan {
     pub(super) denial: Option<Error>,
     /// Whether the rule set of a key is among them.
     pub(super) lacks_rule_set: bool,
+    /// The check of the other secrets, if only a folder is imported.
+    pub(super) outside_check: Option<OutsideCheck>,
     /// The cluster to import from.
     pub(super) source: Option<Client>,
     pub(super) source_position: Option<Position>,
