@@ -7,7 +7,7 @@ use crate::import_order::apply;
 use crate::leases::write_script;
 use crate::on_a_cluster::World;
 
-async fn restore_and_confirm(world: &mut World) {
+pub(crate) async fn restore_and_confirm(world: &mut World) {
     (1..=3).for_each(|node| world.restore(node));
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
     world.wait_until_log_time_catches_up().await;

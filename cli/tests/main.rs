@@ -32,6 +32,7 @@ mod import_reversals;
 mod imports;
 mod lease_crashes;
 mod leases;
+mod likely_mistakes;
 #[path = "../../gateway/accounts/tests/live/mod.rs"]
 #[allow(dead_code, reason = "the tests of `gateway/accounts/` use the rest")]
 mod live;

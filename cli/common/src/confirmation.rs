@@ -61,6 +61,16 @@ pub fn confirm(question: &str) -> Result<(), Error> {
     }
 }
 
+/// Prints a warning about a step that is usually a mistake, and asks whether to take it. Without a terminal, it only warns,
+/// because scripts have no option that could agree to it.
+pub fn confirm_despite(warning: &str, question: &str) -> Result<(), Error> {
+    crate::output::say(&crate::output::printable(&format!("warning: {warning}")));
+    match std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
+        true => confirm(question),
+        false => Ok(()),
+    }
+}
+
 /// Asks a question on the terminal, and returns the trimmed answer in lower case.
 pub fn read_answer(question: &str) -> Result<String, Error> {
     let mut output = std::io::stderr();

@@ -45,6 +45,15 @@ impl ImportedVersion {
     }
 }
 
+/// Returns whether the latest version of `secret` is a copy from another cluster.
+pub fn is_latest_imported(secret: &v1::MetadataReply) -> bool {
+    let records = secret.custom.iter().filter(|entry| entry.key == IMPORTED_FROM_KEY);
+    records
+        .flat_map(|entry| entry.text.split(' '))
+        .filter_map(ImportedVersion::parse)
+        .any(|copy| copy.version == secret.latest)
+}
+
 /// The field of the entry [`IMPORTED_FROM_KEY`] that dates the newest copy, if its original was a copy too.
 pub const FIRST_WRITTEN_FIELD: &str = "first=";
 

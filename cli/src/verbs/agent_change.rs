@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
+use symbolon_cli_common::confirmation::confirm_despite;
 use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -12,6 +13,7 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{Expiry, format_timestamp, now_ms, parse_expiry};
 use symbolon_client::Client;
 use symbolon_monitor::access::is_expired;
+use symbolon_monitor::restore::last_loss_ms;
 use symbolon_wire::Code;
 use symbolon_wire::rights::POLICY_SUSPENSION_MINUTES_MAX;
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -20,6 +22,9 @@ use super::agent::{check_group, find_agent, note_unused_groups, submit};
 use crate::upgrade::explain_outdated_nodes;
 use crate::verbs::command::SaveOptions;
 use crate::verbs::identity::PublicIdentity;
+
+/// For how long `agent resume` warns after the cluster has lost changes: 90 days.
+const LOSS_WARNING_MS: u64 = 90 * 24 * 3_600_000;
 
 #[derive(Debug, Args)]
 pub(crate) struct AgentChange {
@@ -233,6 +238,9 @@ pub(super) async fn resume(
         );
         return Err(usage(message).next("to do both, omit --accept-network"));
     }
+    if principal.suspended {
+        confirm_keys_after_loss(&client, &principal.name).await?;
+    }
     let payload = Payload::Change(v1::ChangePrincipal {
         resume: true,
         ..empty_change(&principal)
@@ -242,6 +250,21 @@ pub(super) async fn resume(
         false => "will not be suspended for the networks that it has used so far",
     };
     submit(&client, payload, change_report(&principal, summary), saving, settings).await
+}
+
+/// Asks before an agent is resumed that `recover` may have suspended, because a restore brought back its replaced keys.
+async fn confirm_keys_after_loss(client: &Client, name: &str) -> Result<(), Error> {
+    let answers = while_waiting("querying every node", client.status()).await;
+    let recent_ms = now_ms()?.saturating_sub(LOSS_WARNING_MS);
+    let Some(loss_ms) = last_loss_ms(&answers).filter(|loss_ms| *loss_ms >= recent_ms) else {
+        return Ok(());
+    };
+    let warning = format!(
+        "this cluster lost changes before {}, so {name} may have keys or groups again that were taken away; if \
+         recover has suspended it, repeat that change first, such as symbolon agent rekey",
+        format_timestamp(loss_ms)
+    );
+    confirm_despite(&warning, "Resume it?")
 }
 
 /// Runs `agent rekey`.

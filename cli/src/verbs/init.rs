@@ -258,27 +258,39 @@ fn sign(path: &Path, hash: Option<&str>, save: Option<&str>, settings: &Settings
         sign_command: format!("symbolon init sign {} --hash HASH", path.display()),
     };
     confirmation::confirm_signing(&signing, hash, settings, || settings.output.one(&draft_record(&draft)?))?;
+    let hosts = draft.body().nodes.iter().map(|node| node.address.as_str());
+    let address = format_address(hosts, draft.hash());
+    if let Some(name) = save {
+        confirm_replacing_context(name, &address, settings)?;
+    }
     draft.sign(&identity)?;
     replace_file(path, &draft.encode(), Readers::All)?;
     if let (Some(name), Some(identity)) = (save, &settings.identity) {
         let identity = std::path::absolute(identity).map_err(|error| file(identity, &error))?;
-        let hosts = draft.body().nodes.iter().map(|node| node.address.as_str());
-        let written = write_context(
-            &settings.user_file,
-            name,
-            &format_address(hosts, draft.hash()),
-            &identity,
-        )?;
+        write_context(&settings.user_file, name, &address, &identity)?;
         say(&format!("saved context {name} in {}", settings.user_file.display()));
-        if let Some(endpoint) = written.previous_endpoint {
-            say(&format!(
-                "warning: commands with this context no longer reach {}; if that cluster is in use, put its address back",
-                printable(&endpoint)
-            ));
-        }
     }
     settings.output.one(&draft_record(&draft)?)?;
     Ok(DONE)
+}
+
+/// Asks before the context `name` gets `address` instead of another one.
+fn confirm_replacing_context(name: &str, address: &str, settings: &Settings) -> Result<(), Error> {
+    // A context that does not exist yet has no settings.
+    let previous = settings
+        .for_context(name)
+        .ok()
+        .and_then(|context| context.endpoint.clone());
+    match previous.filter(|previous| previous != address) {
+        None => Ok(()),
+        Some(previous) => confirmation::confirm_despite(
+            &format!(
+                "commands with the context {name} will no longer reach {previous}; if that cluster is in use, it \
+                 needs a context of another name"
+            ),
+            "Replace that context?",
+        ),
+    }
 }
 
 /// Reads a draft roster from a file.

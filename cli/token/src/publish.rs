@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
+use symbolon_cli_common::confirmation::confirm_despite;
 use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_http::GetRequest;
@@ -93,6 +94,18 @@ pub fn publish(publish: &Publish, cluster: &str, settings: &TokenSettings, now_m
             keys.push(key);
         }
     }
+    let dropped_keys = old_keys.iter().filter(|old| !is_among(&keys, old));
+    let dropped_ids: Vec<&str> = dropped_keys.map(|key| text(key, "kid")).collect();
+    let is_foreign = |key_id: &&str| owners.get(*key_id).is_some_and(|owner| owner != cluster);
+    let foreign_ids: Vec<&str> = dropped_ids.iter().copied().filter(is_foreign).collect();
+    if !foreign_ids.is_empty() {
+        let warning = format!(
+            "verifiers will reject the tokens of another cluster, because this withdraws {}; if programs still use \
+             that cluster, publish its keys too, with --also",
+            foreign_ids.join(", ")
+        );
+        confirm_despite(&warning, "Publish without them?")?;
+    }
     let discovery = json!({
         "issuer": issuer,
         "jwks_uri": format!("{issuer}/{KEY_SET_PATH}"),
@@ -105,18 +118,8 @@ pub fn publish(publish: &Publish, cluster: &str, settings: &TokenSettings, now_m
     write_json(&key_set_path, &json!({ "keys": keys }))?;
     write_json(&discovery_path, &discovery)?;
 
-    for old_key in old_keys
-        .iter()
-        .filter(|old| !keys.iter().any(|key| is_same_key(key, old)))
-    {
-        let advice = match owners.get(text(old_key, "kid")).is_some_and(|owner| owner != cluster) {
-            true => ". It is another cluster's; if programs still use that one, publish from there with --also now",
-            false => "",
-        };
-        say(&format!(
-            "note: the key {} is no longer published{advice}",
-            printable(text(old_key, "kid"))
-        ));
+    for key_id in dropped_ids {
+        say(&format!("note: the key {} is no longer published", printable(key_id)));
     }
     say(&format!(
         "wrote {} and {}; serve them at {issuer}",

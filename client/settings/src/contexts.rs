@@ -13,8 +13,6 @@ use crate::settings::dev_folder;
 pub struct WrittenContext {
     /// Whether the written context (a named cluster address and identity) is now the one that commands use by default.
     pub is_selected: bool,
-    /// The address that the context had before, if that was another one.
-    pub previous_endpoint: Option<String>,
     /// The cluster that the context named before, if that was a different cluster.
     pub previous_cluster: Option<PreviousCluster>,
 }
@@ -66,13 +64,7 @@ pub fn write_context(user_file: &Path, name: &str, endpoint: &str, identity: &Pa
     let previous_entry = contexts.insert(name, entry.into());
 
     replace_file(user_file, document.to_string().as_bytes(), Readers::Owner)?;
-    let previous_endpoint = previous_entry
-        .as_ref()
-        .and_then(|entry| entry.get("endpoint")?.as_str());
     Ok(WrittenContext {
-        previous_endpoint: previous_endpoint
-            .filter(|previous| *previous != endpoint)
-            .map(str::to_owned),
         is_selected,
         previous_cluster: previous_entry
             .and_then(|previous_entry| previous_cluster(&previous_entry, endpoint, identity)),

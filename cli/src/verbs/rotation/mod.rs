@@ -13,8 +13,9 @@ use symbolon_accounts::records::{
     Rotation, RotationMethod, read_database, read_rotation, rotation_path, update_rotation,
 };
 use symbolon_accounts::rotation::{Outcome, RotatingLogin, RotationRequest, Step, add, add_program, run};
+use symbolon_cli_common::confirmation::confirm_despite;
 use symbolon_cli_common::failure::{DONE, Error, show, usage};
-use symbolon_cli_common::marks::LEAKED_BEFORE_KEY;
+use symbolon_cli_common::marks::{LEAKED_BEFORE_KEY, is_latest_imported};
 use symbolon_cli_common::output::{Record, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, connect_without_deadline, secret_path};
@@ -313,6 +314,7 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
 async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
     let cluster = ClusterRecords::with_policy_checks(connect_without_deadline(settings).await?).await?;
+    confirm_first_run_after_import(&cluster, &path).await?;
     // This rotation runs in any case, so the word of one node is enough to distrust what a backup had.
     let answers = cluster.client.status().await;
     let reported_ms = last_loss_ms(&answers).unwrap_or_default();
@@ -356,6 +358,20 @@ async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Er
         outcome => say(&describe_outcome(&path, &outcome)?.unwrap_or_else(|| format!("{path}: paused"))),
     }
     Ok(DONE)
+}
+
+/// Asks before this cluster changes a password that programs may still get from the cluster it was imported from.
+async fn confirm_first_run_after_import(cluster: &ClusterRecords, path: &Path) -> Result<(), Error> {
+    // The rotation itself reports a secret that is missing or denied.
+    let secret = cluster.client.metadata(path.as_str()).await;
+    if !secret.is_ok_and(|secret| is_latest_imported(&secret)) {
+        return Ok(());
+    }
+    let warning = format!(
+        "{path} was imported, and has not been rotated here yet; programs that still get it from the other cluster \
+         will be locked out"
+    );
+    confirm_despite(&warning, "Rotate it in this cluster?")
 }
 
 /// Marks all existing versions of the secret at `path` as leaked, in its metadata. Programs under `run --restart` then
