@@ -158,7 +158,7 @@ pub(crate) async fn read_page(
 ) -> Result<Page, Error> {
     let status = client.node_status(node).await?;
     let is_frozen = status.state == "frozen" || status.disputed && status.state != "removed";
-    let has_just_frozen = is_frozen && position.as_ref().is_some_and(|position| !position.is_frozen);
+    let has_just_frozen = is_frozen && position.as_ref().is_none_or(|position| !position.is_frozen);
     // A restore is dated when the node rejoins, and two dates would pass for two restores.
     if status.restore.is_some_and(|restore| !restore.rejoined) && !has_just_frozen {
         let message = format!("node {node} was restored, and does not serve yet");

@@ -135,6 +135,8 @@ async fn a_backup_from_a_rehearsal_freezes_only_its_own_node() {
     world.wait_until_serving(&[1, 2]).await;
     assert!(world.records(&["audit", "gap", "list"]).is_empty());
     world.expect_output(0, "symbolon audit gap list", "node 3 does not serve");
+    let first_export = "symbolon audit export --format ocsf --cursor cursor || true";
+    world.expect_output(0, first_export, r#""cause":"frozen""#);
 }
 
 #[tokio::test(flavor = "multi_thread")]
