@@ -37,6 +37,19 @@ struct CurrentRecord {
     login_failure: Option<(Instant, AccountError)>,
 }
 
+fn is_same_record(first: &Database, second: &Database) -> bool {
+    let Database {
+        address,
+        user,
+        password,
+        next,
+        replicas,
+    } = first;
+    (address, user, replicas) == (&second.address, &second.user, &second.replicas)
+        && password.expose() == second.password.expose()
+        && next.as_ref().map(|next| next.expose()) == second.next.as_ref().map(|next| next.expose())
+}
+
 impl ServedDatabase {
     pub(crate) fn new(name: &str, version: u64, record: Database) -> Self {
         Self {
@@ -57,9 +70,7 @@ impl ServedDatabase {
     pub(crate) fn update(&self, version: u64, record: Database) {
         let mut current = self.current.lock();
         // A restored cluster uses version numbers again.
-        let has_same_login =
-            current.record.user == record.user && current.record.password.expose() == record.password.expose();
-        if current.version != version || !has_same_login {
+        if current.version != version || !is_same_record(&current.record, &record) {
             *current = CurrentRecord {
                 version,
                 record: Arc::new(record),
@@ -258,5 +269,23 @@ impl DatabaseReport {
             .or(stuck)
             .or(replicas)
             .or(role.map(|(_, problem)| problem.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reused_version_with_another_address_replaces_the_record() {
+        let record = |host: &str| -> Database {
+            let address =
+                serde_json::json!({"kind": "postgres", "host": host, "port": 5432, "name": "shop", "tls": true});
+            serde_json::from_value(serde_json::json!({"address": address, "user": "admin", "password": "same"}))
+                .unwrap()
+        };
+        let database = ServedDatabase::new("main", 2, record("first"));
+        database.update(2, record("second"));
+        assert_eq!(database.record().address.host, "second");
     }
 }
