@@ -719,7 +719,7 @@ impl NodeResources {
         tasks.spawn(live_copy::serve(Arc::clone(&member), config.clone()));
         let states = member.serving_state.subscribe();
         tasks.spawn(crate::backup::marks::maintain(states, config.data.clone()));
-        tasks.spawn(crate::backup::marks::follow_stalls(
+        tasks.spawn(crate::backup::marks::follow_progress(
             Arc::clone(&member),
             config.data.clone(),
         ));

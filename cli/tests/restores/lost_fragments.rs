@@ -76,6 +76,7 @@ async fn lost_keys_names_and_rotation_records_can_be_repaired() {
     // A node lists only 3,000 of them.
     world.expect_exit(0, "seq 0 499 | xargs -P4 -I{} symbolon destroy load/{} --all --yes");
     world.cluster.stop_all().await.unwrap();
+    world.expect_output(0, &world.node_line(1, "backup --to stopped.tar"), "may lack fragments");
     world.cluster.start_all(READY_TIMEOUT).await.unwrap();
     eventually("the database's former accounts are named", async || {
         world

@@ -394,6 +394,13 @@ impl Member {
         });
     }
 
+    /// Returns whether this node lacks a fragment, or `None` while it is counting them and has missed none so far.
+    pub fn lacks_fragments(&self) -> Option<bool> {
+        let is_counting = self.inventory.is_counting();
+        let [_, missing, _] = self.inventory.counts();
+        (missing > 0 || !is_counting).then_some(missing > 0)
+    }
+
     /// Returns whether the replicated log is advancing. The nodes append clock readings every second, so a stalled log
     /// means that there is no quorum.
     pub fn is_log_advancing(&self) -> bool {

@@ -96,7 +96,7 @@ fn write_backup(
     marks::require_not_replaced(&config.data)?;
     // This may wait for another backup, so the date is taken afterwards.
     let live_copy = live_copy::request_copy(config).map_err(file_error(&config.data))?;
-    if live_copy.is_some() && Mark::LacksFragments.is_set(&config.data) {
+    if Mark::LacksFragments.is_set(&config.data) {
         say!(
             "warning: this backup may lack fragments that a restore of the whole cluster needs; take another once they are repaired (symbolon status)"
         );
@@ -175,8 +175,12 @@ fn write_backup(
         checked.records,
         checked.bytes / 1_000_000
     );
-    if room.is_some_and(|room| room.shares_disk_with_node()) {
-        summary += "It is on the same disk as the node's data, so copy it elsewhere.\n";
+    match room {
+        Some(room) if room.shares_disk_with_node() => {
+            summary += "It is on the same disk as the node's data, so copy it elsewhere.\n";
+        }
+        Some(_) => {}
+        None => summary += "symbolon status counts it even if its receiver fails, so check that one's exit code.\n",
     }
     Ok((name, summary))
 }

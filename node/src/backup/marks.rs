@@ -26,7 +26,7 @@ pub(super) enum Mark {
     Stalled,
     /// It has opened its store.
     Started,
-    /// It may have lacked fragments when it last made a copy for a backup.
+    /// It may lack fragments, or did when it stopped.
     LacksFragments,
 }
 
@@ -112,8 +112,9 @@ fn stalled_position(member: &Member) -> Option<(u64, u64)> {
     (is_booting || !member.is_log_advancing()).then_some((state.applied, state.log_time_ms))
 }
 
-/// Keeps the mark of a stalled log current, so that it is still right once the node has stopped or was killed.
-pub(crate) async fn follow_stalls(member: Arc<Member>, data: PathBuf) {
+/// Keeps the marks of a stalled log and of missing fragments current, so that they are still right once the node has
+/// stopped or was killed.
+pub(crate) async fn follow_progress(member: Arc<Member>, data: PathBuf) {
     let mut noted = None;
     loop {
         tokio::time::sleep(STALL_INTERVAL).await;
@@ -121,6 +122,7 @@ pub(crate) async fn follow_stalls(member: Arc<Member>, data: PathBuf) {
         if std::mem::replace(&mut noted, position) != position || position.is_none() && Mark::Stalled.is_set(&data) {
             note_stall(&member, &data);
         }
+        note_missing_fragments(&member, &data);
     }
 }
 
@@ -140,9 +142,13 @@ pub(crate) fn note_stall(member: &Member, data: &Path) {
 
 /// Notes whether a backup that is taken now may lack fragments.
 pub(crate) fn note_missing_fragments(member: &Member, data: &Path) {
-    let status = symbolon_node_core::status(member);
-    let is_first_after_restore = Event::Backup.time_ms(data) < Event::Restore.time_ms(data);
-    let result = match status.fragments_missing > 0 || status.counting && is_first_after_restore {
+    let is_marked = Mark::LacksFragments.is_set(data);
+    let is_first_after_restore = || Event::Backup.time_ms(data) < Event::Restore.time_ms(data);
+    let result = match member
+        .lacks_fragments()
+        .unwrap_or_else(|| is_marked || is_first_after_restore())
+    {
+        lacks_fragments if lacks_fragments == is_marked => Ok(()),
         true => Mark::LacksFragments.set(data),
         false => Mark::LacksFragments.remove(data),
     };

@@ -61,15 +61,23 @@ pub(crate) fn doubtful_backups_ms(data: &Path) -> Vec<Range<u64>> {
     times
 }
 
+/// Returns the times that restores have passed over. If their file is damaged, any backup before the last restore may be
+/// among them.
 fn passed_over_ms(data: &Path) -> Vec<Range<u64>> {
-    let text = std::fs::read_to_string(data.join(PASSED_OVER_FILE)).unwrap_or_default();
     let parse = |line: &str| {
         let (from, until) = line.split_once(' ')?;
         Some(from.parse().ok()?..until.parse().ok()?)
     };
-    let taken_ms = Event::RestoredBackup.time_ms(data);
-    let last = (taken_ms != 0).then(|| taken_ms.saturating_add(1)..Event::Restore.time_ms(data));
-    text.lines().filter_map(parse).chain(last).collect()
+    let recorded: Option<Vec<_>> = match std::fs::read_to_string(data.join(PASSED_OVER_FILE)) {
+        Ok(text) => text.lines().map(parse).collect(),
+        Err(error) => (error.kind() == std::io::ErrorKind::NotFound).then(Vec::new),
+    };
+    let (taken_ms, restored_ms) = (Event::RestoredBackup.time_ms(data), Event::Restore.time_ms(data));
+    let Some(mut times) = recorded else {
+        return std::iter::once(0..restored_ms).collect();
+    };
+    times.extend((taken_ms != 0).then(|| taken_ms.saturating_add(1)..restored_ms));
+    times
 }
 
 /// Records that the backup from `taken_ms` is restored now.
@@ -135,6 +143,15 @@ mod tests {
         record_restore(directory.path(), 10, 20).unwrap();
         record_restore(directory.path(), 30, 40).unwrap();
         assert_eq!(doubtful_backups_ms(directory.path()), [11..20, 31..40]);
+    }
+
+    #[test]
+    fn a_damaged_record_of_restores_makes_every_earlier_backup_doubtful() {
+        let directory = tempfile::tempdir().unwrap();
+        record_restore(directory.path(), 10, 20).unwrap();
+        std::fs::write(directory.path().join(PASSED_OVER_FILE), "3 \0").unwrap();
+        record_restore(directory.path(), 30, 40).unwrap();
+        assert_eq!(doubtful_backups_ms(directory.path()), [0..20, 31..40]);
     }
 
     #[test]
