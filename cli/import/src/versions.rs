@@ -281,9 +281,8 @@ pub(super) async fn describe_revival(
             }
             // An import has deleted the copy, but an operator may have revoked it again since.
             Err(_) if !holds_rules(item.path.as_str()) && needs_check(copy, stored) => {
-                if copy.destroyed && origin.undestroyed_originals.contains(&original)
-                    || undeletions.include(client, item.path.as_str(), copy).await == Some(true)
-                {
+                let is_destroyed_only_here = copy.destroyed && origin.undestroyed_originals.contains(&original);
+                if is_destroyed_only_here || undeletions.include(client, item.path.as_str(), copy).await == Some(true) {
                     return Ok(Some(describe_possible_revival(&item.path, copy.version)));
                 }
             }
