@@ -267,6 +267,8 @@ impl Planner<'_> {
             }
             if !folder.is_empty() {
                 outside_copies::report_secret_at_folder((old, client), folder, &mut plan.secret_differences).await?;
+                outside_copies::report_missing_rotations((old, client), (folder, to), &mut plan.secret_differences)
+                    .await;
             }
             let (folder, differences) = (to.unwrap_or(folder), &mut plan.secret_differences);
             differences.known_copies = position.known_copies().clone();

@@ -69,22 +69,31 @@ impl Original {
         current.versions.last().is_some_and(ends_earlier) || is_revoked(current, self.version)
     }
 
-    /// Returns whether the `current` secret has lost a host, got another rule set, or was marked as leaked.
+    /// Returns whether the `current` secret has lost a host, or got another rule set.
     fn has_stricter_metadata(&self, current: &v1::MetadataReply) -> bool {
         let planned: Entries<'_> = self
             .restrictions
             .iter()
             .map(|entry| (entry.key.as_str(), entry.text.as_str()))
             .collect();
-        let has_new_leak = current.custom.iter().any(|entry| {
-            [LEAKED_KEY, LEAKED_BEFORE_KEY].contains(&entry.key.as_str()) && !self.restrictions.contains(entry)
-        });
         let current = comparable_entries(current);
-        has_new_leak
-            || has_more_hosts(&planned, &current)
+        has_more_hosts(&planned, &current)
             || current
                 .get(RULE_SET_KEY)
                 .is_some_and(|name| planned.get(RULE_SET_KEY) != Some(name))
+    }
+
+    /// Returns `None` unless the `current` secret has a new mark of a leak, and otherwise whether one covers the version that
+    /// may be written.
+    fn new_leak(&self, current: &v1::MetadataReply) -> Option<bool> {
+        let new_entries = current.custom.iter().filter(|entry| !self.restrictions.contains(entry));
+        new_entries
+            .filter_map(|entry| match (entry.key.as_str(), entry.text.parse::<u64>().ok()?) {
+                (LEAKED_KEY, version) => Some(version == self.version),
+                (LEAKED_BEFORE_KEY, version) => Some(version > self.version),
+                _ => None,
+            })
+            .max()
     }
 
     /// Returns whether the `current` secret may allow less than its copy will.
@@ -128,13 +137,26 @@ pub(super) async fn check((old, new): (&Client, &Client), plan: &mut Plan, may_r
     let mut secrets = RestrictedSecrets::default();
     let mut result = while_waiting("checking", secrets.find(old, plan)).await;
     let unreplaced = &replaced_paths(plan) & &secrets.skipped;
-    let outside = check_outside_again((old, new), plan).await;
-    if may_retry && (!secrets.outdated.is_empty() || !unreplaced.is_empty() || outside.has_outdated_permissions) {
+    if may_retry && !(secrets.outdated.is_empty() && unreplaced.is_empty()) {
         return false;
     }
     if let Some(access) = &mut plan.access {
         let finding = LateChanges::find((old, new), &access.source, &plan.access_differences.agent_changes);
-        match while_waiting("checking", finding).await {
+        let changes = while_waiting("checking", finding).await;
+        let may_expose = access.may_add_readers() && !plan.access_differences.has_outdated_permissions;
+        let mut outside = Differences::default();
+        // A cluster that does not answer must neither delay the revocations, nor make a new plan fail.
+        if let Some(check) = plan
+            .outside_check
+            .as_ref()
+            .filter(|_| may_expose && result.is_ok() && changes.is_ok())
+            && check.run((old, new), &mut outside).await
+            && may_retry
+            && outside.has_outdated_permissions
+        {
+            return false;
+        }
+        match changes {
             Ok(changes) if may_retry && changes.need_new_plan(&plan.access_differences) => return false,
             Ok(changes) => changes.restrict_plan(access, &mut plan.access_differences),
             Err(error) => result = result.and(Err(error)),
@@ -177,18 +199,6 @@ pub(super) async fn check((old, new): (&Client, &Client), plan: &mut Plan, may_r
         differences.unprotected_paths.insert(path);
     }
     true
-}
-
-/// Compares the secrets outside the imported folder again, if the plan gives anybody more access.
-async fn check_outside_again(clients: (&Client, &Client), plan: &Plan) -> Differences {
-    let mut differences = Differences::default();
-    if let Some(check) = &plan.outside_check
-        && plan.access.as_ref().is_some_and(AccessImport::may_add_readers)
-        && !plan.access_differences.has_outdated_permissions
-    {
-        check.run(clients, &mut differences).await;
-    }
-    differences
 }
 
 /// Keeps a person hidden whose key is skipped. A rule set would otherwise treat them as new, and show their records.
@@ -254,13 +264,14 @@ impl RestrictedSecrets {
         let has_stricter_metadata = original.has_stricter_metadata(current);
         let has_lost_value =
             write.is_some_and(|(item, change)| change.writes_value() && original.has_lost_value(item, current));
-        if has_lost_value || has_stricter_metadata && write.is_some() {
+        let new_leak = original.new_leak(current);
+        if has_lost_value || (has_stricter_metadata || new_leak == Some(true)) && write.is_some() {
             self.skipped.insert(target.to_owned());
         }
         if has_lost_value && original.is_in_rule_set && values_folder_of_key(target).is_some() {
             self.people.push((target.to_owned(), is_erased(current)));
         }
-        if has_stricter_metadata || original.is_restricted(current) {
+        if has_stricter_metadata || new_leak.is_some() || original.is_restricted(current) {
             self.outdated.push(target.to_owned());
         }
     }

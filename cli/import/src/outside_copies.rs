@@ -8,6 +8,7 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, v1};
 use symbolon_data::erase::{is_erased, is_hidden};
 use symbolon_recovery::revocation::cluster_time_ms;
+use symbolon_recovery::secrets::ROTATION_RECORDS;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
@@ -103,14 +104,17 @@ pub(super) struct OutsideCheck {
 }
 
 impl OutsideCheck {
-    /// Adds a conflict about permissions if more access could expose one of those secrets.
-    pub(super) async fn run(&self, clients: (&Client, &Client), differences: &mut Differences) {
-        if let Err(error) = report_outside(clients, (&self.folder, self.restored_ms), differences).await {
+    /// Adds a conflict about permissions if more access could expose one of those secrets. Returns whether all of them
+    /// could be compared.
+    pub(super) async fn run(&self, clients: (&Client, &Client), differences: &mut Differences) -> bool {
+        let result = report_outside(clients, (&self.folder, self.restored_ms), differences).await;
+        if let Err(error) = &result {
             differences.permission_conflict(format!(
                 "the secrets outside {} cannot be compared: {}",
                 self.folder, error.message
             ));
         }
+        result.is_ok()
     }
 }
 
@@ -236,6 +240,36 @@ pub(super) async fn report_secret_at_folder(
         None => differences.note(text),
     }
     Ok(())
+}
+
+/// Names the secrets in `folder` that only `old` rotates. Their rotation records are in another folder.
+pub(super) async fn report_missing_rotations(
+    (old, client): (&Client, &Client),
+    (folder, to): (&str, Option<&str>),
+    differences: &mut Differences,
+) {
+    let records = match old.secrets_below(&format!("{ROTATION_RECORDS}{folder}")).await {
+        Err(error) if matches!(error.code, Code::NotFound | Code::Denied | Code::BadPath) => return,
+        Err(error) => {
+            return differences.note(format!("the rotations in {folder} cannot be listed: {}", error.message));
+        }
+        Ok(records) => records,
+    };
+    let is_active = |record: Result<v1::MetadataReply, Error>| {
+        record.is_ok_and(|record| record.versions.last().is_some_and(|latest| !latest.deleted))
+    };
+    for record in records {
+        let path = record.as_str().trim_start_matches(ROTATION_RECORDS);
+        let target = path.replacen(folder, to.unwrap_or(folder), 1);
+        if is_active(old.metadata(record.as_str()).await)
+            && !is_active(client.metadata(&format!("{ROTATION_RECORDS}{target}")).await)
+        {
+            differences.note(format!(
+                "{target} is not rotated here, and the other cluster's next rotation outdates it; when its programs move, \
+                 import the folder rotation too, or: symbolon rotation add {target}"
+            ));
+        }
+    }
 }
 
 /// Returns the paths and the metadata of all secrets that the user may see, by their ids.
