@@ -3,6 +3,8 @@
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 
 use crate::failure::{Error, local, usage};
+use crate::limits::CANCEL_PAUSE;
+use crate::output::{printable, say};
 use crate::settings::Settings;
 
 /// A description of the content that is about to be signed.
@@ -61,13 +63,26 @@ pub fn confirm(question: &str) -> Result<(), Error> {
     }
 }
 
-/// Prints a warning about a step that is usually a mistake, and asks whether to take it. Without a terminal, it only warns,
-/// because scripts have no option that could agree to it.
-pub fn confirm_despite(warning: &str, question: &str) -> Result<(), Error> {
-    crate::output::say(&crate::output::printable(&format!("warning: {warning}")));
-    match std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
-        true => confirm(question),
-        false => Ok(()),
+/// Warns of a step that is usually a mistake, and gives a user at a terminal time to cancel it. It asks no question, because
+/// a script that has inherited the terminal would wait forever.
+pub fn warn_and_pause(warning: &str) {
+    let warning = printable(&format!("warning: {warning}"));
+    say(&warning);
+    if !std::io::stdin().is_terminal() {
+        return;
+    }
+    let notice = format!("Press Ctrl-C within {} seconds to cancel.", CANCEL_PAUSE.as_secs());
+    let is_shown = if std::io::stderr().is_terminal() {
+        say(&notice);
+        true
+    } else {
+        let terminal = std::fs::File::options().write(true).open("/dev/tty");
+        terminal
+            .and_then(|mut terminal| writeln!(terminal, "{warning}\n{notice}"))
+            .is_ok()
+    };
+    if is_shown {
+        std::thread::sleep(CANCEL_PAUSE);
     }
 }
 

@@ -96,3 +96,6 @@ pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which `symbolon ceremony` polls the nodes, to see whether the other operators have contributed yet.
 /// A ceremony is an operation that needs several operators, such as unsealing.
 pub const CEREMONY_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a user can cancel a step that is usually a mistake.
+pub const CANCEL_PAUSE: Duration = Duration::from_secs(15);

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
-use symbolon_cli_common::confirmation::confirm_despite;
+use symbolon_cli_common::confirmation::warn_and_pause;
 use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -223,7 +223,7 @@ pub(super) async fn resume(
     saving: &SaveOptions,
     settings: &Settings,
 ) -> Result<u8, Error> {
-    let client = connect(settings).await?;
+    let mut client = connect(settings).await?;
     let principal = find_changeable_agent(&client, agent).await?;
     let is_suspended = principal.suspended || !principal.suspensions.is_empty();
     if !is_suspended && !accept_network {
@@ -239,7 +239,9 @@ pub(super) async fn resume(
         return Err(usage(message).next("to do both, omit --accept-network"));
     }
     if principal.suspended {
-        confirm_keys_after_loss(&client, &principal.name).await?;
+        warn_after_loss(&client, &principal.name).await?;
+        // A pause, or a node that is down, may have used up the time limit.
+        client = connect(settings).await?;
     }
     let payload = Payload::Change(v1::ChangePrincipal {
         resume: true,
@@ -252,8 +254,8 @@ pub(super) async fn resume(
     submit(&client, payload, change_report(&principal, summary), saving, settings).await
 }
 
-/// Asks before an agent is resumed that `recover` may have suspended, because a restore brought back its replaced keys.
-async fn confirm_keys_after_loss(client: &Client, name: &str) -> Result<(), Error> {
+/// Warns before an agent is resumed that `recover` may have suspended, because a restore brought back its replaced keys.
+async fn warn_after_loss(client: &Client, name: &str) -> Result<(), Error> {
     let answers = while_waiting("querying every node", client.status()).await;
     let recent_ms = now_ms()?.saturating_sub(LOSS_WARNING_MS);
     let Some(loss_ms) = last_loss_ms(&answers).filter(|loss_ms| *loss_ms >= recent_ms) else {
@@ -264,7 +266,8 @@ async fn confirm_keys_after_loss(client: &Client, name: &str) -> Result<(), Erro
          recover has suspended it, repeat that change first, such as symbolon agent rekey",
         format_timestamp(loss_ms)
     );
-    confirm_despite(&warning, "Resume it?")
+    warn_and_pause(&warning);
+    Ok(())
 }
 
 /// Runs `agent rekey`.

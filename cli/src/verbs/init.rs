@@ -261,7 +261,7 @@ fn sign(path: &Path, hash: Option<&str>, save: Option<&str>, settings: &Settings
     let hosts = draft.body().nodes.iter().map(|node| node.address.as_str());
     let address = format_address(hosts, draft.hash());
     if let Some(name) = save {
-        confirm_replacing_context(name, &address, settings)?;
+        warn_of_replaced_context(name, &address, settings);
     }
     draft.sign(&identity)?;
     replace_file(path, &draft.encode(), Readers::All)?;
@@ -274,22 +274,16 @@ fn sign(path: &Path, hash: Option<&str>, save: Option<&str>, settings: &Settings
     Ok(DONE)
 }
 
-/// Asks before the context `name` gets `address` instead of another one.
-fn confirm_replacing_context(name: &str, address: &str, settings: &Settings) -> Result<(), Error> {
+/// Warns before the context `name` gets `address` instead of another one.
+fn warn_of_replaced_context(name: &str, address: &str, settings: &Settings) {
     // A context that does not exist yet has no settings.
-    let previous = settings
-        .for_context(name)
-        .ok()
-        .and_then(|context| context.endpoint.clone());
-    match previous.filter(|previous| previous != address) {
-        None => Ok(()),
-        Some(previous) => confirmation::confirm_despite(
-            &format!(
-                "commands with the context {name} will no longer reach {previous}; if that cluster is in use, it \
-                 needs a context of another name"
-            ),
-            "Replace that context?",
-        ),
+    let context = settings.for_context(name).ok();
+    let previous = context.and_then(|context| context.endpoint.clone());
+    if let Some(previous) = previous.filter(|previous| previous != address) {
+        confirmation::warn_and_pause(&format!(
+            "commands with the context {name} will no longer reach {previous}; if that cluster is in use, it needs a \
+             context of another name"
+        ));
     }
 }
 

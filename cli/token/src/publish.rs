@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
-use symbolon_cli_common::confirmation::confirm_despite;
+use symbolon_cli_common::confirmation::warn_and_pause;
 use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_http::GetRequest;
@@ -104,7 +104,11 @@ pub fn publish(publish: &Publish, cluster: &str, settings: &TokenSettings, now_m
              that cluster, publish its keys too, with --also",
             foreign_ids.join(", ")
         );
-        confirm_despite(&warning, "Publish without them?")?;
+        warn_and_pause(&warning);
+        if read_json(&key_set_path)?.as_ref().and_then(keys_of).as_ref() != Some(&old_keys) {
+            let message = format!("nothing was written: {} has just changed", key_set_path.display());
+            return Err(local(message).next("repeat this command"));
+        }
     }
     let discovery = json!({
         "issuer": issuer,

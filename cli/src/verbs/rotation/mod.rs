@@ -3,6 +3,7 @@
 pub(crate) mod databases;
 mod install;
 
+use std::io::IsTerminal;
 use std::path::{Path as FilePath, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,7 +14,8 @@ use symbolon_accounts::records::{
     Rotation, RotationMethod, read_database, read_rotation, rotation_path, update_rotation,
 };
 use symbolon_accounts::rotation::{Outcome, RotatingLogin, RotationRequest, Step, add, add_program, run};
-use symbolon_cli_common::confirmation::confirm_despite;
+use symbolon_cli_common::bulk_write::fetch_metadata;
+use symbolon_cli_common::confirmation::warn_and_pause;
 use symbolon_cli_common::failure::{DONE, Error, show, usage};
 use symbolon_cli_common::marks::{LEAKED_BEFORE_KEY, is_latest_imported};
 use symbolon_cli_common::output::{Record, say, say_next};
@@ -22,7 +24,7 @@ use symbolon_cli_common::session::{connect, connect_without_deadline, secret_pat
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_cli_common::suggestions::with_cluster_options;
 use symbolon_cli_common::times::{format_short_time, parse_duration, timestamp_json};
-use symbolon_client::MetadataChange;
+use symbolon_client::{Client, MetadataChange};
 use symbolon_gateway::gateway_policy::GatewayPolicy;
 use symbolon_gateway::metrics::format_rotation_metrics;
 use symbolon_gateway::overdue::RotationScope;
@@ -314,7 +316,7 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
 async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
     let cluster = ClusterRecords::with_policy_checks(connect_without_deadline(settings).await?).await?;
-    confirm_first_run_after_import(&cluster, &path).await?;
+    warn_of_first_run_after_import(&cluster.client, std::slice::from_ref(&path)).await;
     // This rotation runs in any case, so the word of one node is enough to distrust what a backup had.
     let answers = cluster.client.status().await;
     let reported_ms = last_loss_ms(&answers).unwrap_or_default();
@@ -360,18 +362,37 @@ async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Er
     Ok(DONE)
 }
 
-/// Asks before this cluster changes a password that programs may still get from the cluster it was imported from.
-async fn confirm_first_run_after_import(cluster: &ClusterRecords, path: &Path) -> Result<(), Error> {
+/// Warns before this cluster changes passwords that programs may still get from the cluster they were imported from.
+async fn warn_of_first_run_after_import(client: &Client, paths: &[Path]) {
+    let paths: Vec<&str> = paths.iter().map(Path::as_str).collect();
+    let secrets = paths.iter().zip(fetch_metadata(client, &paths).await);
     // The rotation itself reports a secret that is missing or denied.
-    let secret = cluster.client.metadata(path.as_str()).await;
-    if !secret.is_ok_and(|secret| is_latest_imported(&secret)) {
-        return Ok(());
+    let imported: Vec<&str> = secrets
+        .filter(|(_, secret)| secret.as_ref().is_ok_and(is_latest_imported))
+        .map(|(path, _)| *path)
+        .collect();
+    if imported.is_empty() {
+        return;
     }
     let warning = format!(
-        "{path} was imported, and has not been rotated here yet; programs that still get it from the other cluster \
-         will be locked out"
+        "this is the first rotation of {} since the import; programs that still use the other cluster will be locked out",
+        imported.join(", ")
     );
-    confirm_despite(&warning, "Rotate it in this cluster?")
+    warn_and_pause(&warning);
+}
+
+/// Returns the paths of the secrets that a run without a path would rotate.
+async fn due_paths(client: &Client) -> Result<Vec<Path>, Error> {
+    let times = ClusterTimes::fetch(client).await;
+    // The run itself reports the records that cannot be read.
+    let summaries = while_waiting("listing", rotations::summarize_rotations(client, &|_| {})).await?;
+    let is_due = |summary: &RotationSummary| match summary.state(times) {
+        RotationState::Paused => false,
+        RotationState::Stale => true,
+        _ => summary.is_in_progress() || summary.due_ms <= times.now_ms,
+    };
+    let due = summaries.into_iter().filter(|(_, summary)| is_due(summary));
+    Ok(due.map(|(path, _)| path).collect())
 }
 
 /// Marks all existing versions of the secret at `path` as leaked, in its metadata. Programs under `run --restart` then
@@ -388,6 +409,10 @@ async fn record_leak(cluster: &ClusterRecords, path: &Path) -> Result<(), Error>
 /// Runs all rotations that are due, and writes the metrics file if one is given.
 async fn run_due(metrics: Option<&FilePath>, settings: &Settings) -> Result<u8, Error> {
     let client = connect_without_deadline(settings).await?;
+    // A timer moves together with its programs.
+    if std::io::stdin().is_terminal() {
+        warn_of_first_run_after_import(&client, &due_paths(&client).await?).await;
+    }
     let has_lost_record = AtomicBool::new(false);
     let on_progress = |progress: Result<String, Error>| {
         has_lost_record.fetch_or(
