@@ -39,6 +39,8 @@ use crate::verbs::prove::Prove;
 
 /// The file that names the logs which an export of all nodes lacks.
 const MISSING_LOGS_FILE: &str = "missing-logs";
+/// How a line of that file ends if its log is not expected.
+const LOST_NODE_SUFFIX: &str = ", which was declared lost";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Audit {
@@ -310,8 +312,7 @@ async fn export_all_logs(
         .indices()
         .into_iter()
         .filter(|node| !nodes.contains(node));
-    missing
-        .extend(lost_nodes.map(|node| format!("the export lacks the log of node {node}, which was declared lost\n")));
+    missing.extend(lost_nodes.map(|node| format!("the export lacks the log of node {node}{LOST_NODE_SUFFIX}\n")));
     if !missing.is_empty() {
         let path = to.join(MISSING_LOGS_FILE);
         std::fs::write(&path, missing.concat()).map_err(|error| file(&path, &error))?;
@@ -319,16 +320,54 @@ async fn export_all_logs(
     Ok(results)
 }
 
-/// Names the logs that [`export_all_logs`] could not write into `directory`.
-fn warn_of_missing_logs(directory: &Path) -> Result<(), Error> {
+/// Returns the lines about the logs that [`export_all_logs`] could not write into `directory`.
+fn read_missing_logs(directory: &Path) -> Result<String, Error> {
     let path = directory.join(MISSING_LOGS_FILE);
-    if path.is_file() {
-        let text = std::fs::read(&path).map_err(|error| file(&path, &error))?;
-        for line in String::from_utf8_lossy(&text).lines() {
-            say(&format!("warning: {}", printable(line)));
+    if !path.is_file() {
+        return Ok(String::new());
+    }
+    let text = std::fs::read(&path).map_err(|error| file(&path, &error))?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
+}
+
+/// Returns an error for each of those lines. The log of a lost node only gets a warning.
+fn missing_log_errors(missing_text: &str) -> Vec<Error> {
+    let mut errors = Vec::new();
+    for line in missing_text.lines().map(printable) {
+        match line.ends_with(LOST_NODE_SUFFIX) {
+            true => say(&format!("warning: {line}")),
+            false => errors.push(Error::new(Code::NotFound, line).next("once that is solved, export the logs again")),
         }
     }
-    Ok(())
+    errors
+}
+
+/// Names the further nodes that have no log among `exports`, if all of those are valid. `results` are their verifications.
+fn warn_of_absent_logs(
+    (exports, results): (&[PathBuf], &[Result<Audited, Error>]),
+    missing_text: &str,
+    genesis: &Hash,
+) {
+    let is_named = |node: u16| {
+        [':', ',']
+            .iter()
+            .any(|end| missing_text.contains(&format!("log of node {node}{end}")))
+    };
+    let Some(present) = results
+        .iter()
+        .map(|log| log.as_ref().ok().map(|log| log.node))
+        .collect::<Option<Vec<u16>>>()
+    else {
+        return;
+    };
+    let rosters = exports
+        .iter()
+        .filter_map(|export| audit::verify_rosters(export, genesis).ok());
+    let newest = rosters.max_by_key(|rosters| rosters.newest().version);
+    let nodes = newest.iter().flat_map(|rosters| rosters.newest().indices());
+    for node in nodes.filter(|node| !present.contains(node) && !is_named(*node)) {
+        say(&format!("warning: this directory has no log of node {node}"));
+    }
 }
 
 /// Exports audit entries as JSON lines, one node after another.
@@ -427,10 +466,15 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
             audit_gap::require_unmarked_export(dir).map(|()| log)
         };
         let exports = find_exports(dir)?;
-        warn_of_missing_logs(dir)?;
+        let missing_text = read_missing_logs(dir)?;
+        let missing = missing_log_errors(&missing_text).into_iter().map(Err);
         return match exports.is_empty() || exports.contains(dir) {
             true => print_verification(&verify_export(dir)?, &[], settings),
-            false => print_verifications(exports.iter().map(verify_export), &[], settings),
+            false => {
+                let results: Vec<_> = exports.iter().map(verify_export).collect();
+                warn_of_absent_logs((&exports, &results), &missing_text, &genesis);
+                print_verifications(results.into_iter().chain(missing), &[], settings)
+            }
         };
     }
     if verify.genesis.is_some() {

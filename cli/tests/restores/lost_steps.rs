@@ -532,7 +532,7 @@ async fn lost_names_version_numbers_limits_and_logs_are_named() {
     world.wait_until_logged("suspendAgent").await;
     world.cluster.stop(3).await.unwrap();
     world.expect_output(
-        0,
+        7,
         "! symbolon audit export --to export 2>/dev/null; symbolon audit verify --dir export",
         "lacks the log of node 3",
     );

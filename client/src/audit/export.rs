@@ -145,15 +145,8 @@ pub fn verify_dir(dir: &Path, pinned: &Hash) -> Result<Audited, Error> {
     }
 
     // Verify the rosters, the boot statements and the checkpoint.
-    let roster = read_limited(&dir.join(GENESIS_ROSTER_FILE), ROSTER_BYTES_MAX)?;
-    let roster = Roster::genesis(roster, Some(pinned), &AwsLc).map_err(|defect| match defect {
-        RosterError::NotCanonical => {
-            damaged_export_error(&dir.join(GENESIS_ROSTER_FILE), &ErrorKind::InvalidData.into())
-        }
-        defect => Error::new(Code::NotTheNode, format!("{GENESIS_ROSTER_FILE}: {defect}")),
-    })?;
-    let cluster = roster.cluster;
-    let rosters = read_rosters(&dir.join(LATER_ROSTERS_FILE), roster)?;
+    let rosters = verify_rosters(dir, pinned)?;
+    let cluster = rosters.genesis().cluster;
     let (node, boots) = read_boots(&dir.join(BOOTS_FILE), &rosters)?;
     let mut verifier = Verifier::new(cluster, node);
     verifier.vouch(&boots);
@@ -218,6 +211,21 @@ pub fn verify_dir(dir: &Path, pinned: &Hash) -> Result<Audited, Error> {
         format!("{HASHES_FILE} was changed: the leaves are intact, but these are not their hashes"),
     )
     .next("export the log again: symbolon audit export"))
+}
+
+/// Returns the rosters of the exported log in `dir`, which must begin with the genesis hash `pinned`.
+///
+/// # Errors
+/// As [`verify_dir`].
+pub fn verify_rosters(dir: &Path, pinned: &Hash) -> Result<Rosters, Error> {
+    let roster = read_limited(&dir.join(GENESIS_ROSTER_FILE), ROSTER_BYTES_MAX)?;
+    let roster = Roster::genesis(roster, Some(pinned), &AwsLc).map_err(|defect| match defect {
+        RosterError::NotCanonical => {
+            damaged_export_error(&dir.join(GENESIS_ROSTER_FILE), &ErrorKind::InvalidData.into())
+        }
+        defect => Error::new(Code::NotTheNode, format!("{GENESIS_ROSTER_FILE}: {defect}")),
+    })?;
+    read_rosters(&dir.join(LATER_ROSTERS_FILE), roster)
 }
 
 /// Reads and verifies the rosters that follow the genesis roster.

@@ -7,7 +7,7 @@ mod gaps;
 mod proof;
 mod prove;
 
-pub use export::{export, export_unanchored, verify_dir};
+pub use export::{export, export_unanchored, verify_dir, verify_rosters};
 pub use gaps::{SignedGap, gaps};
 pub use proof::{
     Anchored, BadProof, PROOF_FORMAT, Proof, ProofFile, Proven, RECEIPT_FORMAT, ReceiptFile, SignedReply, Statement,
