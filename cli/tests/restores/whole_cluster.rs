@@ -293,6 +293,8 @@ async fn a_person_whose_key_has_too_few_fragments_gets_a_new_one_and_can_still_b
     world.expect_output(0, &format!("{hide} | symbolon data reveal clinic -"), "Late Patient");
     world.expect_exit(0, "symbolon data erase clinic 7 --yes");
     assert_eq!(world.expect_exit(0, hide), "id,name\n");
+    let listing = world.expect_exit(0, "symbolon list --lost-fragments");
+    assert!(!listing.contains("lists only the first"), "{listing}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -121,7 +121,7 @@ impl FragmentInventory {
         let reader = member.store.reader();
         let view = ViewAdapter::new(&reader);
         let listed = latest.listed.lock().clone();
-        let mut versions = Vec::with_capacity(listed.len());
+        let (mut versions, mut count) = (Vec::with_capacity(listed.len()), latest.get());
         for (id, version) in listed {
             // It may have been repaired since the count. If that cannot be checked, it stays listed.
             if has_usable_fragment(member, id, version).is_ok_and(|is_repaired| is_repaired) {
@@ -141,10 +141,12 @@ impl FragmentInventory {
                     |secret| secret.path,
                 );
                 versions.push(v1::LostFragment { path, version });
+            } else {
+                count = count.saturating_sub(1);
             }
         }
         Ok(v1::LostFragmentsReply {
-            count: latest.get(),
+            count: count.max(versions.len() as u64),
             versions,
             unproven,
         })
