@@ -205,6 +205,32 @@ pub(crate) fn archive_warning(config: &Config) -> Option<String> {
     ))
 }
 
+/// Returns a warning if SoftHSM's token was put back with an owner who keeps it from the node's user.
+pub(crate) fn token_warning(config: &Config) -> Option<String> {
+    let TokenConfig::Pkcs11 { module, .. } = &config.token else {
+        return None;
+    };
+    let owner = config.data.metadata().ok()?.uid();
+    let directory = crate::token_disk::configured_directory(module)?;
+    (owner != 0 && hides_tokens_from(&directory, owner)).then(|| {
+        format!(
+            "the node's user cannot open the HSM token: chown -R {owner} {}",
+            directory.display()
+        )
+    })
+}
+
+/// Returns whether `directory`, or each token in it, is private to another user than `owner`.
+fn hides_tokens_from(directory: &Path, owner: u32) -> bool {
+    let is_closed = |path: &Path| {
+        path.metadata()
+            .is_ok_and(|file| file.uid() != owner && file.mode() & 0o066 == 0)
+    };
+    let mut tokens = list(directory).unwrap_or_default();
+    tokens.retain(|token| token.is_dir());
+    is_closed(directory) || !tokens.is_empty() && tokens.iter().all(|token| is_closed(token))
+}
+
 fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     directory.read_dir()?.map(|entry| Ok(entry?.path())).collect()
 }
@@ -225,4 +251,26 @@ fn replace_with_copy(path: &Path, replacement: &Path) -> io::Result<()> {
     replaced.inspect_err(|_| drop(std::fs::remove_file(replacement)))?;
     tracing::warn!(path = %path.display(), "replaced a file of another user with a copy");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_token_is_hidden_only_from_another_user_without_group_access() {
+        let directory = tempfile::tempdir().unwrap();
+        let token = directory.path().join("token");
+        std::fs::create_dir(&token).unwrap();
+        let user = geteuid().as_raw();
+        for (modes, expected) in [([0o700, 0o770], true), ([0o770, 0o700], true), ([0o770, 0o770], false)] {
+            for (path, mode) in [directory.path(), &token].into_iter().zip(modes) {
+                std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
+            }
+            assert_eq!(hides_tokens_from(directory.path(), user + 1), expected);
+            assert!(!hides_tokens_from(directory.path(), user));
+        }
+    }
 }

@@ -34,7 +34,8 @@ pub(crate) fn lock_for_login(module: &Path) -> Option<File> {
     Some(directory)
 }
 
-fn configured_directory(module: &Path) -> Option<PathBuf> {
+/// Returns the directory of the tokens, if `module` is SoftHSM's.
+pub(crate) fn configured_directory(module: &Path) -> Option<PathBuf> {
     module
         .canonicalize()
         .ok()?
