@@ -37,8 +37,8 @@ use symbolon_custody::fragments::{Holder, HolderError};
 use symbolon_node_core::fences::Fences;
 use symbolon_node_core::succession::{Handover, known_rosters};
 use symbolon_node_core::{
-    Archive, ArchiveError, Boot, Member, MemberParts, ServingState, StartError, increment_boot_counter, keep_own_boots,
-    record_restore,
+    Archive, ArchiveError, Boot, Member, MemberParts, ServingState, StartError, has_restore_record,
+    increment_boot_counter, keep_own_boots, record_restore,
 };
 use symbolon_state::levels;
 use symbolon_store::{AuditFault, LocalOp, Options, Store};
@@ -525,15 +525,14 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     let modified = symbolon_store::backup::last_modified(&store_directory).ok();
     let store = Arc::new(Store::open(&store_directory, options)?);
     backup::marks::note_start(&config.data, modified);
+    let restored_ms = Event::Restore.time_ms(&config.data);
     if is_just_restored {
-        record_restore(
-            &store,
-            config.node,
-            Event::Restore.time_ms(&config.data),
-            store.audit()?.size(),
-        )
-        .await?;
-        backup::times::remove_unopened_mark(&config.data)?;
+        record_restore(&store, config.node, restored_ms, store.audit()?.size()).await?;
+        backup::times::note_recorded_restore(&config.data)?;
+    } else if backup::times::was_restore_recorded(&config.data) && !has_restore_record(&store, restored_ms)? {
+        // Somebody has put earlier data back, which loses entries just like another restore.
+        backup::times::record_passed_over(&config.data, std::slice::from_ref(&(restored_ms..clocks::wall_ms())))?;
+        record_restore(&store, config.node, restored_ms, store.audit()?.size()).await?;
     }
     let genesis_chain = Arc::new(Rosters::since(loaded_rosters.genesis().clone()));
     let rosters = newest_rosters(&store, &genesis_chain, loaded_rosters)?;

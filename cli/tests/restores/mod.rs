@@ -6,6 +6,7 @@ mod lost_fragments;
 mod lost_steps;
 mod one_node;
 mod overrides;
+mod rollbacks;
 mod whole_cluster;
 
 use std::net::UdpSocket;

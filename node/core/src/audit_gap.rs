@@ -168,7 +168,8 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
     }
 
     let time_of = |index| Ok::<_, AuditFault>(entry(member, index)?.as_ref().map(earliest_time));
-    let until_ms = restored_ms.unwrap_or_else(|| *member.restore.serving_since_ms.lock());
+    let serving_since_ms = *member.restore.serving_since_ms.lock();
+    let until_ms = restored_ms.or(serving_since_ms).unwrap_or(member.restore.started_ms);
     let dated_size = first_index_where(member, surviving_size, |leaf| earliest_time(leaf) > until_ms)?;
     let from_ms = dated_size.checked_sub(1).map(time_of).transpose()?.flatten();
     Ok(Some(v1::AuditGap {

@@ -85,7 +85,7 @@ pub use member::{Boot, Counters, Member, ServingState, count, error};
 pub use operator_actions::PendingAuditEntries;
 pub use own_boots::store_statements as keep_own_boots;
 pub use peers::{PeerError, Peers};
-pub use restore::record_restore;
+pub use restore::{has_restore_record, record_restore};
 pub use start::{MemberParts, Observe, StartError, increment_boot_counter};
 pub use status::status;
 pub use tasks::Tasks;

@@ -10,10 +10,12 @@ use crate::{audit_gap, cosign};
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_custody::gate::describe_clock_skew;
+use symbolon_state::Fault;
 use symbolon_store::{LocalOp, LocalRecords, Store};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
@@ -99,6 +101,15 @@ pub async fn record_restore(store: &Store, node: u16, restored_ms: u64, audit_si
     store.local().write_from_reserve(records, Durability::Synced).await
 }
 
+/// Returns whether [`record_restore`] has recorded the restore at `restored_ms` in `store`.
+///
+/// # Errors
+/// [`StoreFault`].
+pub fn has_restore_record(store: &Store, restored_ms: u64) -> Result<bool, StoreFault> {
+    let remains: Option<Remains> = stored(store, REMAINS_KEY)?;
+    Ok(remains.is_some_and(|remains| remains.noted_ms == restored_ms))
+}
+
 async fn save(local: &LocalRecords, status: &v1::RestoreStatus) -> Result<(), StoreFault> {
     let record = LocalOp::Put(RESTORE_KEY.to_vec(), status.encode_to_vec().into());
     local.write_from_reserve(vec![record], Durability::Synced).await
@@ -112,8 +123,9 @@ pub(crate) struct RestoreState {
     remains: Option<Remains>,
     /// When this process began to take part, in Unix milliseconds.
     pub(crate) started_ms: u64,
-    /// When it began to serve. Unlike `started_ms`, this is checked against the other nodes' clocks.
-    pub(crate) serving_since_ms: Mutex<u64>,
+    /// When this boot began to serve, under any roster. Unlike `started_ms`, this is checked against the other nodes'
+    /// clocks.
+    pub(crate) serving_since_ms: Mutex<Option<u64>>,
     pub(crate) replayed_dealings: Arc<ReplayedDealings>,
     /// The other nodes that were rejoining at the same time. It is locked during updates, to keep them in order.
     rejoining_peers: tokio::sync::Mutex<BTreeSet<u16>>,
@@ -145,7 +157,7 @@ impl RestoreState {
             noted_ms: restored_ms,
             remains,
             started_ms,
-            serving_since_ms: Mutex::new(started_ms),
+            serving_since_ms: Mutex::default(),
             replayed_dealings: Arc::new(ReplayedDealings::new(local.clone())),
             rejoining_peers: tokio::sync::Mutex::default(),
             reported_losses: Mutex::default(),
@@ -185,6 +197,17 @@ impl Member {
     /// Returns whether this node was restored from a backup, and has not served since.
     pub fn is_rejoining(&self) -> bool {
         self.restore.is_rejoining()
+    }
+
+    /// Returns when this node's disk had the histories that rollbacks have lost since its last restore, as far as operators
+    /// have recorded their gaps. The times are in Unix milliseconds.
+    ///
+    /// # Errors
+    /// [`Fault`].
+    pub fn rolled_back_times_ms(&self) -> Result<Vec<Range<u64>>, Fault> {
+        let gaps = audit_gap::recorded(self)?.into_iter();
+        let rollbacks = gaps.filter(|gap| gap.until_ms > self.restore.time_ms());
+        Ok(rollbacks.map(|gap| gap.from_ms..gap.until_ms).collect())
     }
 
     /// Returns whether another node may know boots of this one from a history that was lost: this node was restored, or
@@ -227,7 +250,7 @@ impl Member {
     /// a date that is too early would hide a part of the gap.
     pub(crate) async fn note_rejoined(&self) {
         let now_ms = self.host.wall_ms().max(self.published.load().clocks_ms);
-        *self.restore.serving_since_ms.lock() = now_ms;
+        self.restore.serving_since_ms.lock().get_or_insert(now_ms);
         if self.is_rejoining() || self.may_hide_rollback() {
             self.store_restore(|status, _| {
                 if !status.rejoined {
@@ -261,8 +284,8 @@ impl Member {
         let restored_ms = self.restore.time_ms();
         let now_ms = self.host.wall_ms().max(self.published.load().clocks_ms);
         let is_in_future = |time_ms| time_ms > now_ms && describe_clock_skew(time_ms, now_ms).is_some();
-        if is_in_future(*self.restore.serving_since_ms.lock()) {
-            *self.restore.serving_since_ms.lock() = now_ms;
+        if self.restore.serving_since_ms.lock().is_some_and(is_in_future) {
+            *self.restore.serving_since_ms.lock() = Some(now_ms);
         }
         if is_in_future(restored_ms) && self.is_restore_unrecorded() {
             self.store_restore(|status, _| status.restored_ms = now_ms).await;

@@ -278,11 +278,12 @@ impl Member {
         audit_queue.recover(&store, &audit_sender)?;
         let mut machine = machine.with_audit_sender((audit_sender, store.local()), Arc::clone(&host), &boot);
         let (mut admission_position, mut reading_sequence) = (None, 0);
+        let restore = RestoreState::open(&store.local(), restored_ms, host.wall_ms())?;
         if let Some(handover) = handover {
+            *restore.serving_since_ms.lock() = handover.serving_since_ms;
             (admission_position, reading_sequence) = (handover.reported_log_position, handover.reading_sequence);
             machine = machine.with_changes(handover.changes);
         }
-        let restore = RestoreState::open(&store.local(), restored_ms, host.wall_ms())?;
         if restore.is_rejoining() {
             machine = machine.with_replayed_dealings(Arc::clone(&restore.replayed_dealings));
         }

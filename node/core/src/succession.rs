@@ -46,6 +46,8 @@ pub struct Handover {
     pub(crate) changes: (Arc<Changes>, u64),
     /// The sequence number of this node's last signed clock reading. Log time is derived from such readings.
     pub(crate) reading_sequence: u64,
+    /// When this boot began to serve, if it has. The gap of a rollback ends there.
+    pub(crate) serving_since_ms: Option<u64>,
 }
 
 /// Returns all rosters that a store knows of: those in its state, and those that other nodes have sent. `initial` are the
@@ -337,6 +339,7 @@ impl Member {
             reported_log_position: self.consensus.vote_floor(),
             changes: (Arc::clone(&self.changes), self.published.load().applied),
             reading_sequence: self.reading_sequence.load(Ordering::Relaxed),
+            serving_since_ms: *self.restore.serving_since_ms.lock(),
         };
         Ok((rosters, boot, handover))
     }

@@ -85,12 +85,15 @@ pub(crate) fn note_start(data: &Path, modified: Option<std::time::SystemTime>) {
     }
 }
 
-/// Notes if the node exits because it was replaced.
+/// Notes if the node exits because it was replaced, or because another process runs in its place.
 pub(crate) fn note_exit(data: &Path, error: &RunError) {
-    if matches!(error, RunError::Member(StartError::Replaced))
-        && let Err(reason) = Mark::Replaced.set(data)
-    {
-        tracing::warn!(%reason, "failed to record for backups that this node was replaced");
+    let mark = match error {
+        RunError::Member(StartError::Replaced) => Mark::Replaced,
+        RunError::Member(StartError::DuplicateProcess { .. }) => Mark::Superseded,
+        _ => return,
+    };
+    if let Err(reason) = mark.set(data) {
+        tracing::warn!(%reason, "failed to record for backups that another node has taken this one's place");
     }
 }
 
@@ -112,10 +115,10 @@ fn stalled_position(member: &Member) -> Option<(u64, u64)> {
     (is_booting || !member.is_log_advancing()).then_some((state.applied, state.log_time_ms))
 }
 
-/// Keeps the marks of a stalled log and of missing fragments current, so that they are still right once the node has
-/// stopped or was killed.
+/// Keeps the records of a stalled log, missing fragments and rollbacks current, so that they are still right once the node
+/// has stopped or was killed.
 pub(crate) async fn follow_progress(member: Arc<Member>, data: PathBuf) {
-    let mut noted = None;
+    let (mut noted, mut noted_rollbacks) = (None, Vec::new());
     loop {
         tokio::time::sleep(STALL_INTERVAL).await;
         let position = stalled_position(&member);
@@ -123,6 +126,15 @@ pub(crate) async fn follow_progress(member: Arc<Member>, data: PathBuf) {
             note_stall(&member, &data);
         }
         note_missing_fragments(&member, &data);
+        // `symbolon audit gap list` reports gaps that cannot be read.
+        if let Ok(rollbacks) = member.rolled_back_times_ms()
+            && rollbacks != noted_rollbacks
+        {
+            if let Err(reason) = super::times::record_passed_over(&data, &rollbacks) {
+                tracing::warn!(%reason, "failed to record for drills which backups a rollback has passed over");
+            }
+            noted_rollbacks = rollbacks;
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Small files in the data directory that record when the node was backed up and restored.
 
 use super::{BackupCommandError, STORE_DIR, file_error, sync};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write as _;
 use std::ops::Range;
@@ -18,6 +19,8 @@ pub(crate) enum Event {
     Restore,
     /// The backup for that restore was taken.
     RestoredBackup,
+    /// The data was restored, as far as the node has recorded that in its store.
+    RecordedRestore,
 }
 
 impl Event {
@@ -27,6 +30,7 @@ impl Event {
             Self::BackedUpData => "backed-up-data",
             Self::Restore => "restored",
             Self::RestoredBackup => "restored-from",
+            Self::RecordedRestore => "restored-recorded",
         }
     }
 
@@ -50,11 +54,11 @@ pub(crate) fn backed_up_ms(data: &Path) -> u64 {
     }
 }
 
-/// The file with the times of the backups that restores before the last one have passed over, as lines of `FROM UNTIL`.
+/// The file with the times of the backups that earlier restores and rollbacks have passed over, as lines of `FROM UNTIL`.
 const PASSED_OVER_FILE: &str = "restores-passed-over";
 
 /// Returns the times of the backups that may have a lost history: all while the node is frozen, and otherwise those that its
-/// restores have passed over.
+/// restores and rollbacks have passed over.
 pub(crate) fn doubtful_backups_ms(data: &Path) -> Vec<Range<u64>> {
     let mut times = passed_over_ms(data);
     times.extend(super::marks::Mark::Frozen.is_set(data).then_some(0..u64::MAX));
@@ -82,13 +86,21 @@ fn passed_over_ms(data: &Path) -> Vec<Range<u64>> {
 
 /// Records that the backup from `taken_ms` is restored now.
 pub(super) fn record_restore(data: &Path, taken_ms: u64, now_ms: u64) -> Result<(), BackupCommandError> {
-    let lines: Vec<String> = passed_over_ms(data)
-        .iter()
-        .map(|times| format!("{} {}\n", times.start, times.end))
-        .collect();
-    replace_file(&data.join(PASSED_OVER_FILE), lines.concat().as_bytes())?;
+    record_passed_over(data, &[])?;
     Event::Restore.record(data, now_ms)?;
     Event::RestoredBackup.record(data, taken_ms)
+}
+
+/// Stores the times that restores have passed over, together with `rolled_back_ms`.
+pub(crate) fn record_passed_over(data: &Path, rolled_back_ms: &[Range<u64>]) -> Result<(), BackupCommandError> {
+    let all_times = passed_over_ms(data).into_iter().chain(rolled_back_ms.iter().cloned());
+    let lines: BTreeSet<String> = all_times
+        .map(|times| format!("{} {}\n", times.start, times.end))
+        .collect();
+    replace_file(
+        &data.join(PASSED_OVER_FILE),
+        lines.into_iter().collect::<String>().as_bytes(),
+    )
 }
 
 /// The file that marks a restored store until the node has recorded the restore in it. It holds the store's version,
@@ -115,8 +127,15 @@ pub(crate) fn claim_unopened(data: &Path) -> Result<bool, BackupCommandError> {
     sync(data).map(|()| true)
 }
 
-/// Removes the mark of [`mark_unopened`].
-pub(crate) fn remove_unopened_mark(data: &Path) -> Result<(), BackupCommandError> {
+/// Returns whether a store in `data` has had a record of the last restore. Earlier builds write none.
+pub(crate) fn was_restore_recorded(data: &Path) -> bool {
+    let restored_ms = Event::Restore.time_ms(data);
+    restored_ms != 0 && Event::RecordedRestore.time_ms(data) == restored_ms
+}
+
+/// Notes that the store has a record of the last restore now, and removes the mark of [`mark_unopened`].
+pub(crate) fn note_recorded_restore(data: &Path) -> Result<(), BackupCommandError> {
+    Event::RecordedRestore.record(data, Event::Restore.time_ms(data))?;
     let path = data.join(UNOPENED_FILE);
     std::fs::remove_file(&path).map_err(file_error(&path))?;
     sync(data)
@@ -165,7 +184,7 @@ mod tests {
         assert!(claim_unopened(data).unwrap());
         open("2");
         assert!(claim_unopened(data).unwrap());
-        remove_unopened_mark(data).unwrap();
+        note_recorded_restore(data).unwrap();
         assert!(!claim_unopened(data).unwrap());
     }
 }

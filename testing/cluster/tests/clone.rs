@@ -141,6 +141,16 @@ async fn a_clone_is_refused_while_the_node_answers_and_ends_for_good() {
     // systemd does not start it again.
     assert_eq!(exit_status.code(), Some(3), "{}", clone.log());
     assert!(clone.log().contains("takes part already"), "{}", clone.log());
+    // Its timer must not displace the backups of the node that serves.
+    let root = run.cluster.paths().root().join("clone");
+    let backup = Command::new(&run.cluster.binaries().node)
+        .args(["backup", "--config", "node.toml", "--into", "backups"])
+        .current_dir(&root)
+        .env("SOFTHSM2_CONF", root.join("softhsm2.conf"))
+        .output()
+        .unwrap();
+    let message = String::from_utf8_lossy(&backup.stderr);
+    assert!(message.contains("has taken this node's place"), "{message}");
     let status = run.operator.status().await;
     let reports_clone = |(_, status): &(u16, Result<v1::StatusReply, _>)| {
         status.as_ref().is_ok_and(|status| status.copies == [u32::from(CLONED)])
