@@ -215,9 +215,9 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             inner,
             development,
         } => crate::issuer_keys::fetch(&url, inner, development)?,
-        Command::CheckConfig { config } => {
-            print_stdout(&Config::effective_settings(&config)?)?;
-            let config = Config::read(&config)?;
+        Command::CheckConfig { config: path } => {
+            print_stdout(&Config::effective_settings(&path)?)?;
+            let config = Config::read(&path)?;
             let rosters = match crate::rosters::load(&config) {
                 // The roster may not be there yet, which is a warning below.
                 Err(RunError::RosterFile { .. } | RunError::NoGenesis) => None,
@@ -225,7 +225,13 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             };
             let address_warning =
                 rosters.and_then(|rosters| crate::run::address_mismatch_warning(&config, rosters.newest()));
-            for warning in config.startup_warnings().into_iter().chain(address_warning) {
+            let token_warning = crate::ownership::token_warning(&config, &path);
+            for warning in config
+                .startup_warnings()
+                .into_iter()
+                .chain(address_warning)
+                .chain(token_warning)
+            {
                 say!("warning: {warning}");
             }
         }

@@ -444,7 +444,6 @@ impl Config {
         }
         warnings.extend(crate::ownership::unknown_owner_warning(self));
         warnings.extend(crate::ownership::archive_warning(self));
-        warnings.extend(crate::ownership::token_warning(self));
         warnings.extend(crate::backup::replaced_data(&self.data).map(|directory| {
             format!(
                 "{} holds data that a restore has replaced, with the keys and destroyed values of that time; delete it \

@@ -206,12 +206,12 @@ pub(crate) fn archive_warning(config: &Config) -> Option<String> {
 }
 
 /// Returns a warning if SoftHSM's token was put back with an owner who keeps it from the node's user.
-pub(crate) fn token_warning(config: &Config) -> Option<String> {
+pub(crate) fn token_warning(config: &Config, config_path: &Path) -> Option<String> {
     let TokenConfig::Pkcs11 { module, .. } = &config.token else {
         return None;
     };
     let owner = config.data.metadata().ok()?.uid();
-    let directory = crate::token_disk::configured_directory(module)?;
+    let directory = crate::token_disk::directory_of_service(module, config_path)?;
     (owner != 0 && hides_tokens_from(&directory, owner)).then(|| {
         format!(
             "the node's user cannot open the HSM token: chown -R {owner} {}",

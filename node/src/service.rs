@@ -128,11 +128,16 @@ fn command(config: &Config, path: &Path) -> Result<(Command, CredentialsDirector
     command
         .env("CREDENTIALS_DIRECTORY", &credentials.path)
         .env(PARENT_VARIABLE, std::process::id().to_string());
-    let softhsm = path.with_file_name("softhsm2.conf");
-    if std::env::var_os(CONFIGURATION_VARIABLE).is_none() && softhsm.exists() {
+    if let Some(softhsm) = softhsm_configuration(path) {
         command.env(CONFIGURATION_VARIABLE, softhsm);
     }
     Ok((command, credentials))
+}
+
+/// Returns the service's configuration of SoftHSM, which is beside the node's at `path`, unless the user has chosen another.
+pub(crate) fn softhsm_configuration(path: &Path) -> Option<PathBuf> {
+    let softhsm = path.with_file_name("softhsm2.conf");
+    (std::env::var_os(CONFIGURATION_VARIABLE).is_none() && softhsm.exists()).then_some(softhsm)
 }
 
 /// Returns a command that runs this executable as `user` with all of that user's groups, which an HSM's device or library

@@ -34,8 +34,16 @@ pub(crate) fn lock_for_login(module: &Path) -> Option<File> {
     Some(directory)
 }
 
-/// Returns the directory of the tokens, if `module` is SoftHSM's.
-pub(crate) fn configured_directory(module: &Path) -> Option<PathBuf> {
+/// Returns the directory of the tokens for the service whose configuration is at `config_path`, if `module` is SoftHSM's.
+pub(crate) fn directory_of_service(module: &Path, config_path: &Path) -> Option<PathBuf> {
+    find_directory(module, crate::service::softhsm_configuration(config_path))
+}
+
+fn configured_directory(module: &Path) -> Option<PathBuf> {
+    find_directory(module, None)
+}
+
+fn find_directory(module: &Path, preferred_configuration: Option<PathBuf>) -> Option<PathBuf> {
     module
         .canonicalize()
         .ok()?
@@ -45,6 +53,7 @@ pub(crate) fn configured_directory(module: &Path) -> Option<PathBuf> {
     let own_configuration = std::env::home_dir().map(|home| home.join(".config/softhsm2/softhsm2.conf").into());
     let mut paths = std::env::var_os(CONFIGURATION_VARIABLE)
         .into_iter()
+        .chain(preferred_configuration.map(PathBuf::into_os_string))
         .chain(own_configuration)
         .chain(DEFAULT_CONFIGURATIONS.map(Into::into));
     let configuration = paths.find_map(|path| std::fs::read_to_string(path).ok())?;

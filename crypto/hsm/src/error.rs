@@ -315,7 +315,8 @@ fn brief_message(error: &cryptoki::error::Error) -> String {
 fn softhsm_hint(module: &Path) -> &'static str {
     let is_softhsm = module.to_string_lossy().contains("softhsm");
     if is_softhsm {
-        "; check that directories.tokendir in SoftHSM's configuration (SOFTHSM2_CONF) names an existing directory"
+        "; check that directories.tokendir in SoftHSM's configuration (SOFTHSM2_CONF) names an existing directory \
+         that this user may open"
     } else {
         ""
     }
