@@ -35,12 +35,10 @@ use super::audit_report::{self, ReportArgs};
 use super::audit_saved_logs;
 use super::audit_search::{self, Search, TimeRange};
 use super::audit_siem::{self, SiemOptions};
+use crate::verbs::audit_missing_logs::{
+    LOST_NODE_SUFFIX, MISSING_LOGS_FILE, missing_log_errors, read_missing_logs, warn_of_absent_logs,
+};
 use crate::verbs::prove::Prove;
-
-/// The file that names the logs which an export of all nodes lacks.
-const MISSING_LOGS_FILE: &str = "missing-logs";
-/// How a line of that file ends if its log is not expected.
-const LOST_NODE_SUFFIX: &str = ", which was declared lost";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Audit {
@@ -318,56 +316,6 @@ async fn export_all_logs(
         std::fs::write(&path, missing.concat()).map_err(|error| file(&path, &error))?;
     }
     Ok(results)
-}
-
-/// Returns the lines about the logs that [`export_all_logs`] could not write into `directory`.
-fn read_missing_logs(directory: &Path) -> Result<String, Error> {
-    let path = directory.join(MISSING_LOGS_FILE);
-    if !path.is_file() {
-        return Ok(String::new());
-    }
-    let text = std::fs::read(&path).map_err(|error| file(&path, &error))?;
-    Ok(String::from_utf8_lossy(&text).into_owned())
-}
-
-/// Returns an error for each of those lines. The log of a lost node only gets a warning.
-fn missing_log_errors(missing_text: &str) -> Vec<Error> {
-    let mut errors = Vec::new();
-    for line in missing_text.lines().map(printable) {
-        match line.ends_with(LOST_NODE_SUFFIX) {
-            true => say(&format!("warning: {line}")),
-            false => errors.push(Error::new(Code::NotFound, line).next("once that is solved, export the logs again")),
-        }
-    }
-    errors
-}
-
-/// Names the further nodes that have no log among `exports`, if all of those are valid. `results` are their verifications.
-fn warn_of_absent_logs(
-    (exports, results): (&[PathBuf], &[Result<Audited, Error>]),
-    missing_text: &str,
-    genesis: &Hash,
-) {
-    let is_named = |node: u16| {
-        [':', ',']
-            .iter()
-            .any(|end| missing_text.contains(&format!("log of node {node}{end}")))
-    };
-    let Some(present) = results
-        .iter()
-        .map(|log| log.as_ref().ok().map(|log| log.node))
-        .collect::<Option<Vec<u16>>>()
-    else {
-        return;
-    };
-    let rosters = exports
-        .iter()
-        .filter_map(|export| audit::verify_rosters(export, genesis).ok());
-    let newest = rosters.max_by_key(|rosters| rosters.newest().version);
-    let nodes = newest.iter().flat_map(|rosters| rosters.newest().indices());
-    for node in nodes.filter(|node| !present.contains(node) && !is_named(*node)) {
-        say(&format!("warning: this directory has no log of node {node}"));
-    }
 }
 
 /// Exports audit entries as JSON lines, one node after another.

@@ -11,6 +11,7 @@ mod audit_all_logs;
 mod audit_baseline;
 mod audit_gap;
 mod audit_mcp;
+mod audit_missing_logs;
 mod audit_pin;
 mod audit_report;
 mod audit_saved_logs;
