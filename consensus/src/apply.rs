@@ -337,6 +337,7 @@ impl StateAdapter {
         self.stage_name_index(&mut *staging).await?;
         let applied = meta.to_applied_state();
         self.record_cache = RecordCache::default();
+        self.machine.get_mut().before_install(meta.index)?;
         staging.install(meta.index, meta.chain, applied.encode())?;
         self.applied = Some(applied);
         {

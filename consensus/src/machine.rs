@@ -70,6 +70,14 @@ pub trait StateMachine: Send + 'static {
     /// Notifies the application that readers can now see the state up to the log index `applied`. Must not block.
     fn published(&mut self, applied: u64);
 
+    /// Lets the application store whatever must survive a crash if the snapshot at `index`, which is installed next, does.
+    ///
+    /// # Errors
+    /// [`Fatal`] stops this node; the snapshot is not installed.
+    fn before_install(&mut self, _index: u64) -> Result<(), Fatal> {
+        Ok(())
+    }
+
     /// Rebuilds the application's caches from `records`, the state at `index`. It is called when the node starts and
     /// after a snapshot is installed.
     ///

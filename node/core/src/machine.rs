@@ -155,7 +155,7 @@ pub struct NodeMachine {
     batch_changes: Vec<v1::Change>,
     /// Whether the stored state was loaded, so that any further one comes from a snapshot.
     is_loaded: bool,
-    /// Where a restored node records dealings until it has caught up.
+    /// Where dealings are recorded until this process has caught up.
     replayed_dealings: Option<Arc<ReplayedDealings>>,
 }
 
@@ -231,6 +231,15 @@ impl NodeMachine {
             log_time_ms: self.next.log_time_ms,
             local_time_ms: self.change_time_ms(host),
         }
+    }
+
+    /// Returns the audit entry of the snapshot at `index`, which stands for the log entries from `first_skipped` on.
+    fn snapshot_entry(&self, first_skipped: u64, index: u64, host: &dyn Host) -> v1::AuditLeaf {
+        let stamp = operator_actions::ChangeStamp {
+            local_time_ms: host.wall_ms(),
+            ..self.change_stamp(index, host)
+        };
+        operator_actions::snapshot_entry(first_skipped, stamp)
     }
 
     /// Queues an audit entry for the change that `entry` made, if operators signed it.
@@ -418,6 +427,15 @@ impl StateMachine for NodeMachine {
         }
     }
 
+    fn before_install(&mut self, index: u64) -> Result<(), Fatal> {
+        if let Some(AuditSink { outbox, host, .. }) = &self.audit_sink {
+            // Only a restart reads this record. Otherwise `restored` replaces it with one that has the snapshot's log time.
+            let entry = self.snapshot_entry(self.next.applied + 1, index, host.as_ref());
+            audit_outbox::store(outbox, vec![entry]).map_err(Fatal::Store)?;
+        }
+        Ok(())
+    }
+
     fn restored(&mut self, records: &dyn consensus::View, index: u64) -> Result<(), Fatal> {
         let view = ViewAdapter {
             view: records,
@@ -443,11 +461,7 @@ impl StateMachine for NodeMachine {
         if std::mem::replace(&mut self.is_loaded, true)
             && let Some(sink @ AuditSink { host, .. }) = &self.audit_sink
         {
-            let stamp = operator_actions::ChangeStamp {
-                local_time_ms: host.wall_ms(),
-                ..self.change_stamp(index, host.as_ref())
-            };
-            sink.send(vec![operator_actions::snapshot_entry(first_skipped, stamp)])?;
+            sink.send(vec![self.snapshot_entry(first_skipped, index, host.as_ref())])?;
         }
         self.next.decision_revision = self.published.load().decision_revision + 1;
         self.batch_changes.clear();

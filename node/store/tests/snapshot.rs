@@ -16,7 +16,7 @@ use symbolon_consensus::{
     Committed, Consensus, Fatal, Outcome, Payload, ProposeError, RecordsMut, SnapshotGuard, SnapshotMeta,
     SnapshotRefused, StateMachine, Storage, View,
 };
-use symbolon_store::{MemoryDisk, Store};
+use symbolon_store::{LocalOp, LocalRecords, MemoryDisk, Store};
 
 /// The ID of a fake member, in whose name the tests send forged frames.
 const FAKE_MEMBER: u64 = 9;
@@ -203,8 +203,12 @@ async fn a_member_that_lags_behind_the_log_takes_over_a_snapshot() {
 /// A state machine that simulates a power cut as soon as a snapshot has replaced its state.
 struct PowerCutMachine {
     disk: MemoryDisk,
+    local: LocalRecords,
     started: Arc<AtomicBool>,
 }
+
+/// The key of the local record that [`PowerCutMachine`] writes before a snapshot is installed.
+const ANNOUNCEMENT_KEY: &[u8] = &[0x0f, 99];
 
 impl StateMachine for PowerCutMachine {
     fn apply(&mut self, records: &mut dyn RecordsMut, entry: Committed<'_>) -> Result<Outcome, Fatal> {
@@ -212,6 +216,11 @@ impl StateMachine for PowerCutMachine {
     }
 
     fn published(&mut self, _applied: u64) {}
+
+    fn before_install(&mut self, _index: u64) -> Result<(), Fatal> {
+        let announcement = LocalOp::Put(ANNOUNCEMENT_KEY.to_vec(), Bytes::from_static(b"snapshot"));
+        self.local.write_now(vec![announcement]).map_err(Fatal::Store)
+    }
 
     fn restored(&mut self, _records: &dyn View, _index: u64) -> Result<(), Fatal> {
         // The first call comes from the start itself.
@@ -236,11 +245,12 @@ async fn a_power_cut_right_after_a_snapshot_replaced_the_state_does_not_keep_a_m
     drop(third);
     write_and_snapshot(&cluster, 5).await;
 
+    let store = open_in_memory(&disk, 3);
     let machine = PowerCutMachine {
         disk: disk.clone(),
+        local: store.local(),
         started: Arc::default(),
     };
-    let store = open_in_memory(&disk, 3);
     let guard = Arc::new(PasswordGuard(b"word"));
     let third = start_with(&cluster.net, settings(3), &store, Box::new(machine), guard).await;
     eventually("the power is cut", || !third.status().running).await;
@@ -248,7 +258,9 @@ async fn a_power_cut_right_after_a_snapshot_replaced_the_state_does_not_keep_a_m
     third.shutdown().await;
     drop((third, store));
 
-    let third = start(&cluster.net, 3, &open_in_memory(&disk, 3)).await;
+    let store = open_in_memory(&disk, 3);
+    assert!(store.local().get(ANNOUNCEMENT_KEY).unwrap().is_some());
+    let third = start(&cluster.net, 3, &store).await;
     let mark = cluster.members[0].status().snapshot;
     eventually("it has the newest snapshot", || third.status().snapshot == mark).await;
     let last = propose_until_known(&cluster.members.iter().collect::<Vec<_>>(), put("last", "x")).await;

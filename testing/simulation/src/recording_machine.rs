@@ -93,6 +93,10 @@ impl StateMachine for RecordingMachine {
         self.machine.before_commit()
     }
 
+    fn before_install(&mut self, index: u64) -> Result<(), Fatal> {
+        self.machine.before_install(index)
+    }
+
     fn published(&mut self, applied: u64) {
         self.machine.published(applied);
     }
