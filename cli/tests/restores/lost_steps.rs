@@ -167,15 +167,28 @@ async fn an_export_from_after_the_restore_is_not_enough_and_costs_no_new_agent()
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: make test-restores"]
 async fn nodes_that_replay_the_log_open_the_fragments_of_expired_sealing_sessions() {
-    replay_expired_sealing_sessions(false).await;
+    replay_expired_sealing_sessions(Replay::Undisturbed).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_during_a_replay_loses_no_fragment() {
-    replay_expired_sealing_sessions(true).await;
+    replay_expired_sealing_sessions(Replay::Crash).await;
 }
 
-async fn replay_expired_sealing_sessions(crashes: bool) {
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_crash_during_the_replay_after_a_rollback_loses_no_fragment() {
+    replay_expired_sealing_sessions(Replay::CrashAfterRollback).await;
+}
+
+#[derive(PartialEq)]
+enum Replay {
+    Undisturbed,
+    Crash,
+    CrashAfterRollback,
+}
+
+async fn replay_expired_sealing_sessions(replay: Replay) {
     let mut world = World::with_a_bot().await;
     world.cluster.stop_all().await.unwrap();
     let clock = symbolon_fault_injection::ClockShim::new(&world.path("clock"));
@@ -185,6 +198,10 @@ async fn replay_expired_sealing_sessions(crashes: bool) {
         world.cluster.start_with(node, clock.variables()).unwrap();
     }
     world.wait_until_serving(&NODES).await;
+    if replay == Replay::CrashAfterRollback {
+        world.copy_disk(1).await;
+        world.copy_disk(2).await;
+    }
     world.expect_exit(
         0,
         "for n in $(seq 20); do printf value | symbolon put late/key$n - --wait full; done",
@@ -197,8 +214,13 @@ async fn replay_expired_sealing_sessions(crashes: bool) {
         log_time_ms().await > written_ms + 2 * 3_600_000
     })
     .await;
-    [1, 2].into_iter().for_each(|node| world.restore(node));
-    if crashes {
+    for node in [1, 2] {
+        match replay {
+            Replay::CrashAfterRollback => world.put_old_disk_back(node),
+            _ => world.restore(node),
+        }
+    }
+    if replay != Replay::Undisturbed {
         // These processes apply the log, but open no fragment.
         let sabotage = [("SYMBOLON_SABOTAGE", "sessions-unseen".into())];
         for node in [1, 2] {

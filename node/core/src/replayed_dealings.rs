@@ -1,7 +1,8 @@
-//! Keeps the dealings that a restored node replays on its disk, until their fragments are stored.
+//! Keeps the dealings that a starting node replays on its disk, until their fragments are stored.
 //!
-//! The state keeps a sealing session until all nodes have confirmed their fragments, and this node did that before it lost
-//! its disk. So the replay removes the session again, and a crash must not lose the copy that waits in memory.
+//! The state keeps a sealing session until all nodes have confirmed their fragments, and a restored node did that before it
+//! lost its disk. So the replay removes the session again, and a crash must not lose the copy that waits in memory. Every
+//! start keeps them, because a node cannot tell that its disk was rolled back.
 
 use crate::fragments::AppliedDealing;
 use bytes::Bytes;

@@ -284,9 +284,7 @@ impl Member {
             (admission_position, reading_sequence) = (handover.reported_log_position, handover.reading_sequence);
             machine = machine.with_changes(handover.changes);
         }
-        if restore.is_rejoining() {
-            machine = machine.with_replayed_dealings(Arc::clone(&restore.replayed_dealings));
-        }
+        machine = machine.with_replayed_dealings(Arc::clone(&restore.replayed_dealings));
         let changes = machine.changes();
 
         // Start consensus.
