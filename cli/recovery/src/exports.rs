@@ -12,9 +12,10 @@ use symbolon_cli_common::output::{format_count, printable, say};
 use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::{AuditRange, Client};
 use symbolon_monitor::restore::confirmed_ms;
-use symbolon_wire::v1::{AuditGap, AuditLeaf};
+use symbolon_wire::v1::AuditGap;
 
 use crate::secrets::is_about_secret;
+use crate::unseal_keys::UnsealKeyHistory;
 
 pub(crate) const WHOLE_LOG: ScanRange = ScanRange {
     since_ms: 0,
@@ -38,8 +39,7 @@ pub(crate) struct Exports {
     end_ms: u64,
     /// When the log that ends first got its last entry, by its node's clock.
     pub(crate) earliest_end_ms: u64,
-    /// The newest generation of unseal keys that a log names, or 0.
-    pub(crate) unseal_generation: u64,
+    pub(crate) unseal_keys: UnsealKeyHistory,
 }
 
 impl Exports {
@@ -172,7 +172,7 @@ pub(crate) fn read(
     let mut first_damage: Option<Error> = None;
     let (mut has_secret_change, mut last_ignored) = (false, None);
     let mut skipped = Vec::new();
-    let (mut unseal_generation, mut earliest_end_ms) = (0, u64::MAX);
+    let (mut unseal_keys, mut earliest_end_ms) = (UnsealKeyHistory::default(), u64::MAX);
     for directory in directories {
         let exports = if directory.is_file() {
             Vec::new()
@@ -198,7 +198,7 @@ pub(crate) fn read(
                 let ignored = Change::of(&entry.leaf).filter(|change| !is_wanted(change));
                 has_secret_change |= ignored.as_ref().is_some_and(is_about_secret);
                 last_ignored = ignored.max(last_ignored.take());
-                unseal_generation = unseal_generation.max(unseal_generation_in(&entry.leaf).unwrap_or_default());
+                unseal_keys.add(&entry.leaf);
                 tally.add(&entry, &is_wanted);
                 changes.extend(Change::of(&entry.leaf).filter(&is_wanted));
                 Ok(())
@@ -258,7 +258,7 @@ pub(crate) fn read(
         gaps,
         end_ms: *end_ms,
         earliest_end_ms,
-        unseal_generation,
+        unseal_keys,
     })
 }
 
@@ -274,11 +274,6 @@ fn longest_logs(mut ends: Vec<(u64, u16)>) -> Vec<u64> {
     ends.into_iter()
         .filter_map(|(end_ms, node)| nodes.insert(node).then_some(end_ms))
         .collect()
-}
-
-pub(crate) fn unseal_generation_in(leaf: &AuditLeaf) -> Option<u64> {
-    let generation = leaf.resource.strip_prefix("keys/")?.parse().ok();
-    generation.filter(|_| leaf.action == "unseal" && leaf.allowed)
 }
 
 pub(crate) fn warn_of_missing_entries(name: &str, counts: &ScanCounts) {

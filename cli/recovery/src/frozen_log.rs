@@ -13,10 +13,11 @@ use symbolon_data::erase::is_personal;
 use symbolon_monitor::nodes::frozen_nodes;
 
 use crate::cluster_settings::BOOKKEEPING_ACTIONS;
-use crate::exports::{WHOLE_LOG, unseal_generation_in, warn_of_missing_entries};
+use crate::exports::{WHOLE_LOG, warn_of_missing_entries};
 use crate::lineage::subject_of;
 use crate::lost_changes::{LostChanges, lifts_revocation, read_logs};
 use crate::secrets::is_rotation_record;
+use crate::unseal_keys::UnsealKeyHistory;
 
 /// How far back from its last change a frozen node's log is compared with the others at first, in milliseconds.
 const FROZEN_HISTORY_MS: u64 = 7 * 24 * 3_600_000;
@@ -36,16 +37,14 @@ pub(crate) async fn find_lost_changes(
         );
     }
     let (mut exported, mut skipped) = (Tally::default(), Vec::new());
-    let (mut used_keys, mut unseal_generation) = (BTreeMap::new(), 0);
+    let (mut used_keys, mut unseal_keys) = (BTreeMap::new(), UnsealKeyHistory::default());
     let (mut next_entry, mut last_index) = (0, 0);
     let mut progress = SharedProgress::default();
     let (frozen, counts) = scan_export(export, client.endpoint().genesis(), WHOLE_LOG, |entry| {
         if entry.leaf.allowed && !entry.leaf.source.is_empty() {
             used_keys.insert(entry.leaf.principal.clone(), entry.leaf.client_key.clone());
         }
-        unseal_generation = unseal_generation_in(&entry.leaf)
-            .unwrap_or_default()
-            .max(unseal_generation);
+        unseal_keys.add(&entry.leaf);
         progress.frozen_ms = progress.frozen_ms.max(entry.leaf.log_time_ms);
         exported.add(&entry, |_| true);
         skipped.extend(skipped_indices(&entry.leaf));
@@ -169,7 +168,7 @@ pub(crate) async fn find_lost_changes(
         is_from_frozen_node: true,
         skipped,
         used_keys,
-        unseal_generation,
+        unseal_keys,
         ..sort_out(compared, threshold)
     })
 }

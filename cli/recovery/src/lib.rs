@@ -15,6 +15,7 @@ mod model;
 mod plan;
 pub mod revocation;
 pub mod secrets;
+mod unseal_keys;
 mod versions;
 
 use std::collections::BTreeSet;
@@ -122,7 +123,7 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
     }
     let mut plan = make_plan(&client, &changes, &operators).await?;
     let mut statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    if statuses.any(|status| status.unseal.as_ref().map_or(0, |unseal| unseal.generation) < changes.unseal_generation) {
+    if statuses.any(|status| changes.unseal_keys.has_newer_than(status.unseal.as_ref())) {
         let advice = "a log names newer ones, so whatever opened the backups opens the nodes again: symbolon ceremony \
                       rekey, or ceremony init if there are none";
         plan.advise("unseal keys", advice);

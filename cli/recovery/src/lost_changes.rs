@@ -17,6 +17,7 @@ use symbolon_wire::v1::AuditGap;
 
 use crate::exports;
 use crate::lineage::Lineage;
+use crate::unseal_keys::UnsealKeyHistory;
 
 /// The changes that a cluster has lost, and those that it has applied since. All lists are oldest first.
 #[derive(Default)]
@@ -47,8 +48,8 @@ pub(crate) struct LostChanges {
     pub(crate) later: Vec<Change>,
     /// The indices of the changes that a frozen node has not logged, and that may be lost too.
     pub(crate) skipped: Vec<RangeInclusive<u64>>,
-    /// The newest generation of unseal keys before the loss, or 0 if none is known.
-    pub(crate) unseal_generation: u64,
+    /// The unseal keys that the logs name.
+    pub(crate) unseal_keys: UnsealKeyHistory,
     /// The hash of the key that a frozen node has last accepted from each principal, by its id.
     pub(crate) used_keys: BTreeMap<Bytes, Bytes>,
     /// What makes the comparison of exports uncertain or incomplete.
@@ -138,7 +139,7 @@ pub(crate) async fn from_exports(client: &Client, directories: &[PathBuf], loss:
         ));
     }
     Ok(LostChanges {
-        unseal_generation: exports.unseal_generation,
+        unseal_keys: exports.unseal_keys,
         ..changes
     })
 }
