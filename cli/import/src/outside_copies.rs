@@ -255,14 +255,18 @@ pub(super) async fn report_missing_rotations(
         }
         Ok(records) => records,
     };
-    let is_active = |record: Result<v1::MetadataReply, Error>| {
-        record.is_ok_and(|record| record.versions.last().is_some_and(|latest| !latest.deleted))
-    };
-    for record in records {
-        let path = record.as_str().trim_start_matches(ROTATION_RECORDS);
+    let is_active = |record: &v1::MetadataReply| record.versions.last().is_some_and(|latest| !latest.deleted);
+    let paths: Vec<&str> = records.iter().map(Path::as_str).collect();
+    for (record_path, record) in paths.iter().zip(fetch_metadata(old, &paths).await) {
+        let path = record_path.trim_start_matches(ROTATION_RECORDS);
         let target = path.replacen(folder, to.unwrap_or(folder), 1);
-        if is_active(old.metadata(record.as_str()).await)
-            && !is_active(client.metadata(&format!("{ROTATION_RECORDS}{target}")).await)
+        // A record that is listed, but cannot be read, probably is active.
+        let is_rotated_there = record.as_ref().map_or(true, is_active);
+        if is_rotated_there
+            && !client
+                .metadata(&format!("{ROTATION_RECORDS}{target}"))
+                .await
+                .is_ok_and(|record| is_active(&record))
         {
             differences.note(format!(
                 "{target} is not rotated here, and the other cluster's next rotation outdates it; when its programs move, \
