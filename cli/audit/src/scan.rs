@@ -405,20 +405,21 @@ pub async fn first_index_since(
     let log = (client, node, archives);
     let is_earlier = |leaf: &AuditLeaf| latest_time_ms(leaf).saturating_add(CLOCK_SKEW_MAX_MS) < since_ms;
     let mut first = partition_point(log, end, is_earlier).await?;
-    // A node logs its unsealing before the older changes on which it then catches up, so check how that boot began.
-    while let Some(before) = first.checked_sub(1)
-        && let Some(previous) = read_entry(log, before).await?
-        && previous.source.is_empty()
-    {
-        let boot_start = partition_point(log, before, |leaf| leaf.boot_counter < previous.boot_counter).await?;
-        // A restored node may have logged it under the boot before.
-        let mut start = None;
-        for index in [boot_start.saturating_sub(1), boot_start] {
-            let is_late = read_entry(log, index).await?.is_some_and(|leaf| !is_earlier(&leaf));
-            start = start.or(is_late.then_some(index));
+    // A node that catches up dates the changes by the log, but logs its own events, such as its unsealing, among them. Only
+    // an earlier request proves that nothing later precedes it.
+    let (mut position, mut limit) = (first, 4);
+    while position > 0 {
+        let from = position.saturating_sub(limit);
+        let entries = read_entries(log, from..position).await?;
+        for leaf in entries.into_iter().rev() {
+            position -= 1;
+            match leaf {
+                Some(leaf) if !is_earlier(&leaf) => first = position,
+                Some(leaf) if leaf.source.is_empty() => {}
+                _ => return Ok(first),
+            }
         }
-        let Some(start) = start else { break };
-        first = partition_point(log, start, is_earlier).await?;
+        limit = u64::from(AUDIT_PAGE_MAX).min(8 * limit);
     }
     Ok(first)
 }
@@ -434,13 +435,24 @@ pub async fn index_at_log_time(client: &Client, node: u16, end: u64, time_ms: u6
 /// A node's audit log, with the client and the archives through which it is read.
 type Log<'a> = (&'a Client, u16, &'a Archives);
 
-async fn read_entry((client, node, archives): Log<'_>, index: u64) -> Result<Option<Box<AuditLeaf>>, Error> {
-    let leaves = read_page(client, node, index, 1, archives).await?.unwrap_or_default();
-    leaves
-        .into_iter()
-        .next()
-        .map(|leaf| decode(node, index, leaf))
-        .transpose()
+/// Returns the entry at each of `indices`, or `None` where it is not available.
+async fn read_entries(
+    (client, node, archives): Log<'_>,
+    indices: std::ops::Range<u64>,
+) -> Result<Vec<Option<Box<AuditLeaf>>>, Error> {
+    let (mut entries, mut next) = (Vec::new(), indices.start);
+    while next < indices.end {
+        let limit = u32::try_from(indices.end - next).unwrap_or(AUDIT_PAGE_MAX);
+        let leaves: Vec<Option<Bytes>> = match read_page(client, node, next, limit, archives).await? {
+            Ok(leaves) if !leaves.is_empty() => leaves.into_iter().map(Some).collect(),
+            page => (0..page.err().unwrap_or(limit.into())).map(|_| None).collect(),
+        };
+        for (index, leaf) in (next..indices.end).zip(leaves) {
+            entries.push(leaf.map(|leaf| decode(node, index, leaf)).transpose()?);
+            next = index + 1;
+        }
+    }
+    Ok(entries)
 }
 
 /// Returns the index of the first entry before `end` that is available and for which `is_earlier` does not hold.
@@ -448,7 +460,8 @@ async fn partition_point(log: Log<'_>, end: u64, is_earlier: impl Fn(&AuditLeaf)
     let (mut low, mut high) = (0, end);
     while low < high {
         let middle = low + (high - low) / 2;
-        match read_entry(log, middle).await?.is_none_or(|leaf| is_earlier(&leaf)) {
+        let leaf = read_entries(log, middle..middle + 1).await?.pop().flatten();
+        match leaf.is_none_or(|leaf| is_earlier(&leaf)) {
             true => low = middle + 1,
             false => high = middle,
         }
