@@ -73,7 +73,7 @@ impl World {
         output.status.success()
     }
 
-    fn records(&self, arguments: &[&str]) -> Vec<Value> {
+    pub(crate) fn records(&self, arguments: &[&str]) -> Vec<Value> {
         serde_json::from_str(&self.ok(&[arguments, &["-o", "json"]].concat())).unwrap()
     }
 

@@ -1,5 +1,7 @@
 //! Tests the gaps of nodes whose earlier data was put back without `symbolon-node restore`.
 
+use symbolon_devcluster::limits::READY_TIMEOUT;
+
 use crate::live::eventually;
 use crate::on_a_cluster::World;
 
@@ -70,4 +72,41 @@ async fn a_rollback_s_gap_keeps_its_end_during_a_move_and_makes_its_backups_doub
     world.ok(&["audit", "gap", "record", "3"]);
     let drill = world.node_line(3, "drill --from backups");
     world.wait_for_output(&drill, "would freeze it").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn the_reads_of_a_restored_copy_are_inside_the_gap_of_the_original_that_returns() {
+    let mut world = World::with_a_bot().await;
+    world.put("prod/key", b"value");
+    world.wait_for_replication();
+    world.back_up(3);
+    world.expect_exit(0, "for n in $(seq 40); do printf x | symbolon put prod/other -; done");
+    world.cluster.stop_all().await.unwrap();
+    // The original uses boot counters that the cluster never logs.
+    for _ in 0..3 {
+        world.cluster.start(3).unwrap();
+        eventually("it has booted", async || {
+            let health = world.cluster.http(3, "/health").await;
+            health.is_ok_and(|response| response.body.contains("booting"))
+        })
+        .await;
+        world.cluster.stop(3).await.unwrap();
+    }
+    let data = world.cluster.paths().data(3);
+    world.expect_exit(0, &format!("cp -a {data:?} old-disk-3"));
+    world.restore(3);
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.cluster.stop(2).await.unwrap();
+    world.ok(&["get", "prod/key", "--out", "value", "--receipt", "receipt"]);
+    world.cluster.start(2).unwrap();
+    world.wait_until_serving(&[2]).await;
+
+    world.put_old_disk_back(3);
+    world.cluster.start(3).unwrap();
+    world.end_of_gap(1).await;
+    world.ok(&["audit", "gap", "record", "3"]);
+    world
+        .wait_for_output("symbolon audit prove receipt --to proof || true", "inside gap 1")
+        .await;
 }

@@ -159,11 +159,14 @@ impl ProofFetcher<'_> {
         }
         gaps.retain(is_later);
         let next_gap = gaps.first()?.gap.number;
-        let Some(SignedGap { gap, signers, .. }) = gaps.into_iter().find(|signed| entry >= signed.gap.surviving_size)
-        else {
+        let mut position = gaps.iter().position(|signed| entry >= signed.gap.surviving_size);
+        if position.is_none() && self.has_lost_whole_boot(&gaps.first()?.gap, reply.boot_counter).await {
+            position = Some(0);
+        }
+        let Some(SignedGap { gap, signers, .. }) = gaps.get(position.unwrap_or(usize::MAX)) else {
             return Some(blame.clone().because(format!(
                 "gap {next_gap} says that this entry has survived; that is an honest mistake only if the node was restored \
-                 twice before that gap was recorded, the second time from a newer backup"
+                 twice before that gap was recorded, the second time from a newer backup or its original disk"
             )));
         };
         let message = format!(
@@ -178,6 +181,18 @@ impl ProofFetcher<'_> {
             ))
             .next(KEEP_RECEIPT);
         Some(error)
+    }
+
+    /// Returns whether the last entry that has survived `gap` is from before the boot `boot_counter`. That boot may have run on
+    /// a shorter copy of the log, and so have used the numbers of surviving entries. It is false if this client may not ask.
+    async fn has_lost_whole_boot(&self, gap: &v1::AuditGap, boot_counter: u64) -> bool {
+        let index = gap.surviving_size.saturating_sub(1);
+        let page = self
+            .client
+            .audit_entries(self.node, AuditRange::From { index, limit: 1 })
+            .await;
+        let survivor = page.ok().and_then(|mut page| audit::decode(page.leaves.pop()?).ok());
+        survivor.is_some_and(|leaf| leaf.boot_counter < boot_counter)
     }
 
     /// Returns whether t nodes report a restore of the whole cluster.

@@ -7,7 +7,6 @@ use crate::member::{Member, ServingState};
 use crate::own_boots;
 use crate::succession::check_boot;
 use bytes::Bytes;
-use std::collections::BTreeSet;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_crypto::Hash;
 use symbolon_crypto::witness::TreeHead;
@@ -74,9 +73,15 @@ async fn note_rollback_before(member: &Member, boot_counter: u64) -> Result<(), 
 }
 
 /// Returns the first boot after a rollback that none of the `recorded` gaps has followed.
-fn reused_boot(member: &Member, recorded: &[v1::AuditGap]) -> Result<Option<u64>, AuditFault> {
-    let bytes = member.local.get(REUSED_BOOT_KEY)?.unwrap_or_default();
-    let counters: BTreeSet<u64> = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
+fn reused_boot(member: &Member, recorded: &[v1::AuditGap]) -> Result<Option<u64>, RoundError> {
+    let bytes = member
+        .local
+        .get(REUSED_BOOT_KEY)
+        .map_err(AuditFault::from)?
+        .unwrap_or_default();
+    let reader = member.store.reader();
+    let mut counters = own_boots::shared_counters(&member.local, &ViewAdapter::new(&reader), &member.boot.statement)?;
+    counters.extend(bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes));
     for counter in counters
         .into_iter()
         .filter(|counter| recorded.iter().all(|gap| gap.boot_counter <= *counter))

@@ -34,6 +34,7 @@ pub async fn store_statements<E: From<Fault> + From<StoreFault>>(
     let logged = counters(&query::boots(&ViewAdapter::new(&store.reader()), node)?);
     let local = store.local();
     let stored = counters(&local_statements(&local)?);
+    let shared = shared_counters(&local, &ViewAdapter::new(&store.reader()), boot)?;
     let put = |statement: &v1::BootKeys| {
         let bytes = Bytes::from(statement.encode_to_vec());
         LocalOp::Put(key(statement.boot_counter), bytes)
@@ -41,6 +42,7 @@ pub async fn store_statements<E: From<Fault> + From<StoreFault>>(
     // Statements that the cluster has logged by now are no longer needed locally.
     let mut batch: Vec<LocalOp> = stored
         .intersection(&logged)
+        .filter(|counter| !shared.contains(counter))
         .map(|counter| LocalOp::Delete(key(*counter)))
         .collect();
     for counter in (1..boot.boot_counter).filter(|counter| !logged.contains(counter) && !stored.contains(counter)) {
@@ -59,6 +61,27 @@ pub(crate) fn all(local: &LocalRecords, view: &(impl View + ?Sized), node: u16) 
         .map(|statement| (statement.boot_counter, statement))
         .collect();
     Ok(statements.into_values().collect())
+}
+
+/// Returns the counters that this disk has used before `boot`, and under which the cluster has logged another process. That
+/// one has served from another disk, whose audit entries this one lacks.
+pub(crate) fn shared_counters(
+    local: &LocalRecords,
+    view: &(impl View + ?Sized),
+    boot: &v1::BootKeys,
+) -> Result<BTreeSet<u64>, Fault> {
+    let mut own = local_statements(local)?;
+    own.retain(|statement| statement.boot_counter < boot.boot_counter);
+    if own.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let logged = query::boots(view, u16::try_from(boot.node).unwrap_or_default())?;
+    own.retain(|own| {
+        let has_other_key =
+            |other: &v1::BootKeys| other.boot_counter == own.boot_counter && other.signing_key != own.signing_key;
+        logged.iter().any(has_other_key)
+    });
+    Ok(counters(&own))
 }
 
 /// Returns the statements (certified public keys) of this node's boots that are stored in its local, unreplicated
