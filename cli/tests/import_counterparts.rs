@@ -635,3 +635,18 @@ async fn an_own_value_is_marked_although_its_leaked_original_was_never_imported(
     new.expect_exit(8, IMPORT);
     new.expect_output(0, "symbolon metadata get prod/key -o jsonl", r#""leaked":"2""#);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_copy_that_the_imported_policies_hide_stays_a_conflict() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/hr/pay", b"value");
+    new.expect_exit(0, IMPORT);
+    let forbid = r#"forbid(principal, action, resource in Folder::"prod/hr");"#;
+    crate::import_order::apply(&old, "hr", forbid);
+    for _ in 0..2 {
+        new.expect_output(8, IMPORT, "has revoked the original of prod/hr/pay");
+    }
+    crate::import_order::apply(&old, "hr", &forbid.replace("prod/hr", "unused"));
+    new.expect_exit(0, &format!("{IMPORT} || {IMPORT}"));
+}
