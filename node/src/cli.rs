@@ -286,6 +286,21 @@ fn prepare_for_backup_files() {
     }
 }
 
+/// Does what [`act_as_owner`] does, for a command that opens the node's keys.
+fn act_as_owner_with_keys(config: &Config) -> Result<crate::ownership::ActingAsOwner, Box<dyn std::error::Error>> {
+    if !config.development
+        && let Err(error) = crate::hardening::lock_memory_if_unlimited()
+        && crate::hardening::may_swap()
+    {
+        say!("warning: the node's keys may reach swap, because {error}");
+    }
+    let owner = act_as_owner(config)?;
+    if !config.development {
+        crate::hardening::forbid_dumps_and_tracing().map_err(RunError::from)?;
+    }
+    Ok(owner)
+}
+
 fn restore(path: &Path, from: &Path, old_data: OldData<'_>) -> Result<(), Box<dyn std::error::Error>> {
     prepare_for_backup_files();
     let config = Config::read(path)?;
@@ -318,7 +333,7 @@ fn restore(path: &Path, from: &Path, old_data: OldData<'_>) -> Result<(), Box<dy
         );
         return Ok(service::run_with_backup((&config, path), &arguments, source)?);
     }
-    let _owner = act_as_owner(&config)?;
+    let _owner = act_as_owner_with_keys(&config)?;
     Ok(print_stdout(&backup::restore(&config, source, old_data)?)?)
 }
 
@@ -354,10 +369,7 @@ fn drill(path: &Path, from: &Path, scratch: Option<&Path>) -> Result<(), Box<dyn
         );
         return Ok(service::run_with_backup((&config, path), &arguments, source)?);
     }
-    let _owner = act_as_owner(&config)?;
-    if !config.development {
-        crate::hardening::forbid_dumps_and_tracing().map_err(RunError::from)?;
-    }
+    let _owner = act_as_owner_with_keys(&config)?;
     let runtime = tokio::runtime::Runtime::new().map_err(RunError::Runtime)?;
     let report = runtime.block_on(crate::drill::drill(config, source, scratch.as_deref()))?;
     Ok(print_stdout(&report)?)

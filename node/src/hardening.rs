@@ -2,7 +2,7 @@
 
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use nix::sys::prctl;
-use nix::sys::resource::{Resource, setrlimit};
+use nix::sys::resource::{RLIM_INFINITY, Resource, setrlimit};
 
 /// An error in hardening the process.
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +20,22 @@ pub(crate) enum HardeningError {
 /// the memory that it uses, not all that it reserves.
 pub(crate) fn harden_process() -> Result<(), HardeningError> {
     forbid_dumps_and_tracing()?;
+    lock_memory()
+}
+
+/// Locks the memory of a command that opens keys, if its limit can be lifted. Call this before it gives up root. Under a
+/// limit, its allocations would fail.
+pub(crate) fn lock_memory_if_unlimited() -> Result<(), HardeningError> {
+    setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY).map_err(HardeningError::Memory)?;
+    lock_memory()
+}
+
+/// Returns whether this machine may swap.
+pub(crate) fn may_swap() -> bool {
+    std::fs::read_to_string("/proc/swaps").map_or(true, |table| table.lines().count() > 1)
+}
+
+fn lock_memory() -> Result<(), HardeningError> {
     let on_fault = MlockAllFlags::from_bits_retain(nix::libc::MCL_ONFAULT);
     mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | on_fault).map_err(HardeningError::Memory)
 }

@@ -31,6 +31,12 @@ pub(super) struct Manifest {
     pub(super) taken_ms: u64,
     /// The SHA-256 hash of each file in hexadecimal, by its name in the backup.
     sha256: BTreeMap<PathBuf, String>,
+    /// The node and the time again, because no hash covers them. Earlier builds have not written it.
+    label: Option<String>,
+}
+
+fn manifest_label(node: u16, taken_ms: u64) -> String {
+    format!("node {node} at {taken_ms}")
 }
 
 impl Manifest {
@@ -41,10 +47,14 @@ impl Manifest {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             result => result.map_err(file_error(&path))?,
         };
-        let damaged = |_| BackupCommandError::Damaged {
-            name: MANIFEST_FILE.to_owned(),
+        let is_intact = |manifest: &Self| {
+            let expected = manifest_label(manifest.node, manifest.taken_ms);
+            manifest.label.as_ref().is_none_or(|label| *label == expected)
         };
-        serde_json::from_slice(&text).map(Some).map_err(damaged)
+        let manifest = serde_json::from_slice(&text).ok().filter(is_intact);
+        manifest.map(Some).ok_or_else(|| BackupCommandError::Damaged {
+            name: MANIFEST_FILE.to_owned(),
+        })
     }
 
     /// Removes from the temporary copy in `directory` whatever is below `name` and not listed. The database would replay the
@@ -161,7 +171,12 @@ impl Contents {
             };
             sha256.insert(member.name.clone(), hash);
         }
-        self.set_manifest(&Manifest { node, taken_ms, sha256 })
+        self.set_manifest(&Manifest {
+            node,
+            taken_ms,
+            sha256,
+            label: Some(manifest_label(node, taken_ms)),
+        })
     }
 
     fn set_manifest(&mut self, manifest: &Manifest) -> Result<(), BackupCommandError> {

@@ -118,7 +118,9 @@ pub(crate) enum BackupCommandError {
     #[error("this backup lacks this cluster's roster; if it is this node's, make the token usable, and try again")]
     OtherCluster,
     /// The backup's keys belong to another HSM token.
-    #[error("this is not a backup of node {node}: its keys do not open with this node's token")]
+    #[error(
+        "this is not a backup of node {node}: it has another node's number, or its keys do not open with this node's token"
+    )]
     OtherNode {
         /// The node to restore.
         node: u16,
