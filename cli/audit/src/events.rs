@@ -276,7 +276,7 @@ fn build_event(group: &str, kind: Kind, leaf: &AuditLeaf, resources: Vec<String>
         (Kind::Change | Kind::Anomaly, _) => format!("{principal} has signed {action} {resource_list}{detail}"),
     };
     // RFC 3339 has no form for years after 9999.
-    let time = UNIX_EPOCH + Duration::from_secs((leaf.log_time_ms / 1000).min(253_402_300_799));
+    let time = UNIX_EPOCH + Duration::from_secs((event_time_ms(leaf) / 1000).min(253_402_300_799));
     Event {
         id: digest(&[
             group.as_bytes(),
@@ -290,6 +290,14 @@ fn build_event(group: &str, kind: Kind, leaf: &AuditLeaf, resources: Vec<String>
         resources,
         purpose: leaf.purpose.clone(),
         text,
+    }
+}
+
+/// Returns when the event of `leaf` has happened. A node that waits for the others has the log time of its backup.
+pub fn event_time_ms(leaf: &AuditLeaf) -> u64 {
+    match leaf.action.as_str() {
+        "stopWaiting" => crate::scan::latest_time_ms(leaf),
+        _ => leaf.log_time_ms,
     }
 }
 

@@ -284,7 +284,14 @@ pub(crate) async fn predates_restore(client: &Client, key: &v1::AuthorityKey, no
 
 async fn deal_key(client: &Client, trust_domain: &str) -> Result<Bytes, Error> {
     let fetch = async || Ok(CaSettings::fetch(client).await?.authority);
-    deal_and_confirm(client, client.deal_ca_key(trust_domain), fetch).await
+    let result = deal_and_confirm(client, client.deal_ca_key(trust_domain), fetch).await;
+    result.map_err(|error| match error.message.contains("log time") {
+        true => error.next(
+            "after an outage or a restore, the cluster's time needs up to two minutes to catch up, so try again; otherwise \
+             compare the clocks: symbolon doctor",
+        ),
+        false => error,
+    })
 }
 
 pub(crate) fn change(command: v1::SetCaKeys, message: String, next: &str) -> Change {

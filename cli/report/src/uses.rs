@@ -1,6 +1,7 @@
 //! The table of use: who did what with which secret on each day, for what purpose, and who had allowed it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::BuildHasher as _;
 use std::path::Path;
 
 use symbolon_audit::follow::Entry;
@@ -64,6 +65,8 @@ type RowKey = (u64, Box<str>);
 struct Day {
     rows: BTreeMap<RowKey, Vec<(u16, u64)>>,
     row_counts: HashMap<String, usize>,
+    /// A hash of each entry of a change. A node that restarts or is restored may log its last changes again.
+    changes: HashSet<u64>,
     bytes: usize,
 }
 
@@ -128,6 +131,18 @@ impl UseTable<'_> {
         let leaf = &*entry.leaf;
         if is_signed_change(leaf) || leaf.resource == "(cluster)" || leaf.principal_name.is_empty() && leaf.allowed {
             return;
+        }
+        if leaf.source.is_empty() && symbolon_audit::changes::Change::of(leaf).is_some() && !self.is_earlier_form {
+            let change = (
+                entry.node,
+                leaf.state_index,
+                &leaf.request_hash,
+                &leaf.action,
+                &leaf.resource,
+            );
+            if !day.changes.insert(day.changes.hasher().hash_one(change)) {
+                return;
+            }
         }
         let policies: Vec<&str> = leaf
             .policies

@@ -298,9 +298,9 @@ async fn catch_up(
             }
             let leaves = turn.entries.iter().map(|entry| &*entry.leaf);
             state.unsent.extend(
-                state
-                    .told
-                    .record_new_events(leaves.filter(|leaf| leaf.log_time_ms >= state.since_ms.saturating_sub(2_000))),
+                state.told.record_new_events(leaves.filter(|leaf| {
+                    symbolon_audit::events::event_time_ms(leaf) >= state.since_ms.saturating_sub(2_000)
+                })),
             );
             state.cursor.clone_from(&follower.cursor);
             has_more = turn.has_more;
