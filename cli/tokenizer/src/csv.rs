@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::json::Value;
+use crate::json::{Value, is_identifier};
 use crate::proposal::{header_score, looks_like_field_name};
 use crate::rules::normalize;
 use crate::{COLUMNS_MAX, Error};
@@ -162,8 +162,14 @@ impl TableStart {
                     .iter()
                     .filter(|cell| score(&cell.text) >= KNOWN_COLUMN_SCORE)
                     .count();
+                let has_only_field_names = || {
+                    let is_field_name = |cell: &Cell| is_identifier(&cell.text) && !cell.text.contains(':');
+                    row.cells
+                        .iter()
+                        .all(|cell| is_field_name(cell) && looks_like_field_name(&cell.text, true))
+                };
                 let is_certain = known_count >= 2
-                    && 2 * known_count > row.cells.len()
+                    && (2 * known_count > row.cells.len() || has_only_field_names())
                     && matches!(parse_row(&text[start..], separator, is_last), Ok(Some(next)) if next.cells.len() == row.cells.len());
                 if rank > best_rank {
                     (best, best_rank) = (Some((separator, row_start, row)), rank);

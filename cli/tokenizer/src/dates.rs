@@ -1,13 +1,12 @@
 //! Reads dates in many formats, moves them, and writes them back in the same format.
 
 use std::borrow::Cow;
-use std::sync::LazyLock;
 
-use regex::Regex;
 use time::{Date, Month, OffsetDateTime};
 
 use crate::keys::{KeyVersion, Person};
 use crate::notices::NoticeKind;
+use crate::time_of_day::{is_precise, is_time_of_day, to_utc};
 
 /// The formats that are always accepted, because they cannot be mistaken for another.
 const UNAMBIGUOUS_FORMATS: [&str; 9] = [
@@ -21,16 +20,6 @@ const UNAMBIGUOUS_FORMATS: [&str; 9] = [
     "MMM DD, YYYY",
     "MMM DD YYYY",
 ];
-
-/// The only text that may follow a date: a time of day and a time zone. Anything else could be personal data.
-static TIME_OF_DAY: LazyLock<Regex> = LazyLock::new(|| {
-    let time = r"(?:T|,? +)[0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:[.,][0-9]{1,9})?)?(?: ?[AaPp][Mm])?";
-    let named_zone =
-        r"\[(?:Africa|America|Asia|Atlantic|Australia|Etc|Europe|Indian|Pacific|US|Canada)/[A-Za-z0-9_/+-]{2,30}\]";
-    crate::compile(&format!(
-        r"^(?:{time} ?(?:Z|UTC|GMT)?(?:[+-][0-9]{{2}}(?::?[0-9]{{2}})?)?(?:{named_zone})?|Z)$"
-    ))
-});
 
 /// The dates that systems use for "unknown" or "never", although they could be real: the beginnings and the ends of the
 /// time types of Unix, SQL Server, OpenVMS and others.
@@ -130,10 +119,25 @@ impl Shift {
                 .apply_to_partial_date(text, person, version)
                 .ok_or(NoticeKind::WrongForm);
         };
-        Ok(match self.apply((date, format.contains("YYYY")), person, version)? {
-            Some(moved) => write(&format, moved) + if keeps_time { time } else { "" },
-            None => text.to_owned(),
-        })
+        // Research databases such as MIMIC move real times into the next century.
+        let moved = match (2101..2199).contains(&date.year()) && keeps_time && is_precise(time) {
+            true => earlier(date, person),
+            false => self.apply((date, format.contains("YYYY")), person, version)?,
+        };
+        let Some(moved) = moved else {
+            return Ok(text.to_owned());
+        };
+        if !keeps_time {
+            return Ok(write(&format, moved));
+        }
+        // An offset tells whether the real day had summer time, and a few such days tell the shift.
+        match to_utc(time).filter(|_| version == KeyVersion::Two) {
+            Some((days, time)) => {
+                let date = Date::from_julian_day(moved.to_julian_day() + days).map_err(|_| NoticeKind::WrongForm)?;
+                Ok(write(&format, date) + &time)
+            }
+            None => Ok(write(&format, moved) + time),
+        }
     }
 
     /// Returns the stand-in for `YYYY` or `YYYY-MM`, which FHIR allows in place of a date.
@@ -260,7 +264,7 @@ fn parse<'a>(format: &str, mut text: &'a str) -> Option<(Date, &'a str)> {
         }
     }
     let date = Date::from_calendar_date(year?.into(), month?, day?).ok()?;
-    (text.is_empty() || TIME_OF_DAY.is_match(text)).then_some((date, text))
+    (text.is_empty() || is_time_of_day(text)).then_some((date, text))
 }
 
 fn take_number(text: &mut &str, digits_min: usize, digits_max: usize) -> Option<u16> {

@@ -116,7 +116,7 @@ pub(crate) struct Field {
     pub(crate) has_inferred_person: bool,
     /// Whether the value is the `display` of a FHIR reference to something other than a person, such as a drug.
     pub(crate) names_thing: bool,
-    /// Whether a FHIR name in this field would not be that of `person`, but a relative's or a practitioner's.
+    /// Whether a name in this field would not be that of `person`, but a relative's, a practitioner's or a drug's.
     pub(crate) is_about_other: bool,
     /// The id of the patient to whom this FHIR reference leads, or whom this `display` names.
     pub(crate) referenced_patient: Option<Box<str>>,

@@ -7,6 +7,11 @@ use crate::Error;
 /// The number of bytes that are needed to recognize a byte order mark or UTF-16.
 const SIGNATURE_BYTES: usize = 4;
 
+/// Returns whether a stream can be declared to have the encoding with this name.
+pub fn is_encoding(name: &str) -> bool {
+    Encoding::for_label_no_replacement(name.as_bytes()).is_some()
+}
+
 /// Decodes UTF-8, UTF-16 or Windows-1252. Without a byte order mark, the first character outside ASCII decides.
 #[derive(Default)]
 pub(crate) struct TextDecoder {
@@ -107,7 +112,12 @@ impl TextDecoder {
 /// Western words have few accented letters in a row.
 fn is_other_script(text: &str) -> bool {
     let is_long = |run: &str| run.chars().nth(3).is_some() && run.chars().any(|sign| !run.starts_with(sign));
+    // Polish letters become signs that no word has inside it.
+    let is_inside_word = |(start, sign): (usize, &str)| {
+        text[..start].ends_with(char::is_alphabetic) && text[start + sign.len()..].starts_with(char::is_lowercase)
+    };
     text.contains(|sign| ('\u{80}'..='\u{9f}').contains(&sign))
+        || text.match_indices(['³', '¹', '¿', 'Ÿ']).any(is_inside_word)
         || text
             .split(|sign: char| sign.is_ascii() || "\u{a0}«»…’".contains(sign))
             .any(is_long)

@@ -10,7 +10,7 @@ use crate::escapes::unescape;
 use crate::keys::Person;
 use crate::notices::NoticeKind;
 use crate::numbers::digits_of;
-use crate::patterns::{find_labelled_names, find_patterns};
+use crate::patterns::{could_be_measurements, find_labelled_names, find_patterns};
 use crate::rules::Kind;
 use crate::stand_ins::StandInWriter;
 use crate::text::{Finding, Replacement, disjoint, find_through_escapes, splice};
@@ -26,10 +26,14 @@ impl StandInWriter<'_> {
         let original = within_limit(field.value.as_str())?;
         let has_finder = !self.lookups.names.is_empty() && self.lookups.names.contains_key(&*unescape(original));
         let has_name = person.is_some_and(|person| self.tokenizer.known_values.has_name(person.token()));
-        let may_be_forgotten =
-            field.kind == Kind::Label && person.is_some() && self.tokenizer.known_values.has_forgotten();
-        if (field.kind == Kind::Text || may_be_forgotten) && !has_name && !has_finder {
-            return Err(NoticeKind::NoName);
+        match field.kind {
+            _ if has_name || has_finder => {}
+            Kind::Text => return Err(NoticeKind::NoName),
+            Kind::Label if person.is_some() && self.tokenizer.known_values.has_forgotten() => {
+                return Err(NoticeKind::Forgotten);
+            }
+            Kind::Label if person.is_some() => self.tokenizer.notices.add(NoticeKind::Unsearched, &field.rule.field),
+            _ => {}
         }
         // An error, or a record without a person, can be about anybody.
         let is_about_anyone = if field.kind == Kind::Text {
@@ -64,7 +68,7 @@ impl StandInWriter<'_> {
     /// Replaces the known full names, the patterns and the finder's names in a text that belongs to no record.
     pub(crate) fn prompt_text(&mut self, text: &str) -> Result<String, Error> {
         within_limit(text).map_err(|_| Error::TextTooLong)?;
-        if self.tokenizer.known_values.has_forgotten() && self.lookups.names.is_empty() {
+        if self.tokenizer.known_values.has_forgotten_any_value() && self.lookups.names.is_empty() {
             return Err(Error::ForgottenPeople);
         }
         self.tokenizer.known_values.prepare_for_anyone()?;
@@ -79,10 +83,13 @@ impl StandInWriter<'_> {
                 Finding::new(range, Replacement::StandIn(token.into()))
             }));
             let is_stand_in = |finding: &Finding| {
-                matches!(finding.replacement, Replacement::Field(Kind::Number, _))
-                    && (self.tokenizer.shown_numbers)
-                        .get(&digits_of(&text[finding.range.clone()]))
-                        .is_some()
+                let value = &text[finding.range.clone()];
+                let is_number = match finding.replacement {
+                    Replacement::Field(Kind::Id, None) => could_be_measurements(value),
+                    Replacement::Field(kind, _) => kind == Kind::Number,
+                    Replacement::StandIn(_) => false,
+                };
+                is_number && self.tokenizer.shown_numbers.get(&digits_of(value)).is_some()
             };
             // A search that has reached the limit must still exceed it.
             if findings.len() <= REPLACEMENTS_MAX {
@@ -150,10 +157,12 @@ impl StandInWriter<'_> {
                 Replacement::Field(kind, person) => self.token_or_number(kind, &value, person.as_ref()),
                 Replacement::StandIn(stand_in) => Some(stand_in.to_string()),
             };
-            (
-                finding.range,
-                stand_in.unwrap_or_else(|| self.identifier(&value, StandInKind::Token)),
-            )
+            let mut stand_in = stand_in.unwrap_or_else(|| self.identifier(&value, StandInKind::Token));
+            // The suffix of a number must not become a part of its token.
+            let has_suffix = written.ends_with(|sign: char| sign.is_ascii_digit())
+                && text[finding.range.end..].starts_with(|sign: char| sign.is_ascii_alphabetic());
+            stand_in.extend((has_suffix && stand_in.starts_with("TKN-")).then_some(' '));
+            (finding.range, stand_in)
         });
         Ok(splice(text, replacements))
     }

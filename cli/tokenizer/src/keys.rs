@@ -158,6 +158,11 @@ impl Keys {
     pub(crate) fn number(&self, text: &str) -> Option<String> {
         self.numbers.encrypt(&self.identifiers, text)
     }
+
+    /// Returns the person whose id the kind `person number` shows as `stand_in`.
+    pub fn person_shown_as(&self, stand_in: &str) -> Option<PersonToken> {
+        Some(self.person_token(&self.numbers.decrypt(&self.identifiers, stand_in)?))
+    }
 }
 
 /// Returns a data token as it was given out. Models sometimes change the case.

@@ -33,6 +33,10 @@ const CHANGED_PEOPLE_MAX: usize = 20_000;
 const TITLES: [&str; 13] = [
     "mr", "mrs", "ms", "miss", "dr", "prof", "md", "jr", "sr", "ii", "iii", "iv", "patient",
 ];
+/// The words that stand for a person's name in a field, and that notes use in their ordinary sense.
+const RELATIONSHIPS: [&str; 11] = [
+    "self", "mother", "father", "parent", "spouse", "wife", "husband", "partner", "daughter", "sister", "brother",
+];
 /// The words of which placeholders such as "No next of kin" consist. Replacing them would remove negations.
 const PLACEHOLDER_WORDS: [&str; 18] = [
     "no",
@@ -98,6 +102,9 @@ impl KnownPerson {
         if !entry.1.contains(char::is_alphanumeric) || self.values.contains(&entry) {
             return false;
         }
+        if RELATIONSHIPS.contains(&&*entry.1) || ["NA", "N/A", "NMN", "NMI"].contains(&value) {
+            return false;
+        }
         let is_placeholder_word = |word| PLACEHOLDER_WORDS.contains(&word);
         // Last and Given are surnames too.
         let could_be_placeholder = words(&entry.1).nth(1).is_some() || ["none", "unknown"].contains(&&*entry.1);
@@ -134,8 +141,7 @@ impl KnownPerson {
             .flat_map(|(_, name)| name.split([' ', ',']))
             .filter(|part| !TITLES.contains(&part.trim_end_matches('.')));
         for part in whole_parts.chain(self.names().flat_map(words)) {
-            let is_initial = part.trim_end_matches('.').chars().nth(1).is_none() && !part.contains(is_unspaced);
-            if parts.len() < NAME_WORDS_MAX && !is_initial && !parts.contains(&part) {
+            if parts.len() < NAME_WORDS_MAX && !is_initial(part) && !parts.contains(&part) {
                 parts.push(part);
             }
         }
@@ -156,9 +162,15 @@ impl KnownPerson {
     }
 }
 
+fn is_initial(name: &str) -> bool {
+    name.trim_end_matches('.').chars().nth(1).is_none() && !name.contains(is_unspaced)
+}
+
 /// The values of the latest people.
 pub(crate) struct KnownValues {
     people: Recent<PersonToken, KnownPerson>,
+    /// The identifiers in people's other FHIR resources. They are so many that they would displace the names.
+    resource_ids: Recent<PersonToken, KnownPerson>,
     /// Everyone's distinctive values. Those of `changed_people` are added when they are needed.
     searcher: Option<ValueSearcher<Replacement>>,
     /// The size from which the searcher is rebuilt, because it still has the values of people who were forgotten.
@@ -170,6 +182,7 @@ impl KnownValues {
     pub(crate) fn new() -> Self {
         Self {
             people: Recent::new(MEMORY_BYTES),
+            resource_ids: Recent::new(MEMORY_BYTES / 2),
             searcher: None,
             searcher_bytes_max: MEMORY_BYTES,
             changed_people: HashSet::new(),
@@ -181,8 +194,13 @@ impl KnownValues {
         token: PersonToken,
         person: Option<&Arc<Person>>,
         values: impl Iterator<Item = (ValueClass, &'a str)>,
+        are_resource_ids: bool,
     ) {
-        let earlier = self.people.remove(&token);
+        let people = match are_resource_ids {
+            true => &mut self.resource_ids,
+            false => &mut self.people,
+        };
+        let earlier = people.remove(&token);
         // A person gets a new key if a restore has lost theirs.
         let has_other_key = |(earlier, person): (&Arc<Person>, &Arc<Person>)| {
             !Arc::ptr_eq(earlier, person) && earlier.storage_name("") != person.storage_name("")
@@ -218,7 +236,7 @@ impl KnownValues {
         }
         let value_bytes = known.values.iter().map(|(_, value)| value.len() + ENTRY_OVERHEAD_BYTES);
         let weight = value_bytes.sum::<usize>() + 4 * ENTRY_OVERHEAD_BYTES;
-        self.people.insert(token, known, weight);
+        people.insert(token, known, weight);
     }
 
     /// Returns whether people were forgotten, because there were too many.
@@ -226,16 +244,27 @@ impl KnownValues {
         self.people.has_forgotten
     }
 
+    /// Returns whether people, or the identifiers in their other resources, were forgotten.
+    pub(crate) fn has_forgotten_any_value(&self) -> bool {
+        self.has_forgotten() || self.resource_ids.has_forgotten
+    }
+
+    fn entries_of(&self, person: PersonToken) -> impl Iterator<Item = &KnownPerson> {
+        [&self.people, &self.resource_ids]
+            .into_iter()
+            .filter_map(move |people| people.get(&person))
+    }
+
     /// Returns whether a name of `person` is known.
     pub(crate) fn has_name(&self, person: PersonToken) -> bool {
         self.people
             .get(&person)
-            .is_some_and(|known| known.names().any(is_person_id))
+            .is_some_and(|known| known.names().any(|name| is_person_id(name) && !is_initial(name)))
     }
 
     /// Finds one person's values, and each word of their names. In the `kind` of a term, one word alone does not count.
     pub(crate) fn find_for_person(&self, person: PersonToken, text: &str, kind: Kind) -> Vec<Finding> {
-        let Some(known) = self.people.get(&person) else {
+        let Some(known) = self.entries_of(person).next() else {
             return Vec::new();
         };
         let folded = FoldedText::new(text);
@@ -249,18 +278,18 @@ impl KnownValues {
                     .map(|range| Finding::new(range, known.replacement(class))),
             );
         };
-        let (mut names, mut others) = (Vec::new(), Vec::new());
-        for (class, value) in known
-            .values
-            .iter()
-            .filter(|(_, value)| value.len() <= folded.text.len())
-        {
+        let (mut names, mut initials, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        let values = self.entries_of(person).flat_map(|known| &known.values);
+        for (class, value) in values.filter(|(_, value)| value.len() <= folded.text.len()) {
             let is_name = matches!(class, ValueClass::Name | ValueClass::Display);
             // A label may have the same words as the `display` or the id of another resource.
             let could_be_words =
                 kind != Kind::Text && !value.contains(|sign: char| sign.is_ascii_digit() || sign == '@');
-            if is_name || !could_be_words {
-                find(value, *class, if is_name { &mut names } else { &mut others });
+            match is_name {
+                true if is_initial(value) => find(value, *class, &mut initials),
+                true => find(value, *class, &mut names),
+                false if could_be_words => {}
+                false => find(value, *class, &mut others),
             }
         }
         for (class, value) in &known.values {
@@ -271,11 +300,26 @@ impl KnownValues {
                     .for_each(|word| find(word, *class, &mut names));
             }
         }
-        let has_two_words = names
-            .first()
-            .is_some_and(|first| names.iter().any(|other| other.range != first.range));
-        if has_two_words || kind != Kind::Term {
-            others.append(&mut names);
+        let own_words = || known.names().flat_map(words).take(NAME_WORDS_MAX);
+        for first in own_words().filter(|word| folded.text.contains(word)) {
+            own_words().for_each(|second| find(&[first, second].concat(), ValueClass::Name, &mut names));
+        }
+        let word_of = |name: &Finding| fold(&text[name.range.clone()]);
+        let has_two_words = || {
+            let first = names.first().map(word_of);
+            names.iter().any(|other| Some(word_of(other)) != first)
+        };
+        if kind != Kind::Term || has_two_words() {
+            // A letter is an initial only in front of a name, unlike that of hepatitis B.
+            if !initials.is_empty() && initials.len() <= REPLACEMENTS_MAX {
+                let starts: HashSet<usize> = names.iter().map(|name| name.range.start).collect();
+                initials.retain(|initial| {
+                    let rest = &text[initial.range.end..];
+                    let rest = rest.strip_prefix('.').unwrap_or(rest);
+                    starts.contains(&(text.len() - rest.strip_prefix(' ').unwrap_or(rest).len()))
+                });
+            }
+            others.extend(names.into_iter().chain(initials));
         }
         others
     }
@@ -286,14 +330,14 @@ impl KnownValues {
             .take_if(|searcher| searcher.bytes > self.searcher_bytes_max);
         let is_new = self.searcher.is_none();
         let changed_people = std::mem::take(&mut self.changed_people);
-        let people: Vec<&KnownPerson> = match self.searcher {
-            Some(_) => changed_people
+        let mut searcher = self.searcher.take().unwrap_or_default();
+        let people: Vec<&KnownPerson> = match is_new {
+            true => self.people.values().chain(self.resource_ids.values()).collect(),
+            false => changed_people
                 .iter()
-                .filter_map(|token| self.people.get(token))
+                .flat_map(|token| self.entries_of(*token))
                 .collect(),
-            None => self.people.values().collect(),
         };
-        let searcher = self.searcher.get_or_insert_default();
         for known in people {
             for (class, value) in known.distinctive_values() {
                 let own_replacement = match class {
@@ -310,7 +354,7 @@ impl KnownValues {
         if is_new {
             self.searcher_bytes_max = MEMORY_BYTES.max(2 * searcher.bytes);
         }
-        searcher.prepare()
+        self.searcher.insert(searcher).prepare()
     }
 
     /// Finds the full names and the other distinctive values of all people, after [`Self::prepare_for_anyone`].

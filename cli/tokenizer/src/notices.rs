@@ -8,7 +8,7 @@ const NOTICES_MAX: usize = 500;
 /// The maximum number of removed fields that a program is told about in one response.
 const REMOVED_FIELDS_MAX: usize = 50;
 
-/// Why the user should know about a field. Except for `SeveralPeople`, its value or its record was removed.
+/// Why the user should know about a field. Except for `SeveralPeople` and `Unsearched`, its value or its record was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum NoticeKind {
     /// The field has no rule.
@@ -19,6 +19,10 @@ pub enum NoticeKind {
     NoPerson,
     /// The value is free text, and no name of its person is known.
     NoName,
+    /// The value is the text of a code, and its person's name may have been forgotten.
+    Forgotten,
+    /// The value is the text of a code, and no name of its person is known.
+    Unsearched,
     /// The value is free text beyond the limits.
     TooLong,
     /// The value is a date that may be a placeholder, which would reveal how far its person's dates are moved.
@@ -41,6 +45,8 @@ impl NoticeKind {
             Self::WrongForm => "removed values that do not fit their kind or date format",
             Self::NoPerson => "removed dates outside a record with a person field",
             Self::NoName => "removed free text whose person has no known name",
+            Self::Forgotten => "removed the texts of codes, because there are too many people to remember their names",
+            Self::Unsearched => "kept the texts of codes without knowing their patient's name, which they may contain",
             Self::TooLong => "removed text with more than 8 MiB, or with too many values to replace",
             Self::Placeholder => "removed dates that may be placeholders",
             Self::Modified => "left out resources that could mean something else without",
@@ -89,6 +95,10 @@ impl Notices {
         {
             removed.insert(field.to_owned());
         }
+    }
+
+    pub(crate) fn has(&self, kind: NoticeKind) -> bool {
+        self.seen.contains_key(&kind)
     }
 
     pub(crate) fn take_removed(&mut self) -> BTreeSet<String> {

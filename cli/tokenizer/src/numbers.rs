@@ -24,6 +24,15 @@ pub(crate) struct NumberCipher([OnceLock<Box<Shuffle>>; DIGITS_MAX - DIGITS_MIN 
 impl NumberCipher {
     /// Replaces the digits of `text`. Leading zeros and punctuation stay, and a valid card number stays valid.
     pub(crate) fn encrypt(&self, key: &Secret<32>, text: &str) -> Option<String> {
+        self.permute(key, text, false)
+    }
+
+    /// Undoes [`Self::encrypt`].
+    pub(crate) fn decrypt(&self, key: &Secret<32>, text: &str) -> Option<String> {
+        self.permute(key, text, true)
+    }
+
+    fn permute(&self, key: &Secret<32>, text: &str, is_inverse: bool) -> Option<String> {
         if text
             .chars()
             .any(|sign| sign.is_alphanumeric() && !sign.is_ascii_digit())
@@ -38,7 +47,7 @@ impl NumberCipher {
 
         let lowest = 10_u64.pow(body.len() as u32 - 1);
         let shuffle = shuffle.get_or_init(|| Box::new(Shuffle::new(key, digits.len(), 9 * lowest)));
-        let mut new_digits = (lowest + shuffle.apply(body.parse::<u64>().ok()? - lowest)).to_string();
+        let mut new_digits = (lowest + shuffle.apply(body.parse::<u64>().ok()? - lowest, is_inverse)).to_string();
         if let Ok(last_digit) = last_digit.parse::<u32>() {
             let distance = last_digit + 10 - check_digit(body);
             #[cfg(feature = "sabotage")]
@@ -113,9 +122,19 @@ impl Shuffle {
         }
     }
 
-    fn apply(&self, mut number: u64) -> u64 {
+    fn apply(&self, number: u64, is_inverse: bool) -> u64 {
+        // Each round undoes itself.
+        let rounds = (0..ROUNDS).zip(&self.pair_sums);
+        match is_inverse {
+            true => self.apply_rounds(rounds.rev(), number),
+            false => self.apply_rounds(rounds, number),
+        }
+    }
+
+    fn apply_rounds<'a>(&self, rounds: impl Iterator<Item = (u32, &'a u64)>, mut number: u64) -> u64 {
         self.aes.encrypt_with_backend(Rounds {
-            shuffle: self,
+            size: self.size,
+            rounds,
             number: &mut number,
         });
         number
@@ -124,21 +143,23 @@ impl Shuffle {
 
 /// The rounds of a shuffle for one number. They share one AES backend, because preparing that takes several times as
 /// long as encrypting a block.
-struct Rounds<'a> {
-    shuffle: &'a Shuffle,
+struct Rounds<'a, I> {
+    size: u64,
+    /// The number and the pair sum of each round.
+    rounds: I,
     number: &'a mut u64,
 }
 
-impl BlockSizeUser for Rounds<'_> {
+impl<I> BlockSizeUser for Rounds<'_, I> {
     type BlockSize = U16;
 }
 
-impl BlockCipherEncClosure for Rounds<'_> {
+impl<'a, I: Iterator<Item = (u32, &'a u64)>> BlockCipherEncClosure for Rounds<'_, I> {
     #[inline(always)]
     fn call<B: BlockCipherEncBackend<BlockSize = U16>>(self, backend: &B) {
         let mut number = *self.number;
-        for (round, pair_sum) in (0..).zip(&self.shuffle.pair_sums) {
-            let partner = pair_sum + self.shuffle.size * u64::from(*pair_sum < number) - number;
+        for (round, pair_sum) in self.rounds {
+            let partner = pair_sum + self.size * u64::from(*pair_sum < number) - number;
             let mut block = input_block(1, round, number.max(partner));
             backend.encrypt_block_inplace(&mut block);
             let swaps = u128::from_le_bytes(block.into()) & 1 == 1;

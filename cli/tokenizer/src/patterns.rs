@@ -62,7 +62,10 @@ pub(crate) fn find_patterns(text: &str) -> Vec<Finding> {
             .filter(|_| findings.len() <= REPLACEMENTS_MAX)
         {
             let is_replaced = is_identifier(number.as_str()) && !is_part_of_other_value(text, number.range());
-            findings.extend(is_replaced.then(|| finding(number.range(), Kind::Number)));
+            // Other digits would pass for real amounts.
+            let is_doubtful = could_be_measurements(number.as_str()) && !follows_phone_label(&text[..number.start()]);
+            let kind = if is_doubtful { Kind::Id } else { Kind::Number };
+            findings.extend(is_replaced.then(|| finding(number.range(), kind)));
             // Another number can begin inside one that was rejected.
             position = if is_replaced { number.end() } else { number.start() + 1 };
         }
@@ -109,11 +112,29 @@ fn is_international_phone(text: &str) -> bool {
     is_north_american || !OTHER.is_match(text)
 }
 
+fn is_time(digits: &str) -> bool {
+    digits.len() == 4 && digits <= "2400" && digits.ends_with(['0', '5']) && &digits[2..] < "60"
+}
+
 /// Returns whether `text` is like `0800 1200 1600`.
 fn is_list_of_times(text: &str) -> bool {
-    let is_time =
-        |group: &str| group.len() == 4 && group <= "2400" && group.ends_with(['0', '5']) && &group[2..] < "60";
     text.split([' ', '-', '/']).all(is_time)
+}
+
+/// Returns whether a phone number could also be a time and an amount, as in `0600 25000`, or three amounts.
+pub(crate) fn could_be_measurements(number: &str) -> bool {
+    let lengths = number.split(' ').map(str::len);
+    number
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || b" -/".contains(&byte))
+        && (lengths.eq([3, 3, 4]) || number.starts_with('0') && number.split([' ', '-', '/']).take(1).all(is_time))
+}
+
+fn follows_phone_label(before: &str) -> bool {
+    let end = before[before.ceil_char_boundary(before.len().saturating_sub(20))..].to_ascii_lowercase();
+    ["tel", "phone", "call", "fax", "mobil"]
+        .iter()
+        .any(|label| end.contains(label))
 }
 
 /// Returns whether the digits at `range` are a quantity, or only a part of a decimal number, of a series or of a UUID.
@@ -123,7 +144,9 @@ pub(crate) fn is_part_of_other_value(text: &str, range: Range<usize>) -> bool {
         regex::bytes::Regex::new(r"(?i-u)[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}").expect("a valid expression")
     });
     static UNIT: LazyLock<Regex> = LazyLock::new(|| {
-        crate::compile(r"^ ?(?:[mµnk]g|mcg|[mµd][lL]|k?[hH]z|IU|[uU]nits|mm[hH]g|mmol|mEq|kcal|[mc]m)(?-u:\b)")
+        crate::compile(
+            r"^ ?(?:[mµnk]g|mcg|[mµd][lL]|k?[hH]z|I[UE]|U|g|cc|[uU]nits|mm[hH]g|mmol|mEq|kcal|[mc]m)(?-u:\b)",
+        )
     });
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::MeasurementsChange.on() {

@@ -8,6 +8,7 @@ use crate::document::{Document, Field, Layout, MemberName, Part};
 use crate::fhir::{Definition, FhirPlace, Reference, new_patient_in};
 use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::{Keys, PersonToken};
+use crate::name_owners::is_nested_name_of_other;
 use crate::notices::{NoticeKind, Notices};
 use crate::owners::is_named_id;
 use crate::person_ids::{id_in_link, is_null_marker, is_person_id};
@@ -240,7 +241,7 @@ impl<'a> Planner<'a> {
             is_fhir: place.is_fhir,
             is_public: place.fhir.is_public(),
             names_thing: place.fhir.names_thing,
-            is_about_other: place.fhir.is_about_other,
+            is_about_other: place.fhir.is_about_other || rule.is_name_of_other,
             has_inferred_person: place.fhir.has_inferred_person,
         });
         Part::Field(self.fields.len() - 1)
@@ -341,6 +342,9 @@ impl<'a> Planner<'a> {
         parts.reserve_exact(members.len());
         for ((name, value), (rule, mut fhir)) in members.into_iter().zip(rules) {
             fhir.has_inferred_person &= !has_own_id;
+            if !place.is_fhir && owners.people.is_empty() && rule.is_some_and(|rule| rule.kind == Kind::Name) {
+                fhir.is_about_other |= is_nested_name_of_other(place.name, &name);
+            }
             (fhir.is_confirmed, fhir.names_thing) = (confirmed_member == Some(&name), names_thing);
             let member_place = Place {
                 name: &name,

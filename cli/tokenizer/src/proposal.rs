@@ -21,6 +21,8 @@ const PEOPLE: &str = "patient pat person customer client member employee emp use
 const DOUBTFUL_PEOPLE: [&str; 3] = ["user", "contact", "subject"];
 /// The words for the people who appear inside another person's record.
 const RELATED_PEOPLE: &str = "spouse partner child children parent mother father guardian dependent dependant relative doctor physician nurse manager owner author";
+/// Those of these words whose people have ids of their own.
+const STAFF: [&str; 3] = ["doctor", "physician", "nurse"];
 /// Words that are common in the headings of columns, and rare in people's names.
 const HEADING_WORDS: &str = "age at by date day department doctor group id level month no nr of rate reason result room \
                              score time value ward year";
@@ -183,11 +185,25 @@ pub(crate) fn is_subject_of_record(name: &str) -> bool {
 
 /// Returns whether an object under this name is a person.
 pub(crate) fn is_word_for_person(name: &str) -> bool {
-    let normalized = normalize(name);
-    precedes_person(name)
-        || RELATED_PEOPLE
-            .split(' ')
-            .any(|word| normalized.trim_end_matches('s').ends_with(word))
+    precedes_person(name) || is_word_for_related_person(&normalize(name))
+}
+
+/// Returns whether a normalized name is that of a person inside another one's record.
+pub(crate) fn is_word_for_related_person(name: &str) -> bool {
+    let singular = name.trim_end_matches('s');
+    RELATED_PEOPLE.split(' ').any(|word| singular.ends_with(word))
+}
+
+fn is_word_for_staff(name: &str) -> bool {
+    let name = normalize(name);
+    STAFF.iter().any(|word| name.trim_end_matches('s').ends_with(word))
+}
+
+/// Returns whether two person fields may number people differently, as `id` and `mrn` do, or `customer` and `employee`.
+pub fn may_have_other_ids(first: &str, second: &str) -> bool {
+    let is_record_number = |name: &str| normalize(name).contains("mrn");
+    let kinds = kind_of_people(first).zip(kind_of_people(second));
+    is_record_number(first) != is_record_number(second) || kinds.is_some_and(|(first, second)| first != second)
 }
 
 /// Returns the word for people with which the name of a person field begins.
@@ -243,7 +259,8 @@ impl Sample {
                 path.extend(own_type.map(str::to_owned));
                 self.type_names.extend(own_type.map(str::to_owned));
                 // An insurer or a product inside a record has an id and a name too.
-                let is_thing = self.record_depth > 0 && !path.last().is_some_and(|name| is_word_for_person(name));
+                let shares_ids = |name: &String| is_word_for_person(name) && !is_word_for_staff(name);
+                let is_thing = self.record_depth > 0 && !path.last().is_some_and(shares_ids);
                 let is_record = members
                     .iter()
                     .any(|(name, _)| is_named_id(name) || names_person(&normalize(name)));
@@ -494,6 +511,11 @@ impl SampleField {
     /// Returns whether the field is taken to say whose record it is.
     pub fn is_person(&self) -> bool {
         self.is_person
+    }
+
+    /// Returns whether the field is the id of a doctor or a nurse inside a record.
+    pub fn is_id_of_staff(&self) -> bool {
+        !self.is_person && is_named_id(&self.name) && self.parents.last().is_some_and(|name| is_word_for_staff(name))
     }
 
     /// Notes that a record has `id` in this field, and these names and birthdays.

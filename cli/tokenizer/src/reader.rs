@@ -84,7 +84,7 @@ impl RecordReader {
 
     /// Returns what the user should know about how the input was read.
     pub fn notes(&self) -> impl Iterator<Item = &'static str> {
-        let encoding = "it is not UTF-8, and was read as Windows-1252";
+        let encoding = "it is not UTF-8, and was read as Windows-1252; if that is wrong, pass --encoding";
         let titles = "titles above the header, or single cells below it, were left out";
         let notes = [
             (self.decoder.is_windows_1252(), encoding),

@@ -49,10 +49,9 @@ impl TokenizedFile {
 
     /// Replaces each token that has one of the `values`.
     pub fn reveal(&self, values: &BTreeMap<String, String>) -> Result<RevealedFile, Error> {
-        let mut documents = serde_json::Deserializer::from_str(&self.text).into_iter::<serde::de::IgnoredAny>();
         let mut revealer = Revealer {
             values,
-            is_json: documents.all(|document| document.is_ok()),
+            is_json: is_json(&self.text),
             remaining_count: 0,
         };
         let mut output = String::from(if self.decoder.has_byte_order_mark {
@@ -79,6 +78,17 @@ impl TokenizedFile {
     }
 }
 
+/// Returns whether `text` is JSON. It may have the separators of RFC 7464, and the numbers that Python writes.
+fn is_json(text: &str) -> bool {
+    let parses = |text: &str| {
+        let mut documents = serde_json::Deserializer::from_str(text).into_iter::<serde::de::IgnoredAny>();
+        documents.all(|document| document.is_ok())
+    };
+    parses(text)
+        || text.trim_start().starts_with(['{', '[', '\x1e'])
+            && parses(&text.replace('\x1e', " ").replace("NaN", "0").replace("Infinity", "0"))
+}
+
 /// Returns each row of `text` with its text, and `None` after the last one that can be parsed, unless that ends `text`.
 fn rows(text: &str, separator: char) -> impl Iterator<Item = Option<(&str, Row)>> {
     let mut rest = text;
@@ -101,12 +111,14 @@ fn find_table(text: &str, is_table: Option<bool>) -> Option<(char, usize)> {
     }
     let declared = declared_separator(text);
     let start = declared.map_or(0, |(_, length)| length);
-    let width = |separator: char| {
+    let with_rank = |separator: char| {
         let rows =
             rows(&text[start..], separator).filter(|row| row.as_ref().is_none_or(|(text, _)| !text.trim().is_empty()));
         let (mut widths, mut has_header, mut has_token_cell) = (BTreeMap::new(), false, false);
+        let mut first_width = None;
         for row in rows {
             let (_, row) = row?;
+            first_width.get_or_insert(row.cells.len());
             has_header |=
                 widths.is_empty() && row.cells.len() > 1 && row.cells.iter().all(|cell| is_identifier(&cell.text));
             *widths.entry(row.cells.len()).or_insert(0_usize) += 1;
@@ -122,14 +134,16 @@ fn find_table(text: &str, is_table: Option<bool>) -> Option<(char, usize)> {
             && count >= 2
             && count + usize::from(width > 1) >= row_count
             && !text.starts_with('|');
-        is_table.unwrap_or(looks_like_table).then_some((width, separator))
+        // Decimal commas split the rows too, but neither the header nor around a token.
+        let rank = (width > 1, first_width == Some(width), has_token_cell, width);
+        is_table.unwrap_or(looks_like_table).then_some((rank, separator))
     };
     let separators = declared.map_or(SEPARATORS.to_vec(), |(separator, _)| vec![separator]);
     let (_, separator) = separators
         .into_iter()
         .rev()
-        .filter_map(width)
-        .max_by_key(|(width, _)| *width)?;
+        .filter_map(with_rank)
+        .max_by_key(|(rank, _)| *rank)?;
     Some((separator, start))
 }
 

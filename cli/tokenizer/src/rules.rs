@@ -7,8 +7,9 @@ use std::sync::Arc;
 use serde::Deserialize;
 
 use crate::dates::{Shift, is_valid_format};
-use crate::fhir::released_rules;
+use crate::fhir::{Definition, released_rules};
 use crate::json::is_identifier;
+use crate::name_owners::is_name_of_other;
 
 /// What becomes of a field's values. The manual describes each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,6 +96,8 @@ pub struct Rule {
     pub spelling: String,
     pub(crate) kind: Kind,
     pub(crate) date_format: Option<String>,
+    /// Whether the field has the name of a thing, or of another person than its record's.
+    pub(crate) is_name_of_other: bool,
 }
 
 impl Rule {
@@ -124,6 +127,7 @@ impl Rule {
             spelling: spelling.to_owned(),
             kind,
             date_format: date_format.map(str::to_owned),
+            is_name_of_other: kind == Kind::Name && is_name_of_other(field),
         })
     }
 
@@ -133,6 +137,7 @@ impl Rule {
             spelling: spelling.to_owned(),
             kind,
             date_format: None,
+            is_name_of_other: false,
         }
     }
 
@@ -144,6 +149,11 @@ impl Rule {
     /// Returns whether the field is free text, in which unknown names stay.
     pub fn is_free_text(&self) -> bool {
         self.kind == Kind::Text
+    }
+
+    /// Returns whether the rule takes any field called `id` for a person's.
+    pub fn is_plain_person_id(&self) -> bool {
+        self.names_person() && crate::owners::is_named_id(&self.field)
     }
 
     /// Returns whether the field says whose record it is.
@@ -303,6 +313,18 @@ impl Rules {
             .filter(|(name, rule)| !self.by_name.contains_key(*name) && rule.kind != Kind::Remove);
         let deleted = deleted.map(|(_, rule)| Rule::built_in(&rule.field, "remove", Kind::Remove));
         changed.map(|(_, rule)| Rule::clone(rule)).chain(deleted).collect()
+    }
+
+    /// Returns whether `rule` would change what becomes of an element of FHIR.
+    pub fn conflict_with_fhir(&self, rule: &Rule) -> bool {
+        let field = normalize(&rule.field);
+        let is_other = |(name, kind): (&str, Kind)| kind != rule.kind && name.eq_ignore_ascii_case(&field);
+        self.is_fhir && !rule.is_plain_person_id() && Definition::built_in_kinds().any(is_other)
+    }
+
+    /// Returns whether the rules hide a person's id behind another number of the same form.
+    pub fn have_person_numbers(&self) -> bool {
+        self.have_kind(Kind::Person(PersonForm::Number))
     }
 
     /// Returns whether the rules move both birthdays and other dates.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::LINK_PARAMETER;
 use crate::dates::Shift;
 use crate::document::{Field, MemberName, Part};
-use crate::fhir::{Reference, rewrite_query};
+use crate::fhir::{Definition, Reference, rewrite_query};
 use crate::json::{Scalar, Value};
 use crate::keys::{KeyVersion, Person, PersonToken};
 use crate::notices::NoticeKind;
@@ -207,14 +207,7 @@ impl<'a> StandInWriter<'a> {
                 self.alias(value, None)
             }
             Kind::Id if field.is_public && field.rule.field == "id" => self.identifier(value, StandInKind::PublicId),
-            // An identifier of the system `urn:ietf:rfc:3986` must stay a URI.
-            Kind::Id if field.is_fhir && version == KeyVersion::Two && value.starts_with("urn:") => {
-                let urn = match value.strip_prefix("urn:oid:") {
-                    Some(oid) => self.tokenizer.keys.oid(oid),
-                    None => self.tokenizer.keys.uuid(value.trim_start_matches("urn:uuid:")),
-                };
-                self.give_out(urn, value, StandInKind::Token)
-            }
+            Kind::Id if field.is_fhir => self.fhir_identifier(value),
             Kind::Link => self.link(value),
             Kind::Canonical if value.contains(':') => self.hide_echoes(value)?,
             Kind::Reference | Kind::Canonical => self.reference(field, person).ok_or(NoticeKind::WrongForm)?,
@@ -301,6 +294,17 @@ impl<'a> StandInWriter<'a> {
 
     pub(crate) fn identifier(&mut self, value: &str, kind: StandInKind) -> String {
         self.give_out(self.tokenizer.keys.identifier(value), value, kind)
+    }
+
+    /// Returns the stand-in for an identifier in FHIR. One of the system `urn:ietf:rfc:3986` must stay a URI.
+    fn fhir_identifier(&mut self, value: &str) -> String {
+        let keys = &self.tokenizer.keys;
+        let shown = match value.strip_prefix("urn:oid:") {
+            _ if keys.version() == KeyVersion::One || !value.starts_with("urn:") => keys.identifier(value),
+            Some(oid) => keys.oid(oid),
+            None => keys.uuid(value.trim_start_matches("urn:uuid:")),
+        };
+        self.give_out(shown, value, StandInKind::Token)
     }
 
     /// Returns a link with a token in place of its path and its query. Clients check that a link begins with their base
@@ -391,7 +395,12 @@ impl<'a> StandInWriter<'a> {
         rewrite_query(query, |name, value| match value.strip_prefix("Patient/") {
             Some(id) => format!("Patient/{}", self.person_token(id, None)),
             None if name == "patient" || (resource_type, name) == ("Patient", "_id") => self.person_token(value, None),
-            None => self.identifier(value, StandInKind::Token),
+            None => match value.split_once('/') {
+                Some((type_name, id)) if Definition::of_resource(type_name).is_some() => {
+                    format!("{type_name}/{}", self.identifier(id, StandInKind::Token))
+                }
+                _ => self.fhir_identifier(value),
+            },
         })
     }
 }

@@ -13,6 +13,9 @@ use crate::name_matches::FIELD_BOUNDARY;
 use crate::patterns::is_part_of_other_value;
 use crate::rules::Kind;
 
+/// The longest label, and the most zeros, that can touch a number.
+const LABEL_BYTES_MAX: usize = 12;
+
 /// The letters that Unicode does not decompose, as people type them without accents.
 const STROKED_LETTERS: [(char, &str); 8] = [
     ('ł', "l"),
@@ -107,6 +110,7 @@ fn fold_each(text: &str, mut emit: impl FnMut(char, usize)) {
             _ if is_space => emit(' ', offset),
             '\0'..='\x7f' => emit(sign.to_ascii_lowercase(), offset),
             '’' | 'ʼ' => emit('\'', offset),
+            '\u{2010}'..='\u{2015}' | '\u{2212}' => emit('-', offset),
             _ if is_unspaced(sign) => emit(sign, offset),
             _ => decompose_canonical(sign, |part| {
                 // Upper case comes first, because it turns ß into SS.
@@ -173,10 +177,28 @@ impl FoldedText {
         touches_word && !self.text[range].contains(is_unspaced)
     }
 
-    /// Returns the original range of a match, unless the match is only a part of a word or of a number.
-    pub(crate) fn whole_words(&self, range: Range<usize>) -> Option<Range<usize>> {
-        if self.is_inside_word(range.clone()) {
+    /// Returns `range` with its leading zeros, if it is a number that touches only a label, as in `mrn600123`, or if it has
+    /// punctuation, also a suffix, as in `617-555-0101x22`. The letters of a hash are no label.
+    fn labelled_number(&self, range: Range<usize>) -> Option<Range<usize>> {
+        let (value, after) = (&self.text[range.clone()], &self.text[range.end..]);
+        let is_digit = |sign: char| sign.is_ascii_digit();
+        if !value.starts_with(is_digit) || value.contains(char::is_alphabetic) {
             return None;
+        }
+        let zero_count = self.text[..range.start].bytes().rev().take(LABEL_BYTES_MAX);
+        let start = range.start - zero_count.take_while(|byte| *byte == b'0').count();
+        let before = self.text[..start].bytes().rev().take(LABEL_BYTES_MAX);
+        let (rest, label) = self.text[..start].split_at(start - before.take_while(u8::is_ascii_alphabetic).count());
+        let is_label = label.is_empty() || label.len() > 1 && !label.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let may_have_suffix = !value.chars().all(is_digit) && !after.starts_with(is_digit);
+        let ends_word = may_have_suffix || !after.starts_with(continues_word);
+        (is_label && !rest.ends_with(continues_word) && ends_word).then_some(start..range.end)
+    }
+
+    /// Returns the original range of a match, unless the match is only a part of a word or of a number.
+    pub(crate) fn whole_words(&self, mut range: Range<usize>) -> Option<Range<usize>> {
+        if self.is_inside_word(range.clone()) {
+            range = self.labelled_number(range)?;
         }
         let (value, after) = (&self.text[range.clone()], &self.text[range.end..]);
         // Some programs append `.0` to integers.

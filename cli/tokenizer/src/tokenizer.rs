@@ -12,7 +12,7 @@ use crate::echoes::{Echoes, OpenRequest, RestoredValue};
 use crate::json::Value;
 use crate::keys::{Keys, Person, PersonToken};
 use crate::known_values::{KnownValues, ValueClass};
-use crate::notices::{Notice, Notices};
+use crate::notices::{Notice, NoticeKind, Notices};
 use crate::planner::Planner;
 use crate::reader::Record;
 use crate::recent::Recent;
@@ -134,6 +134,11 @@ impl Tokenizer {
     /// Returns the notices that have not been returned before.
     pub fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.notices.unreported)
+    }
+
+    /// Returns whether texts were removed only because there were too many people to remember.
+    pub fn has_lost_texts(&self) -> bool {
+        self.notices.has(NoticeKind::Forgotten)
     }
 
     /// Returns the names of the fields that have lost a value since the last call. A program may see them.
@@ -258,10 +263,16 @@ impl Tokenizer {
         for fields in fields.chunk_by(is_same_owner) {
             let Some(first) = fields.first() else { continue };
             let person = first.person.and_then(|person| people.get(person)?.as_ref());
-            let values = fields
-                .iter()
-                .filter_map(|field| Some((self.class_of(field, person)?, field.value.canonical())));
-            let values: Vec<(ValueClass, &str)> = values.collect();
+            let (mut values, mut resource_ids) = (Vec::new(), Vec::new());
+            for field in fields {
+                let value = self
+                    .class_of(field, person)
+                    .map(|class| (class, field.value.canonical()));
+                match field.is_fhir && field.is_about_other && field.kind == Kind::Id && person.is_some() {
+                    true => resource_ids.extend(value),
+                    false => values.extend(value),
+                }
+            }
             let token = match (person, values.first()) {
                 (Some(person), _) => person.token(),
                 // What a response hides outside any record must not pass in a prompt either.
@@ -270,7 +281,11 @@ impl Tokenizer {
                 }
                 (None, _) => continue,
             };
-            self.known_values.remember(token, person, values.into_iter());
+            self.known_values.remember(token, person, values.into_iter(), false);
+            if !resource_ids.is_empty() {
+                self.known_values
+                    .remember(token, person, resource_ids.into_iter(), true);
+            }
         }
     }
 
@@ -286,7 +301,7 @@ impl Tokenizer {
                 _ => ValueClass::Alias,
             };
             let values = values.iter().map(|(_, kind, value)| (class_of(*kind), value.as_str()));
-            self.known_values.remember(person.token(), Some(person), values);
+            self.known_values.remember(person.token(), Some(person), values, false);
         }
     }
 

@@ -244,3 +244,62 @@ fn a_document_keeps_a_uri_as_its_identifier_and_goes_with_its_erased_subject() {
         "uri|urn:oid:1.2.3"
     );
 }
+
+#[test]
+fn an_event_on_an_unknown_day_has_still_happened() {
+    for mut run in both_runs(false) {
+        let dead = run.json(&json!({"resourceType": "Patient", "id": "1", "_deceasedDateTime": masked()}));
+        assert_eq!(dead["_deceasedDateTime"], masked());
+        let cured = run.json(&about_patient("Condition", json!({"_abatementDateTime": masked()})));
+        assert_eq!(cured["_abatementDateTime"], masked());
+    }
+}
+
+#[test]
+fn references_lead_to_their_resources_even_with_the_rules_of_a_table() {
+    let mut rules = Rules::parse(FHIR_RULES).unwrap();
+    assert!(rules.conflict_with_fhir(&Rule::new("CITY", "alias").unwrap()));
+    assert!(!rules.conflict_with_fhir(&Rule::new("dob", "birthday").unwrap()));
+    rules.set(Rule::new("id", "person").unwrap());
+    let mut run = Run::with_keys(rules, false, KeyVersion::Two);
+    let urn = "urn:uuid:3155007d-6761-4275-bbad-31fba2b09d62";
+    let visit = run.json(&about_patient(
+        "Encounter",
+        json!({"id": "55", "identifier": [{"value": urn}]}),
+    ));
+    let [id, shown_urn] = [&visit["id"], &visit["identifier"][0]["value"]].map(|text| text.as_str().unwrap());
+    for (reference, expected) in [
+        ("Encounter/55".to_owned(), format!("Encounter/{id}")),
+        (
+            "Encounter?part-of=Encounter/55".to_owned(),
+            format!("Encounter?part-of=Encounter/{id}"),
+        ),
+        (
+            format!("Encounter?identifier={urn}"),
+            format!("Encounter?identifier={shown_urn}"),
+        ),
+    ] {
+        let result = run.json(&about_patient(
+            "Observation",
+            json!({"encounter": {"reference": reference}}),
+        ));
+        assert_eq!(result["encounter"]["reference"], expected);
+    }
+}
+
+#[test]
+fn many_resources_do_not_displace_the_names_of_their_patients() {
+    let [mut run, _] = both_runs(false);
+    let subject = |patient: usize| json!({"reference": format!("Patient/{patient}")});
+    for patient in 0..120 {
+        run.json(&json!({"resourceType": "Patient", "id": patient.to_string(), "name": [{"family": "Smith"}]}));
+        let identifiers = Vec::from_iter((0..256).map(|number| json!({"value": format!("{number:01000}")})));
+        run.json(&json!({"resourceType": "Observation", "subject": subject(patient), "identifier": identifiers}));
+    }
+    let allergy = json!({"resourceType": "Condition", "subject": subject(0), "code": {"text": "Smith: penicillin"}});
+    assert_eq!(
+        blank(run.json(&allergy)["code"]["text"].as_str().unwrap()),
+        "_: penicillin"
+    );
+    assert!(!run.tokenizer.has_lost_texts());
+}

@@ -289,3 +289,30 @@ fn reveal_quotes_only_the_cells_that_need_it_now() {
         b"height,task\n5'11\",\"Call King, Bob\"\n"
     );
 }
+
+#[test]
+fn neither_another_export_nor_another_encoding_is_misread() {
+    let mut run = Run::new("id=person; name=name; diagnosis=keep");
+    let exports = b"id,name,a1,b1,c1\n1,A B,x,y,z\nid,name,a1,b1,c1,diagnosis\n3,E F,x,y,z,E11\n";
+    assert!(run.stream(exports, None, usize::MAX).is_err());
+    assert!(
+        run.stream(b"id,name\n4,Micha\xb3 Wo\x9fniak\n", None, usize::MAX)
+            .is_err()
+    );
+}
+
+#[test]
+fn decimal_commas_and_unusual_json_survive_a_reveal() {
+    const TOKEN: &str = "TKN-vmdinaeltzj6-fd6deq";
+    let values = [(TOKEN.to_owned(), "Meier, \"H\"".to_owned())].into();
+    for (text, expected) in [
+        (
+            "Name;kg;m\n_;61,5;1,70\n",
+            "Name;kg;m\n\"Meier, \"\"H\"\"\";61,5;1,70\n",
+        ),
+        ("\x1e[\"_\", NaN]", "\x1e[\"Meier, \\\"H\\\"\", NaN]"),
+    ] {
+        let file = symbolon_tokenizer::TokenizedFile::decode(text.replace('_', TOKEN).as_bytes()).unwrap();
+        assert_eq!(file.reveal(&values).unwrap().bytes, expected.as_bytes());
+    }
+}

@@ -486,3 +486,22 @@ fn a_stand_in_is_refused_if_it_is_another_apis_or_its_echo_would_be_missed() {
         .restore(&format!("{}\u{200b}x", shown["id"].as_str().unwrap()));
     assert!(matches!(result, Err(Error::TokenInWord(_))));
 }
+
+#[test]
+fn a_time_shows_neither_its_real_season_nor_a_wrong_interval() {
+    let mut run = Run::with_keys(
+        crate::rules("id=person; at=date"),
+        false,
+        symbolon_tokenizer::KeyVersion::Two,
+    );
+    for (time, expected) in [
+        ("2026-03-01T21:00:00-05:00", "2025-05-28T02:00:00Z"),
+        ("2150-12-30 22:23:00", "2150-03-27 22:23:00"),
+        ("2150-12-31 23:59:59", "2150-12-31 23:59:59"),
+    ] {
+        assert_eq!(
+            run.json(&serde_json::json!({"id": "12345", "at": time}))["at"],
+            expected
+        );
+    }
+}

@@ -11,6 +11,7 @@ mod fhir;
 mod formats;
 mod free_text;
 mod kinds;
+mod notes;
 mod properties;
 mod proposals;
 

@@ -48,6 +48,13 @@ impl Definition {
         DEFINITIONS.get(type_name).filter(|definition| definition.is_resource)
     }
 
+    /// Returns the name and the kind of each primitive element of each type.
+    pub(crate) fn built_in_kinds() -> impl Iterator<Item = (&'static str, Kind)> {
+        let elements = DEFINITIONS.values().flat_map(|definition| &definition.elements);
+        let primitives = elements.filter(|(_, element)| element.is_primitive());
+        primitives.map(|(name, element)| (*name, element.rule.as_ref().map_or(Kind::Remove, |rule| rule.kind)))
+    }
+
     /// Returns the element with this name, which may be inherited.
     pub(crate) fn element(&'static self, name: &str) -> Option<&'static Element> {
         let mut types = std::iter::successors(Some(self), |definition| DEFINITIONS.get(definition.base));

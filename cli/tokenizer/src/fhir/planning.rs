@@ -220,7 +220,10 @@ impl<'a> Planner<'a> {
         place.is_about_other |= element.target == "Patient.contact";
         place.is_essential |= element.is_modifier;
         if self.rules.is_fhir {
-            return own_rule.or(element.rule.as_ref());
+            // That rule is for tables. It would make a person of every resource.
+            return own_rule
+                .filter(|rule| !rule.is_plain_person_id())
+                .or(element.rule.as_ref());
         }
         // The set shows what its rules name. Those of earlier releases know only names, so the type corrects them.
         match (own_rule, released_rules().for_path(&self.path)) {
@@ -276,7 +279,12 @@ impl<'a> Planner<'a> {
 
     /// Plans the extensions of a primitive `element` that has no value. They are removed.
     pub(crate) fn plan_absent(&self, element: &'static Element) -> Part {
-        match element.is_required && self.rules.writes_fhir() {
+        // A death or a recovery on an unknown day has happened all the same.
+        let is_date = element
+            .rule
+            .as_ref()
+            .is_some_and(|rule| rule.kind == Kind::Date(Shift::Earlier));
+        match element.is_modifier || (element.is_required || is_date) && self.rules.writes_fhir() {
             true => Part::Required(Box::new(Part::Removed), Mask(element)),
             false => Part::Removed,
         }

@@ -1,0 +1,55 @@
+//! Clinical notes lose their patient's values, and keep what they say.
+
+use serde_json::json;
+use symbolon_tokenizer::NoticeKind;
+
+use crate::{Run, blank};
+
+#[test]
+fn a_note_keeps_its_facts_and_loses_the_values_that_touch_a_label() {
+    let mut run = Run::new("id=person; names=name; dob=birthday; phone=alias; note=text");
+    for (note, expected) in [
+        (
+            "Hepatitis B, Na 118, mother had cancer",
+            "Hepatitis B, Na 118, mother had cancer",
+        ),
+        ("John B. Smith and JohnSmith", "_ _. _ and _"),
+        (
+            "Heparin 0600 25000 U; urine 0700-1900 850 cc",
+            "Heparin 0600 25000 U; urine 0700-1900 850 cc",
+        ),
+        ("ANC 0530 12500, plt 250 180 1200", "ANC _, plt _"),
+        (
+            "MRN600123, 0600123, 555–0101x22, 1980-05-15T00:00",
+            "MRN_, _, _ x22, _ T00:00",
+        ),
+        (
+            "fe600123 600123ab 1600123 0.0600123",
+            "fe600123 600123ab 1600123 0.0600123",
+        ),
+    ] {
+        let names = ["John", "B", "Smith", "NA", "Mother"];
+        let record = json!({"id": "600123", "names": names, "dob": "1980-05-15", "phone": "555-0101", "note": note});
+        assert_eq!(blank(run.json(&record)["note"].as_str().unwrap()), expected);
+    }
+}
+
+#[test]
+fn only_the_person_s_own_name_makes_a_note_safe() {
+    for (members, is_shown) in [
+        (json!({"drug": {"name": "Warfarin"}}), false),
+        (json!({"ward": {"name": "East"}}), false),
+        (json!({"doctor": {"last_name": "House"}}), false),
+        (json!({"doctor_name": "House"}), false),
+        (json!({"name": "J"}), false),
+        (json!({"name": "Smith"}), true),
+        (json!({"demographics": {"name": "Smith"}}), true),
+    ] {
+        let mut run = Run::new("patient=person; name=name; last_name=name; doctor_name=name; note=text");
+        let mut record = members.clone();
+        (record["patient"], record["note"]) = (json!("1"), json!("Smith stopped"));
+        assert_eq!(run.json(&record)["note"].is_string(), is_shown, "{members}");
+        let notices = run.tokenizer.take_notices();
+        assert_eq!(notices.iter().all(|notice| notice.kind != NoticeKind::NoName), is_shown);
+    }
+}
