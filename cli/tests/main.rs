@@ -60,6 +60,7 @@ mod spiffe;
 mod stopped_while_waiting;
 mod tokenization;
 mod tokenized_apis;
+mod tokenized_files;
 mod tokens;
 mod two_way_imports;
 mod unused;

@@ -13,7 +13,7 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::{Readers, Settings, new_file};
 use symbolon_client::audit::{PROOF_FORMAT, ProofFile, Wanted, prove};
 use symbolon_client::{AuditRange, Client, v1};
-use symbolon_tokenizer::{KeyVersion, PersonToken};
+use symbolon_tokenizer::{KeyVersion, Keys, PersonToken};
 use symbolon_wire::Code;
 
 use crate::RuleSet;
@@ -49,10 +49,11 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
     if let Some(path) = &erase.proof {
         check_can_prove(client, path).await?;
     }
-    let key_version = rule_set.read_stored_keys(client, &purpose).await?.key_version;
+    let keys = rule_set.read_stored_keys(client, &purpose).await?.into_keys();
     let spellings = find_spellings(client, rule_set, &erase.person, &purpose).await?;
     let person = *spellings.first().ok_or_else(|| usage("name a person"))?;
-    check_not_a_name(erase, person, key_version)?;
+    check_not_a_name(erase, person, keys.version())?;
+    check_not_a_stand_in(erase, client, (person, &keys), &purpose).await?;
     let people = People::new(client.clone(), rule_set.clone(), purpose.clone());
     let (mut has_names, mut companions) = (false, BTreeSet::new());
     for spelling in &spellings {
@@ -79,7 +80,16 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
 
     // The named person comes last, because a repetition finds the other spellings through that folder.
     for spelling in spellings.iter().rev() {
-        erase_spelling(client, &rule_set.person_path(*spelling)).await?;
+        let erasure = erase_spelling(client, &rule_set.person_path(*spelling)).await;
+        erasure.map_err(|error| match error.code {
+            Code::ApprovalMissing => error
+                .because("the erasure is not complete, but the person's key may be destroyed already")
+                .next(format!(
+                    "get an approval to destroy in {}, and repeat this command",
+                    rule_set.path("")
+                )),
+            _ => error,
+        })?;
     }
     let key_path = rule_set.person_path(person);
     match people.read(person).await {
@@ -136,6 +146,41 @@ fn check_not_a_name(erase: &Erase, person: PersonToken, key_version: KeyVersion)
             "to erase the person whose record that is: symbolon data erase {} {person}",
             erase.name
         )))
+}
+
+/// Fails for a number that is also the stand-in for another stored person's id. The rule sets of earlier releases accepted
+/// it, and get a warning, as does a user who may not read the rules.
+async fn check_not_a_stand_in(
+    erase: &Erase,
+    client: &Client,
+    (person, keys): (PersonToken, &Keys),
+    purpose: &str,
+) -> Result<(), Error> {
+    let rule_set = &erase.name;
+    let Some(other) = keys
+        .person_shown_as(bare_id(&erase.person))
+        .filter(|other| *other != person)
+    else {
+        return Ok(());
+    };
+    if !has_values(client, rule_set, other).await? {
+        return Ok(());
+    }
+    let reason = format!("under the rule 'person number', this is also the stand-in for the id of {other}");
+    match rule_set.read_rules(client, purpose).await {
+        Ok(rules) if !rules.have_person_numbers() => {}
+        Ok(_) if keys.version() == KeyVersion::Two => {
+            return Err(usage("nothing was erased, because this number could mean two people")
+                .because(reason)
+                .next(format!(
+                    "if it is the real id, pass {person} instead; if it is from a tokenized copy, pass {other}"
+                )));
+        }
+        _ => say(&format!(
+            "warning: {reason}; if it is from a tokenized copy, erase that token instead"
+        )),
+    }
+    Ok(())
 }
 
 /// Fails if the erasure of an id without stored values would mislead: the id may be a stand-in, or a proof would hide

@@ -12,12 +12,12 @@ use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
 use symbolon_client::renewal::Schedule;
-use symbolon_tokenizer::{FormCounts, Format, RecordReader};
+use symbolon_tokenizer::{FormCounts, Format, RecordReader, is_encoding};
 use symbolon_wire::Code;
 
 use crate::Origin;
 use crate::input::Input;
-use crate::session::refused;
+use crate::session::{Batch, refused};
 use crate::{Finder, RuleSet, Session, SessionOptions};
 
 /// How often the rules are read again, and how long they are used while no node answers.
@@ -34,12 +34,34 @@ pub struct Hide {
     /// JSON, NDJSON or CSV file, or - for standard input; several files must all be JSON
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
+    /// Read this file first, only to learn the names to replace in free text (repeatable)
+    #[arg(long, value_name = "FILE")]
+    names_from: Vec<PathBuf>,
+    /// Encoding of files that are neither Unicode nor Windows-1252, such as windows-1250
+    #[arg(long, value_parser = parse_encoding, value_name = "NAME")]
+    encoding: Option<String>,
+    /// Fail if the policies deny any person, instead of leaving their records out
+    #[arg(long)]
+    fail_if_denied: bool,
     /// Program that finds further names in free text
     #[arg(long, value_name = "PROGRAM")]
     finder: Option<String>,
     /// Reason for the access, recorded in the audit log
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     purpose: String,
+}
+
+fn parse_encoding(name: &str) -> Result<String, &'static str> {
+    let name = is_encoding(name).then(|| name.to_owned());
+    name.ok_or("use a name such as windows-1250, iso-8859-2, gbk or shift_jis")
+}
+
+/// What becomes of a file's tokenized records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Output {
+    Discarded,
+    Alone,
+    WithOtherFiles,
 }
 
 /// What has become of the people in the files.
@@ -81,10 +103,16 @@ pub async fn hide(hide: &Hide, client: &Client) -> Result<(), Error> {
 
 async fn hide_files(hide: &Hide, session: &Session) -> Result<(), Error> {
     let mut tally = Tally::default();
-    for path in &hide.files {
+    let output = match hide.files.len() {
+        1 => Output::Alone,
+        _ => Output::WithOtherFiles,
+    };
+    let name_files = hide.names_from.iter().map(|path| (path, Output::Discarded));
+    for (path, output) in name_files.chain(hide.files.iter().map(|path| (path, output))) {
         let mut reader = RecordReader::new(None);
+        hide.encoding.iter().for_each(|name| reader.declare_charset(name));
         let mut input = Input::open(path)?;
-        let is_complete = copy(session, &mut input, &mut reader, hide.files.len() > 1, &mut tally).await?;
+        let is_complete = copy(session, &mut input, &mut reader, output, &mut tally).await?;
         if !is_complete {
             return Ok(());
         }
@@ -101,8 +129,13 @@ async fn hide_files(hide: &Hide, session: &Session) -> Result<(), Error> {
         say("note: the records of erased people were left out");
     }
     match tally.first_denial {
-        Some(denial) if tally.shown_count == 0 => return Err(denial),
+        Some(denial) if tally.shown_count == 0 || hide.fail_if_denied => return Err(denial),
         denial => session.report_denials(denial.as_slice()),
+    }
+    if session.has_lost_texts() {
+        return Err(usage("the output lacks the texts of some codes")
+            .because("there are too many people to remember all their names")
+            .next("split the files into groups of 10,000 patients, each with its Patient resources"));
     }
     let mut unusable = Vec::new();
     for (field, FormCounts { fitting, wrong }) in session.fields_with_wrong_forms() {
@@ -133,7 +166,7 @@ async fn copy(
     session: &Session,
     input: &mut Input<'_>,
     reader: &mut RecordReader,
-    has_other_files: bool,
+    output: Output,
     tally: &mut Tally,
 ) -> Result<bool, Error> {
     let progress = progress_bar(input.size);
@@ -142,14 +175,16 @@ async fn copy(
         reader
             .push(&chunk, chunk.is_empty())
             .map_err(|error| refused(&input.name, &error))?;
-        if has_other_files && reader.format() == Some(Format::Csv) {
-            return Err(
-                usage(format!("{} is a table, which needs its own output", input.name)).next("pass one file at a time")
-            );
+        if output == Output::WithOtherFiles && reader.format() == Some(Format::Csv) {
+            return Err(usage(format!("{} is a table, which needs its own output", input.name))
+                .next("pass one file at a time, and the table with the names as --names-from"));
         }
-        let batch = session
+        let mut batch = session
             .tokenize_records(reader, &input.name, &Origin::default())
             .await?;
+        if output == Output::Discarded {
+            batch = Batch::default();
+        }
         tally.shown_count += batch.shown_count;
         for refusal in batch.refusals {
             match refusal.code {

@@ -67,6 +67,7 @@ pub fn print(policies: &Policies) -> Result<(), Error> {
     text += &permit("reveal-people", &revealers, &["read"], &folder("people"));
     text += &permit("reveal-values", &revealers, &["list", "read"], &folder("values"));
     text += "\n// People who may erase a person.\n";
+    text += &permit("erase-rules", &erasers, &["read"], &secret("rules"));
     text += &permit("erase-keys", &erasers, &["read"], &secret("keys"));
     text += &permit(
         "erase-people",

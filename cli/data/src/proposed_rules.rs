@@ -4,8 +4,8 @@ use std::io::IsTerminal as _;
 
 use symbolon_cli_common::confirmation::read_answer;
 use symbolon_cli_common::failure::{Error, usage};
-use symbolon_cli_common::output::printable;
-use symbolon_tokenizer::proposal::{Guess, PersonQuestion, Sample, SampleField};
+use symbolon_cli_common::output::{printable, say};
+use symbolon_tokenizer::proposal::{Guess, PersonQuestion, Sample, SampleField, may_have_other_ids};
 use symbolon_tokenizer::{Rule, Rules};
 
 /// Adds rules for the fields of `sample` that have none.
@@ -21,7 +21,11 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules) -> Resu
     let earlier_rules = rules.clone();
     let has_kind = |kind: &str| earlier_rules.iter().any(|rule| rule.spelling == kind);
     let mut guesses = sample.guesses();
-    guesses.retain(|(_, field, _)| field.rule(&earlier_rules).is_none());
+    let lacks_rule = |field: &SampleField| {
+        let rule = field.rule(&earlier_rules);
+        rule.is_none_or(|rule| rule.is_plain_person_id() && field.is_id_of_staff())
+    };
+    guesses.retain(|(_, field, _)| lacks_rule(field));
     // If two fields have the same name, the later guess replaces the earlier one.
     guesses.sort_by_key(|(_, field, _)| (field.is_person(), field.has_values()));
     let mut unknown_fields = Vec::new();
@@ -34,11 +38,27 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules) -> Resu
             Guess::Kind(kind) => kind,
             Guess::Ambiguous(kinds) => choose_date_format(&name, &kinds)?,
         };
+        let name = if field.is_id_of_staff() {
+            field.qualified_name()
+        } else {
+            name
+        };
+        let kind = match kind.starts_with("person") && !has_same_ids(&name, rules)? {
+            true => kind.replacen("person", "id", 1),
+            false => kind,
+        };
         // A new field must join with the earlier ones of its kind.
         let token_kind = kind.trim_end_matches(" integer");
         let forms = [" integer", "", " keep", " number"].map(|form| [token_kind, form].concat());
         let kind = forms.iter().find(|form| has_kind(form)).unwrap_or(&kind);
-        rules.set(Rule::new(&name, kind).map_err(usage)?);
+        let rule = Rule::new(&name, kind).map_err(usage)?;
+        if rules.conflict_with_fhir(&rule) {
+            say(&printable(&format!(
+                "note: {name} gets no rule, which would apply to FHIR's elements too; to accept that, add --rule '{name}={kind}'"
+            )));
+        } else {
+            rules.set(rule);
+        }
     }
     // The rule for a column `Code` would also keep `Badge.Code`.
     for field in unknown_fields {
@@ -50,6 +70,29 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules) -> Resu
         }
     }
     Ok(())
+}
+
+/// Returns whether the new person field `name` has the ids of the others. It asks if their names suggest otherwise, because
+/// a person with two ids would be erased under only one.
+fn has_same_ids(name: &str, rules: &Rules) -> Result<bool, Error> {
+    let others = rules
+        .iter()
+        .filter(|rule| rule.names_person() && may_have_other_ids(name, &rule.field));
+    let Some(other) = others.map(|rule| printable(&rule.field)).min() else {
+        return Ok(true);
+    };
+    let name = printable(name);
+    let question = format!("Does each person have the same value in {name} as in {other}");
+    if let Some(position) = ask(&question, &["yes".to_owned(), "no".to_owned()])? {
+        return Ok(position == 0);
+    }
+    Err(
+        usage(format!("it is unclear whether {name} and {other} have the same ids"))
+            .because("a person with two ids would be erased under only one")
+            .next(format!(
+                "if they do, add --rule '{name}=person'; otherwise add {other} to those records, and --rule '{name}=id'"
+            )),
+    )
 }
 
 /// Returns the name of the field that says whose record it is. It asks unless `rules` decide that.

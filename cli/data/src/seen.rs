@@ -1,6 +1,6 @@
 //! `data seen`: shows from the audit log who saw a person, who allowed it, and when that ended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::UNIX_EPOCH;
 
 use clap::Args;
@@ -21,6 +21,9 @@ use crate::related_ids::find_spellings;
 
 /// The actions that can begin or end a permission.
 const PERMISSION_CHANGES: [&str; 5] = ["applyPolicies", "approve", "withdraw", "suspendAgent", "removeAgent"];
+
+/// The longest time between the two reads of `data reveal`.
+const REVEAL_MS_MAX: u64 = 10_000;
 
 /// The options of `symbolon data seen`.
 #[derive(Debug, Args)]
@@ -47,7 +50,17 @@ pub struct PersonHistory {
 struct Access<'a> {
     first: &'a AuditLeaf,
     last: &'a AuditLeaf,
+    /// For the releases of names, the release of the key that decrypts them.
+    key: Option<&'a AuditLeaf>,
     saw_names: bool,
+    count: usize,
+}
+
+impl<'a> Access<'a> {
+    /// Returns the releases that the access needed, each for its own reasons.
+    fn grants(&self) -> impl Iterator<Item = &'a AuditLeaf> {
+        [self.first].into_iter().chain(self.key)
+    }
 }
 
 impl PersonHistory {
@@ -97,7 +110,7 @@ impl PersonHistory {
     pub fn add(&mut self, leaf: AuditLeaf) {
         let is_key = self.key_paths.contains(&leaf.resource);
         // A lookup that precedes a change has a source, and the change itself has none.
-        let is_erasure = is_key && leaf.action == "destroy" && leaf.source.is_empty();
+        let is_erasure = is_key && leaf.source.is_empty() && may_destroy_first_version(&leaf);
         if leaf.allowed
             && leaf.action == "read"
             && (is_key
@@ -126,27 +139,9 @@ impl PersonHistory {
                 leaf.purpose.clone(),
             )
         });
-        let mut accesses: Vec<Access<'_>> = Vec::new();
-        let mut latest_by_principal: BTreeMap<&[u8], usize> = BTreeMap::new();
-        for leaf in &self.releases {
-            let saw_names = !self.key_paths.contains(&leaf.resource);
-            let latest = latest_by_principal
-                .get(&leaf.principal[..])
-                .and_then(|position| accesses.get_mut(*position));
-            match latest.filter(|access| saw_names || reasons(access.first).eq(reasons(leaf))) {
-                Some(access) => (access.last, access.saw_names) = (leaf, access.saw_names || saw_names),
-                None => {
-                    latest_by_principal.insert(&leaf.principal, accesses.len());
-                    accesses.push(Access {
-                        first: leaf,
-                        last: leaf,
-                        saw_names,
-                    });
-                }
-            }
-        }
         let now_ms = now_ms()?;
-        let records: Vec<Record> = accesses
+        let records: Vec<Record> = self
+            .accesses()
             .iter()
             .map(|access| self.record(access, now_ms, settings))
             .collect();
@@ -154,6 +149,51 @@ impl PersonHistory {
             &records,
             "this cluster's audit log shows nobody who saw this person; check that this is the exact value of their person field",
         )
+    }
+
+    /// Groups the sorted releases by principal, by what they released, and by their reasons.
+    fn accesses(&self) -> Vec<Access<'_>> {
+        let node_count = BTreeSet::from_iter(self.releases.iter().map(|leaf| leaf.node)).len();
+        let mut accesses: Vec<Access<'_>> = Vec::new();
+        let mut latest_positions: BTreeMap<(&[u8], bool), usize> = BTreeMap::new();
+        for leaf in &self.releases {
+            let saw_names = !self.key_paths.contains(&leaf.resource);
+            let key_position = latest_positions
+                .get(&(&leaf.principal[..], false))
+                .filter(|_| saw_names);
+            let key = key_position
+                .and_then(|position| accesses.get_mut(*position))
+                .map(|key| {
+                    // A single request for the key just before the names was only for those.
+                    if key.count <= node_count && leaf.local_time_ms.abs_diff(key.first.local_time_ms) < REVEAL_MS_MAX {
+                        key.count = 0;
+                    }
+                    key.last
+                });
+            let position = latest_positions.get(&(&leaf.principal[..], saw_names));
+            let has_same_reasons = |access: &&mut Access<'_>| {
+                let all_reasons = [leaf].into_iter().chain(key).flat_map(reasons);
+                access.count > 0 && access.grants().flat_map(reasons).eq(all_reasons)
+            };
+            match position
+                .and_then(|position| accesses.get_mut(*position))
+                .filter(has_same_reasons)
+            {
+                Some(access) => (access.last, access.count) = (leaf, access.count + 1),
+                None => {
+                    latest_positions.insert((&leaf.principal, saw_names), accesses.len());
+                    accesses.push(Access {
+                        first: leaf,
+                        last: leaf,
+                        key,
+                        saw_names,
+                        count: 1,
+                    });
+                }
+            }
+        }
+        accesses.retain(|access| access.count > 0);
+        accesses
     }
 
     fn record(&self, access: &Access<'_>, now_ms: u64, settings: &Settings) -> Record {
@@ -166,8 +206,8 @@ impl PersonHistory {
             }
         };
         let name = |name: &str| name.rsplit('/').next().filter(|_| is_table).unwrap_or(name).to_owned();
-        let describe = |reason| match reason {
-            Reason::Policy(id) => match granting_change(&self.changes, access.first, id) {
+        let describe = |release, reason| match reason {
+            Reason::Policy(id) => match granting_change(&self.changes, release, id) {
                 Some(change) => format!(
                     "policy {id} (applied by {})",
                     signers(change).map(name).collect::<Vec<_>>().join(", ")
@@ -176,7 +216,11 @@ impl PersonHistory {
             },
             Reason::Approver(approver) => format!("approval by {}", name(approver)),
         };
-        let allowed_by: Vec<String> = reasons(access.first).map(describe).collect();
+        let mut allowed_by: Vec<String> = Vec::new();
+        for release in access.grants() {
+            let texts = reasons(release).map(|reason| describe(release, reason));
+            allowed_by.extend(Vec::from_iter(texts.filter(|text| !allowed_by.contains(text))));
+        }
         let record = Record::new()
             .with("who", name(&access.first.principal_name))
             .with("saw", if access.saw_names { "names" } else { "stand-ins" })
@@ -201,7 +245,10 @@ impl PersonHistory {
         let concerns_reader = |change: &AuditLeaf| change.resource == release.principal_name;
         let is_by_approver = |change: &AuditLeaf| {
             concerns_reader(change)
-                && signers(change).any(|signer| reasons(release).any(|reason| reason == Reason::Approver(signer)))
+                && signers(change).any(|signer| {
+                    let mut all_reasons = access.grants().flat_map(reasons);
+                    all_reasons.any(|reason| reason == Reason::Approver(signer))
+                })
         };
         let (earlier, later) = self.changes.split_at(
             self.changes
@@ -245,7 +292,7 @@ impl PersonHistory {
             (Reason::Policy(_), None) => true,
             (Reason::Approver(_), _) => false,
         };
-        if !reasons(access.first).any(is_active) {
+        if access.grants().any(|release| !reasons(release).any(is_active)) {
             let last_change = later.iter().rfind(|change| change.action == "applyPolicies");
             ends.extend(last_change.map(|change| (change.local_time_ms, "policy removed by then")));
         }
@@ -297,6 +344,12 @@ fn reasons(leaf: &AuditLeaf) -> impl Iterator<Item = Reason<'_>> {
             Some(approver) => Some(Reason::Approver(approver)),
             None => line.strip_prefix("permit \"")?.split('"').next().map(Reason::Policy),
         })
+}
+
+/// Returns whether `leaf` may record an erasure. Only the first version of a person's key counts.
+fn may_destroy_first_version(leaf: &AuditLeaf) -> bool {
+    Change::of(leaf)
+        .is_some_and(|change| matches!(change.effect(), Effect::Destroyed(versions) if versions.may_include(1)))
 }
 
 fn is_resumption(leaf: &AuditLeaf) -> bool {

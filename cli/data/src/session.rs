@@ -187,6 +187,11 @@ impl Session {
         tokenizer.keys().version() == KeyVersion::One && tokenizer.rules().have_ages()
     }
 
+    /// Returns whether texts were removed only because there were too many people to remember.
+    pub(crate) fn has_lost_texts(&self) -> bool {
+        self.tokenizer.lock().has_lost_texts()
+    }
+
     /// Fails while the rules or the keys cannot be read.
     pub fn check_open(&self) -> Result<(), Error> {
         self.blocked.lock().clone().map_or(Ok(()), Err)
@@ -206,11 +211,16 @@ impl Session {
             let mut renewal = Renewal::new(permissions, schedule);
             loop {
                 match renewal.next(load(&self.rule_set, &self.client, &self.options)).await {
-                    // A file with the stand-ins of two keys would not join with itself.
+                    // A file with the stand-ins of two keys, or of two versions of the rules, would not join with itself.
                     renewal::Outcome::Renewed((_, keys))
                         if !self.options.serves_prompts && keys.version != self.first_keys_version =>
                     {
                         self.set_blocked(Some(Error::new(Code::Conflict, "its keys have changed; start again")));
+                    }
+                    renewal::Outcome::Renewed((rules, _))
+                        if !self.options.serves_prompts && self.with_rules(|first| *first != rules) =>
+                    {
+                        self.set_blocked(Some(Error::new(Code::Conflict, "its rules have changed; start again")));
                     }
                     renewal::Outcome::Renewed((rules, keys)) => {
                         self.tokenizer.lock().update(rules, keys.into_keys());
