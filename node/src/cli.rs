@@ -284,19 +284,23 @@ fn prepare_for_backup_files() {
     if let Err(error) = getrlimit(RLIMIT_NOFILE).and_then(|(_, maximum)| setrlimit(RLIMIT_NOFILE, maximum, maximum)) {
         say!("warning: cannot raise the limit on open files: {error}");
     }
+    // A child that runs as the service's user inherits this limit, and warns if it is too low.
+    crate::hardening::lift_memory_limit();
 }
 
 /// Does what [`act_as_owner`] does, for a command that opens the node's keys.
 fn act_as_owner_with_keys(config: &Config) -> Result<crate::ownership::ActingAsOwner, Box<dyn std::error::Error>> {
-    if !config.development
-        && let Err(error) = crate::hardening::lock_memory_if_unlimited()
-        && crate::hardening::may_swap()
-    {
-        say!("warning: the node's keys may reach swap, because {error}");
+    if config.development {
+        return Ok(act_as_owner(config)?);
     }
+    let is_unlimited = crate::hardening::lift_memory_limit();
     let owner = act_as_owner(config)?;
-    if !config.development {
-        crate::hardening::forbid_dumps_and_tracing().map_err(RunError::from)?;
+    crate::hardening::forbid_dumps_and_tracing().map_err(RunError::from)?;
+    let is_locked = (is_unlimited || nix::unistd::geteuid().is_root()) && crate::hardening::lock_memory().is_ok();
+    if !is_locked && crate::hardening::may_swap() {
+        say!(
+            "warning: the node's keys may reach swap, because memory cannot be locked; run this with `ulimit -l unlimited`"
+        );
     }
     Ok(owner)
 }

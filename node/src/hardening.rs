@@ -23,11 +23,9 @@ pub(crate) fn harden_process() -> Result<(), HardeningError> {
     lock_memory()
 }
 
-/// Locks the memory of a command that opens keys, if its limit can be lifted. Call this before it gives up root. Under a
-/// limit, its allocations would fail.
-pub(crate) fn lock_memory_if_unlimited() -> Result<(), HardeningError> {
-    setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY).map_err(HardeningError::Memory)?;
-    lock_memory()
+/// Lifts the limit on locked memory, and returns whether that was permitted. Call this before giving up root.
+pub(crate) fn lift_memory_limit() -> bool {
+    setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY).is_ok()
 }
 
 /// Returns whether this machine may swap.
@@ -35,7 +33,8 @@ pub(crate) fn may_swap() -> bool {
     std::fs::read_to_string("/proc/swaps").map_or(true, |table| table.lines().count() > 1)
 }
 
-fn lock_memory() -> Result<(), HardeningError> {
+/// Locks all current and future memory. Allocations beyond the limit then fail, unless the process is root's.
+pub(crate) fn lock_memory() -> Result<(), HardeningError> {
     let on_fault = MlockAllFlags::from_bits_retain(nix::libc::MCL_ONFAULT);
     mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | on_fault).map_err(HardeningError::Memory)
 }
