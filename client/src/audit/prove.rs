@@ -157,6 +157,20 @@ impl ProofFetcher<'_> {
             ));
             return Some(error.next(KEEP_RECEIPT));
         }
+        let is_reverted = |signed: &&SignedGap| {
+            let gap = &signed.gap;
+            gap.boot_counter == reply.boot_counter && (gap.surviving_size..gap.anchored_size).contains(&entry)
+        };
+        if let Some(signed) = gaps
+            .iter()
+            .find(is_reverted)
+            .filter(|_| !gaps.iter().filter(may_cover).any(is_later))
+        {
+            return Some(blame.clone().because(format!(
+                "that is an honest mistake if its virtual machine was reverted after this read, which is then inside gap {}",
+                signed.gap.number
+            )));
+        }
         gaps.retain(is_later);
         let next_gap = gaps.first()?.gap.number;
         let mut position = gaps.iter().position(|signed| entry >= signed.gap.surviving_size);
@@ -184,14 +198,15 @@ impl ProofFetcher<'_> {
     }
 
     /// Returns whether the last entry that has survived `gap` is from before the boot `boot_counter`. That boot may have run on
-    /// a shorter copy of the log, and so have used the numbers of surviving entries. It is false if this client may not ask.
+    /// a shorter copy of the log, and so have used the numbers of surviving entries. It is false unless the node proves that entry.
     async fn has_lost_whole_boot(&self, gap: &v1::AuditGap, boot_counter: u64) -> bool {
-        let index = gap.surviving_size.saturating_sub(1);
-        let page = self
-            .client
-            .audit_entries(self.node, AuditRange::From { index, limit: 1 })
-            .await;
-        let survivor = page.ok().and_then(|mut page| audit::decode(page.leaves.pop()?).ok());
+        let fetcher = ProofFetcher {
+            entry: gap.surviving_size.saturating_sub(1),
+            receipt: None,
+            ..*self
+        };
+        let proof = fetcher.run(ANCHOR_WITHIN).await.ok();
+        let survivor = proof.and_then(|(proof, _)| audit::decode(hex::decode(proof.leaf).ok()?.into()).ok());
         survivor.is_some_and(|leaf| leaf.boot_counter < boot_counter)
     }
 

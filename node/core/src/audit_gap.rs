@@ -133,12 +133,17 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
         |restored_ms: &u64| *restored_ms != 0 && recorded.iter().all(|gap| gap.until_ms != *restored_ms);
     let restored_ms = Some(member.restore.time_ms()).filter(is_unrecorded);
     let reused_boot = reused_boot(member, &recorded)?;
-    let rolled_back_boot = match contradiction.map(|contradiction| contradiction.rollback) {
+    let rollback = match contradiction.map(|contradiction| contradiction.rollback) {
         None if restored_ms.is_some() || reused_boot.is_some() => None,
-        Some(Some(rollback)) => Some(rollback.boot_counter),
+        Some(Some(rollback)) => Some(rollback),
         // No gap excuses a fork.
         None | Some(None) => return Ok(None),
     };
+    let rolled_back_boot = rollback.map(|rollback| rollback.boot_counter);
+    // A virtual machine that is reverted with its memory continues the boot that has signed the lost checkpoint.
+    let revert = rollback.filter(|rollback| {
+        rollback.boot_counter == member.boot.signer.boot_counter && restored_ms.is_none() && reused_boot.is_none()
+    });
 
     // The boot that signed a lost checkpoint was running before the restore, so all later boots came after it.
     let size = member.audit.durable_size();
@@ -153,6 +158,9 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
             || rolled_back_boot.is_some_and(|boot_counter| leaf.boot_counter > boot_counter)
             || reused_boot.is_some_and(|boot_counter| leaf.boot_counter >= boot_counter)
     })?;
+    if revert.is_some() {
+        surviving_size = surviving_size.min(member.audit_witness.cosigned_size());
+    }
     // A backup from before an earlier restore lacks the history that has continued after that gap.
     for gap in recorded.iter().rev() {
         let continued = Hash::try_from(&gap.root[..]).map(|root| TreeHead { size: gap.size, root });
@@ -174,7 +182,10 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
 
     let time_of = |index| Ok::<_, AuditFault>(entry(member, index)?.as_ref().map(earliest_time));
     let serving_since_ms = *member.restore.serving_since_ms.lock();
-    let until_ms = restored_ms.or(serving_since_ms).unwrap_or(member.restore.started_ms);
+    let until_ms = restored_ms
+        .or(revert.map(|revert| revert.noticed_ms))
+        .or(serving_since_ms)
+        .unwrap_or(member.restore.started_ms);
     let dated_size = first_index_where(member, surviving_size, |leaf| earliest_time(leaf) > until_ms)?;
     let from_ms = dated_size.checked_sub(1).map(time_of).transpose()?.flatten();
     Ok(Some(v1::AuditGap {

@@ -68,6 +68,8 @@ pub(crate) struct Contradiction {
 pub(crate) struct Rollback {
     /// The boot that signed the checkpoint.
     pub(crate) boot_counter: u64,
+    /// When this was noticed, by the node's clock or by log time, whichever is later.
+    pub(crate) noticed_ms: u64,
     /// The number of gaps that were recorded when this was noticed. The next one ends the contradiction.
     gap_count: u64,
 }
@@ -447,11 +449,17 @@ pub(crate) fn compare_anchor(member: &Member) -> Result<Option<TreeHead>, RoundE
         };
         let rollback = Rollback {
             boot_counter,
+            noticed_ms: latest_time_ms(member),
             gap_count: record.gap_count,
         };
         contradicted_by(member, "the replicated log holds an anchor", head, rollback);
     }
     Ok(anchored_head)
+}
+
+/// Returns the current time. A virtual machine that was reverted may still have the clock of its snapshot.
+fn latest_time_ms(member: &Member) -> u64 {
+    member.host.wall_ms().max(member.published.load().log_time_ms)
 }
 
 /// Records that this node's audit log does not match the size and Merkle root in `head`. `source` says where `head`
@@ -539,6 +547,7 @@ async fn request_cosignature(
             if gaps.last().is_none_or(|gap| signing_boot >= gap.boot_counter) {
                 let rollback = Rollback {
                     boot_counter: signing_boot,
+                    noticed_ms: latest_time_ms(member),
                     gap_count: gaps.len() as u64,
                 };
                 contradicted_by(
