@@ -647,6 +647,5 @@ async fn a_copy_that_the_imported_policies_hide_stays_a_conflict() {
     for _ in 0..2 {
         new.expect_output(8, IMPORT, "has revoked the original of prod/hr/pay");
     }
-    crate::import_order::apply(&old, "hr", &forbid.replace("prod/hr", "unused"));
-    new.expect_exit(0, &format!("{IMPORT} || {IMPORT}"));
+    new.expect_exit(0, &format!("{IMPORT} --accept prod/hr/pay; {IMPORT}"));
 }

@@ -272,6 +272,7 @@ impl Planner<'_> {
             }
             let (folder, differences) = (to.unwrap_or(folder), &mut plan.secret_differences);
             differences.known_copies = position.known_copies().clone();
+            missing_originals::forget_copies(&self.import.accept, differences);
             if self.own_restored_ms > 0 {
                 note_lost_copies(&source, differences);
             }
@@ -289,6 +290,7 @@ impl Planner<'_> {
             }
             let is_held_back = read_error.is_some() || plan.access_differences.has_outdated_permissions;
             let mut writes = cluster::compare((old, readable_client), source, is_held_back, differences).await?;
+            differences.spare_last_copies();
             if !is_first {
                 self.skip_keys_with_outdated_rules(folder, &mut writes, differences)
                     .await;

@@ -35,6 +35,8 @@ pub(super) struct Differences {
     pub(super) restored_originals: BTreeMap<String, u64>,
     /// The secrets that have other copies of lost originals, about which an operator must decide.
     pub(super) paths_with_lost_copies: BTreeSet<String>,
+    /// The secrets whose latest value a restore of the other cluster has lost. An older copy may be the same value.
+    pub(super) paths_with_lost_values: BTreeSet<String>,
     /// The copies that this machine has imported or is about to.
     pub(super) known_copies: BTreeMap<String, KnownCopy>,
     /// The paths of the rule sets and of the keys that name one. An import of one folder does not know them.
@@ -80,6 +82,15 @@ impl Differences {
             text += "; its metadata is full, so first remove two of your own entries in both clusters";
         }
         self.conflicts.push(text);
+    }
+
+    /// Only deletes the copies that may be the last of a value that the other cluster has lost.
+    pub(super) fn spare_last_copies(&mut self) {
+        let is_last = |revocation: &&mut Revocation| self.paths_with_lost_values.contains(&revocation.subject);
+        self.revocations
+            .iter_mut()
+            .filter(is_last)
+            .for_each(Revocation::make_reversible);
     }
 
     /// Adds a conflict that keeps the import from giving anybody access to the secret at `path`.

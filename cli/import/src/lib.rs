@@ -100,7 +100,7 @@ pub struct Import {
     /// Also import its policies and agents; the agents keep their identities
     #[arg(long, requires = "from")]
     access: bool,
-    /// Accept this agent, operator or issuers/NAME, although it may be revoked (repeatable)
+    /// Accept this agent, operator, issuers/NAME or hidden secret, although it may be revoked (repeatable)
     #[arg(long, requires = "from", value_name = "NAME")]
     accept: Vec<String>,
     /// Import again what this cluster has lost in a restore; first repeat its lost revocations in the other one
@@ -119,6 +119,16 @@ pub struct Import {
 
 /// Runs `symbolon import`, and returns its exit code.
 pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
+    // The nodes suggest --wait, which this command lacks.
+    run(import, settings).await.map_err(|error| match error.code {
+        symbolon_wire::Code::ApprovalMissing => {
+            error.next("approvers see the request in symbolon approve; import again once they have approved it")
+        }
+        _ => error,
+    })
+}
+
+async fn run(import: &Import, settings: &Settings) -> Result<u8, Error> {
     match &import.source {
         Some(file) if import.moves => {
             return move_secrets::move_keys(import, file, settings).await.map(|()| DONE);

@@ -126,6 +126,18 @@ pub(super) async fn report(
     Ok(())
 }
 
+/// Stops counting on the copies at the `accepted` paths. They may have been destroyed, or their writes denied.
+pub(super) fn forget_copies(accepted: &[String], differences: &mut Differences) {
+    for (key, copy) in &mut differences.known_copies {
+        if key
+            .split_once(' ')
+            .is_some_and(|(_, path)| accepted.iter().any(|name| name == path))
+        {
+            *copy = KnownCopy::LOST;
+        }
+    }
+}
+
 /// Adds a conflict for each copy that this machine has imported below `folder`, and that both clusters now hide. An import
 /// of the policies hides a copy along with its original.
 async fn report_hidden_copies(
@@ -160,7 +172,7 @@ async fn report_hidden_copies(
     for path in hidden {
         let text = format!(
             "you cannot see whether the other cluster has revoked the original of {path}, nor its copy here; allow yourself \
-             list and readMetadata there, and import with --access"
+             list and readMetadata there, and import with --access. If no copy is left, add --accept {path}"
         );
         differences.restriction_conflict(&path, text);
     }

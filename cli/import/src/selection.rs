@@ -395,7 +395,11 @@ fn report_lost_value(path: &str, has_copy: bool, differences: &mut Differences) 
         _ if restrictions::is_personal(path) => differences.note(text),
         ["data", _, "keys"] => differences.conflict(text + ", and so is the rest of its rule set"),
         _ => {
-            differences.conflict(text + "; store it again in the other cluster, or delete it, which the import repeats")
+            differences.paths_with_lost_values.insert(path.to_owned());
+            differences.conflict(
+                text + "; store it again in the other cluster, or delete it, which the import repeats. Until then, revoked \
+                        copies are only deleted, in case one has that value",
+            );
         }
     }
 }

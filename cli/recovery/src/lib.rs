@@ -10,6 +10,7 @@ mod invitations;
 pub mod issuer_ids;
 mod lineage;
 mod lost_changes;
+mod lost_versions;
 #[cfg(test)]
 mod model;
 mod plan;

@@ -12,6 +12,7 @@ use symbolon_data::erase::{is_erased, is_hidden, values_folder_of_key};
 use symbolon_wire::limits::VERSIONS_MAX;
 
 use crate::lost_changes::LostChanges;
+use crate::lost_versions::LostVersions;
 use crate::plan::Plan;
 use crate::revocation::{Revocation, describe_versions};
 use crate::versions::{Certainty, plan_versions};
@@ -46,7 +47,8 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
     let lost_metadata: BTreeSet<&str> = metadata_changes.map(|change| change.subject.as_str()).collect();
     let (mut erased_folders, mut hidden_paths) = (BTreeSet::new(), Vec::new());
     let rotated_paths = rotated_paths(&changes.lost);
-    let (creations, unreadable_paths) = (lost_creations(changes), paths_without_fragments(client).await);
+    let (creations, unreadable) = (lost_creations(changes), LostVersions::fetch(client).await);
+    let unreadable_paths = unreadable.paths_without_first_version();
     let mut rule_sets = rule_set_folders(client, changes).await;
     // Keys come before the values of the same rule set, because `people` sorts before `values`.
     for (path, lost) in by_path(&changes.lost) {
@@ -210,8 +212,27 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                     );
                     plan.advise(path, advice);
                 }
+                let newest = stored.as_ref().and_then(|stored| stored.versions.last());
+                let is_destruction = |change: &&Change| matches!(change.effect(), Effect::Destroyed(_));
+                let mut unreadable_version = newest
+                    .filter(|newest| !newest.deleted && newest.version > 1 && !is_in_rule_set)
+                    .filter(|_| lost.iter().any(is_destruction))
+                    .map(|newest| newest.version);
+                match unreadable_version {
+                    Some(version) if unreadable.may_include(client, path, version).await => {
+                        let advice = format!(
+                            "version {version} may have lost its fragments, so destroyed versions are only deleted now. If it has, \
+                             and one has the same value, undelete that and store it again. In either case, then destroy them"
+                        );
+                        plan.advise(path, advice);
+                    }
+                    _ => unreadable_version = None,
+                }
                 let certainty = Certainty {
-                    of_changes: changes.is_certain && !may_be_needed && new_path.is_none(),
+                    of_changes: changes.is_certain
+                        && !may_be_needed
+                        && new_path.is_none()
+                        && unreadable_version.is_none(),
                     of_limit: !reconfigured.contains(path),
                     has_lost_metadata: lost_metadata.contains(path),
                     is_rotated: is_value_lost && rotated_paths.contains(path),
@@ -313,25 +334,6 @@ fn find_new_path<'a>(
         .map(|creation| &creation.subject)
         .or(unreadable)
         .map(String::as_str)
-}
-
-/// Returns the secrets whose first version may have too few fragments, because it was written between the backups.
-async fn paths_without_fragments(client: &Client) -> Vec<String> {
-    let mut lacking_nodes: BTreeMap<String, BTreeSet<u16>> = BTreeMap::new();
-    for (node, answer) in client.lost_fragments().await {
-        // The comparison of the logs has named a node that does not answer.
-        for lost in answer
-            .unwrap_or_default()
-            .versions
-            .into_iter()
-            .filter(|lost| lost.version == 1)
-        {
-            lacking_nodes.entry(lost.path).or_default().insert(node);
-        }
-    }
-    let roster = client.roster();
-    lacking_nodes.retain(|_, nodes| nodes.len() + usize::from(roster.threshold) > roster.nodes.len());
-    lacking_nodes.into_keys().collect()
 }
 
 /// Names the rule sets that may have lost `--store`.

@@ -25,10 +25,12 @@ async fn lost_keys_names_and_rotation_records_can_be_repaired() {
            symbolon list data/twin/values --recursive --field path"#,
     );
     let name_path = name_path.lines().next().unwrap().replace("twin", "clinic");
+    world.put("prod/again", b"value");
     world.wait_for_replication();
     [1, 2].into_iter().for_each(|node| world.back_up(node));
     let lost_paths = [
         "data/clinic/keys",
+        "prod/again",
         "rotation/secrets/prod/a",
         "rotation/databases/main",
         "leases/main/orders",
@@ -36,6 +38,7 @@ async fn lost_keys_names_and_rotation_records_can_be_repaired() {
     ];
     world.write_until_purged(3, &lost_paths).await;
     world.back_up(3);
+    world.ok(&["destroy", "prod/again", "--versions", "1", "--yes"]);
     world.ok(&["destroy", "data/clinic/keys", "--versions", "1", "--yes"]);
     world.wait_until_logged("destroy").await;
     world.ok(&["audit", "export", "--to", "export"]);
@@ -52,6 +55,7 @@ async fn lost_keys_names_and_rotation_records_can_be_repaired() {
         "symbolon recover --from export --yes",
         "put its last readable version",
     );
+    world.ok(&["undelete", "prod/again", "--versions", "1"]);
     world.expect_exit(
         0,
         "symbolon get data/clinic/keys --version 1 | symbolon put data/clinic/keys -; symbolon recover --done",
