@@ -172,11 +172,16 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
         ["200 OK", name],
     );
     agent.expect(&format!("$clinic/by-name/{name}:export"), ["200 OK", name]);
+    agent.expect(
+        &format!("-H 'If-None-Exist: name={name}' --json {{}} $clinic/notes/1"),
+        ["200 OK", name],
+    );
     let requests = api.take_requests();
     for expected in [
         "GET /patient/all?family=Smith&n=2 ",
         "GET /patient/all?family=Smith ",
         "range: 0-9",
+        "if-none-exist: name=John%20Smith",
         "GET /by-name/John%20Smith:export ",
         "POST /notes/123-45-6789 ",
         r#"{"for":"John Smith"}"#,
@@ -481,6 +486,10 @@ async fn an_mcp_server_returns_only_stand_ins() {
         (json!({"resultType": "input_required"}), "it is not complete"),
         (text("[{'avg': 3}]"), "(unnamed)"),
         (text("| Smith |"), "withheld its result"),
+        (
+            json!({"content": [{"text": "Found Smith"}], "structuredContent": {"id": 1, "name": "John Smith"}}),
+            smith,
+        ),
         (
             json!({"content": [{"type": "image", "data": "Smith"}]}),
             "it is not text",

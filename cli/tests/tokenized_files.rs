@@ -57,8 +57,8 @@ async fn names_come_from_another_table_and_each_reveal_shows_its_own_policy() {
     }
     assert!(seen.iter().any(|row| row["saw"] == "names"));
 
-    let limit = r#"forbid(principal is Agent, action == Action::"read", resource in Folder::"data/research/people") when { context.secrets > 20 };"#;
+    let limit = r#"forbid(principal is Agent, action == Action::"read", resource in Folder::"data/research/people") when { context.secrets > 30 };"#;
     crate::import_order::apply(&world, "limit", limit);
     let many = format!("(echo id,name; seq -f %g,Ada 100 140) | {hide} -");
-    world.expect_output(4, &format!("{many} --fail-if-denied"), "denied");
+    world.expect_output(4, &format!("{many} --fail-if-denied"), "may not read");
 }

@@ -20,6 +20,9 @@ use crate::{Session, SharedStandIns, named_people};
 /// The request headers with which some servers change the method.
 const METHOD_HEADERS: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
 
+/// The header with the search that guards a conditional create in FHIR.
+const IF_NONE_EXIST: &str = "if-none-exist";
+
 /// The rule set of one API.
 pub struct ApiFilter {
     session: Arc<Session>,
@@ -114,9 +117,15 @@ impl ApiFilter {
         }
         named_people::in_path(uri.path(), &mut origin.named_people);
         self.note_people_in_form(uri.query().unwrap_or_default(), uri.path(), &mut origin);
+        if follows_link {
+            origin.restored_texts.extend(origin.named_people.iter().cloned());
+        }
         origin.api_path = uri.path().to_owned();
         self.restore_conditions(&mut head.headers, &mut origin)?;
         let body = self.restore_body(head, body, &mut origin)?;
+        if origin.may_write {
+            self.session.check_numbers_of_write(&origin).map_err(forbidden)?;
+        }
         self.session.check_owners(&origin).await.map_err(forbidden)?;
         head.uri = uri;
         // A part of a document cannot be parsed. Other units select records.
@@ -157,7 +166,7 @@ impl ApiFilter {
         Ok((parse_address(&address?)?, follows_link))
     }
 
-    /// Turns back the entity tag that guards a write. A read loses its conditions, which would reveal real dates, and let
+    /// Turns back the entity tag or the search that guards a write. A read loses its conditions, which would reveal real dates, and let
     /// a cache keep an erased person.
     fn restore_conditions(&self, headers: &mut HeaderMap, origin: &mut Origin) -> Result<(), DataRefusal> {
         if !origin.may_write {
@@ -169,6 +178,12 @@ impl ApiFilter {
             ] {
                 headers.remove(name);
             }
+        }
+        if let Some(value) = headers.get_mut(IF_NONE_EXIST) {
+            let invalid = || refusal(StatusCode::BAD_REQUEST, "If-None-Exist is not valid");
+            let search = value.to_str().map_err(|_| invalid())?;
+            let search = self.session.restore(origin, |issued| issued.restore_form(search, true));
+            *value = search.map_err(bad_request)?.parse().map_err(|_| invalid())?;
         }
         if let Some(value) = headers.get_mut(header::IF_MATCH) {
             let restore = |issued: &mut IssuedStandIns| {

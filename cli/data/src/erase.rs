@@ -149,7 +149,7 @@ fn check_not_a_name(erase: &Erase, person: PersonToken, key_version: KeyVersion)
 }
 
 /// Fails for a number that is also the stand-in for another stored person's id. The rule sets of earlier releases accepted
-/// it, and get a warning, as does a user who may not read the rules.
+/// it, and get a warning.
 async fn check_not_a_stand_in(
     erase: &Erase,
     client: &Client,
@@ -163,24 +163,28 @@ async fn check_not_a_stand_in(
     else {
         return Ok(());
     };
-    if !has_values(client, rule_set, other).await? {
+    // Whatever cannot be read may be the case.
+    let rules = rule_set.read_rules(client, purpose).await;
+    if rules.as_ref().is_ok_and(|rules| !rules.have_person_numbers())
+        || matches!(has_values(client, rule_set, other).await, Ok(false))
+    {
         return Ok(());
     }
     let reason = format!("under the rule 'person number', this is also the stand-in for the id of {other}");
-    match rule_set.read_rules(client, purpose).await {
-        Ok(rules) if !rules.have_person_numbers() => {}
-        Ok(_) if keys.version() == KeyVersion::Two => {
-            return Err(usage("nothing was erased, because this number could mean two people")
-                .because(reason)
-                .next(format!(
-                    "if it is the real id, pass {person} instead; if it is from a tokenized copy, pass {other}"
-                )));
-        }
-        _ => say(&format!(
+    if keys.version() == KeyVersion::One {
+        say(&format!(
             "warning: {reason}; if it is from a tokenized copy, erase that token instead"
-        )),
+        ));
+        return Ok(());
     }
-    Ok(())
+    let error = usage("nothing was erased, because this number could mean two people").because(reason);
+    let error = rules
+        .err()
+        .into_iter()
+        .fold(error, |error, cause| error.because(cause.message.clone()));
+    Err(error.next(format!(
+        "if it is the real id, pass {person} instead; if it is from a tokenized copy, pass {other}"
+    )))
 }
 
 /// Fails if the erasure of an id without stored values would mislead: the id may be a stand-in, or a proof would hide

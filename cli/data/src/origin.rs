@@ -21,6 +21,8 @@ pub struct Origin {
     pub(crate) named_people: Vec<String>,
     /// Whether the request can store its values.
     pub(crate) may_write: bool,
+    /// The values that the request has in place of stand-ins.
+    pub(crate) restored_texts: BTreeSet<String>,
     pub(crate) restored_values: Vec<OpenRequest>,
     /// The people whose values the request has in place of stand-ins.
     pub(crate) owners: BTreeSet<PersonToken>,

@@ -136,6 +136,9 @@ impl Session {
         origin.owners.append(&mut issued.take_owners());
         let result = result?;
         origin
+            .restored_texts
+            .extend(restored.iter().map(|value| value.value().to_owned()));
+        origin
             .restored_values
             .push(self.tokenizer.lock().expect_echoes(restored, origin.may_write)?);
         Ok(result)
@@ -163,6 +166,22 @@ impl Session {
         }
         let refusals = self.refusals_among(origin.owners.clone()).await?;
         refusals.into_values().next().map_or(Ok(()), Err)
+    }
+
+    /// Fails if a write names a person by a number that this run has not given out. It could be a stand-in from an earlier
+    /// run, and so another person's real id. The rule sets of earlier releases accepted it.
+    pub(crate) fn check_numbers_of_write(&self, origin: &Origin) -> Result<(), Error> {
+        let tokenizer = self.tokenizer.lock();
+        let is_checked = tokenizer.keys().version() == KeyVersion::Two && tokenizer.rules().have_person_numbers();
+        let is_unknown =
+            |id: &String| tokenizer.keys().person_shown_as(id).is_some() && !origin.restored_texts.contains(id);
+        match is_checked && origin.named_people.iter().any(is_unknown) {
+            true => Err(usage(
+                "this write names a person by a number that this run has not given out, and that could be another person's \
+                 real id; fetch the record again",
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Returns those of `people` whose keys the nodes do not release, with the reasons.
@@ -372,6 +391,9 @@ impl Session {
                 }
             }
         }
+        if !batch.refusals.is_empty() {
+            batch.removed_fields.insert("(records)".to_owned());
+        }
         if self.options.finder.is_some() {
             let is_shown = |person| !stores_people || lookups.people.contains_key(&person);
             let texts = documents
@@ -391,7 +413,8 @@ impl Session {
             (outcome, if is_needed { stand_ins } else { Vec::new() })
         };
         let (outcomes, stand_ins): (Vec<Outcome>, Vec<Vec<StandIn>>) = documents.iter().map(tokenize).unzip();
-        self.give_out(stand_ins, origin.issued.as_slice()).await?;
+        self.give_out(stand_ins, origin.issued.as_slice(), IssuedStandIns::remember)
+            .await?;
         let left_out = documents
             .iter()
             .zip(&outcomes)
@@ -415,7 +438,12 @@ impl Session {
     }
 
     /// Does what must happen before stand-ins are shown.
-    async fn give_out(&self, stand_ins: Vec<Vec<StandIn>>, receivers: &[SharedStandIns]) -> Result<(), Error> {
+    async fn give_out(
+        &self,
+        stand_ins: Vec<Vec<StandIn>>,
+        receivers: &[SharedStandIns],
+        remember: fn(&mut IssuedStandIns, Vec<StandIn>),
+    ) -> Result<(), Error> {
         let stores_people = self.tokenizer.lock().keys().stores_people();
         if stores_people {
             self.people.store_values(&stand_ins).await?;
@@ -433,8 +461,8 @@ impl Session {
             for stand_ins in stand_ins {
                 others
                     .iter()
-                    .for_each(|issued| issued.lock().remember(stand_ins.clone()));
-                last.lock().remember(stand_ins);
+                    .for_each(|issued| remember(&mut issued.lock(), stand_ins.clone()));
+                remember(&mut last.lock(), stand_ins);
             }
         }
         self.check_open()
@@ -503,7 +531,8 @@ impl Session {
             .refusals_among(stand_ins.iter().flat_map(|stand_in| stand_in.owners.clone()).collect())
             .await?;
         stand_ins.retain(|stand_in| !stand_in.owners.iter().any(|owner| refusals.contains_key(owner)));
-        self.give_out(vec![stand_ins], receivers).await?;
+        self.give_out(vec![stand_ins], receivers, IssuedStandIns::remember_from_prompt)
+            .await?;
         Ok(result)
     }
 }

@@ -290,35 +290,34 @@ impl ToolDataFilter {
             ));
         }
         let content = result.get("content").and_then(Value::as_array).into_iter().flatten();
-        let mut texts: Vec<Option<&str>> = content.map(|part| part.get("text").and_then(Value::as_str)).collect();
+        let texts: Vec<Option<&str>> = content.map(|part| part.get("text").and_then(Value::as_str)).collect();
         let first_text = texts.first().copied().flatten();
         if result.get("isError") == Some(&Value::Bool(true)) || first_text.is_some_and(|text| text.starts_with("Error"))
         {
             return Err(self.shorten_error(first_text).await);
         }
-        if texts.is_empty() {
-            // The raw text keeps the digits of long numbers.
-            let result = serde_json::from_slice::<Members<'_>>(line)
-                .ok()
-                .and_then(|message| message.object("result"));
-            texts.extend(
-                result
-                    .and_then(|result| member(&result, "structuredContent"))
-                    .map(|raw| Some(raw.get())),
-            );
-        }
-        let mut values = Vec::new();
-        for text in texts {
+        let parse = |text: Option<&str>| {
             let text = text.ok_or_else(|| withheld(&"it is not text"))?;
             let is_container = text.trim_start().starts_with(['{', '[']);
             let json = symbolon_tokenizer::json::Value::parse(text)
                 .ok()
                 .filter(|_| is_container);
-            let value = json
-                .map_or_else(|| python::parse(text), Ok)
-                .map_err(|error| withheld(&error))?;
-            values.push(value);
+            json.map_or_else(|| python::parse(text), Ok)
+                .map_err(|error| withheld(&error))
+        };
+        let mut values: Result<Vec<_>, String> = texts.iter().copied().map(parse).collect();
+        // Some SDKs call any value `result`. A rule for a laboratory's results must not let prose pass.
+        let wrapped = result.pointer("/structuredContent/result");
+        let is_prose = wrapped.is_some_and(|value| value.to_string().contains('"'));
+        if texts.is_empty() || values.is_err() && !texts.contains(&None) && !is_prose {
+            // The raw text keeps the digits of long numbers.
+            let message = serde_json::from_slice::<Members<'_>>(line).ok();
+            let result = message.and_then(|message| message.object("result"));
+            if let Some(raw) = result.and_then(|result| member(&result, "structuredContent")) {
+                values = parse(Some(raw.get())).map(|value| vec![value]);
+            }
         }
+        let values = values?;
         let result = self.session.tokenize_values(values, origin).await;
         let TokenizedValues {
             mut documents,

@@ -185,6 +185,10 @@ impl FilteredBody {
     pub(crate) async fn into_response(self, mut head: response::Parts) -> Result<Response<ResponseBody>, Refusal> {
         // The reason phrase is one of the extensions, and could hold a value.
         head.extensions.clear();
+        // Without chunks, a body that is refused midway would seem complete.
+        if head.version == http::Version::HTTP_10 {
+            head.version = http::Version::HTTP_11;
+        }
         let mut pipeline = Pipeline {
             masks: Some(KeyMasks::new(&self.active_keys)),
             compressed: Bytes::new(),

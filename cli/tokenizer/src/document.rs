@@ -2,12 +2,18 @@
 
 use std::sync::Arc;
 
+use crate::dates::Shift;
 use crate::fhir::Mask;
 use crate::json::{Scalar, Value};
 use crate::keys::{Keys, PersonToken};
 use crate::notices::NoticeKind;
 use crate::person_ids::{is_person_id, upper_case_spelling, usual_spelling};
-use crate::rules::{Kind, Rule};
+use crate::rules::{Kind, Rule, normalize};
+
+/// The words in the names of the fields that describe a page of records.
+const PAGE_WORDS: [&str; 10] = [
+    "total", "count", "page", "more", "object", "limit", "offset", "next", "cursor", "done",
+];
 
 /// How a record is written.
 pub enum Layout {
@@ -74,14 +80,27 @@ impl Document {
     }
 
     /// Makes the document need the keys of the people whom its request has named, because a response can lack their ids.
-    /// If it has records, it needs only those of these people that it has a record of.
+    /// If it has records, it needs only those of these people that it has a record of. But a single one is also needed for
+    /// values outside the records, and for records without a name or a birthday, whose ids may be those of visits.
     pub fn attribute_to(&mut self, ids: &[String], keys: &Keys) {
         if !self.has_values() || !keys.stores_people() {
             return;
         }
         let first_position = self.people.len();
+        let describes_person = |field: &Field| matches!(field.kind, Kind::Name | Kind::Date(Shift::Birthday));
+        let describes_page = |field: &Field| {
+            let name = normalize(&field.rule.field);
+            field.kind == Kind::Link || PAGE_WORDS.iter().any(|word| name.contains(word))
+        };
+        let needs_all = !self.has_records
+            || ids.len() == 1
+                && (self
+                    .fields
+                    .iter()
+                    .any(|field| field.person.is_none() && !field.is_fhir && !describes_page(field))
+                    || !self.fields.iter().any(|field| field.is_fhir || describes_person(field)));
         for id in ids.iter().filter(|id| is_person_id(id)) {
-            if !self.has_records || self.people.iter().any(|(_, other)| other == id) {
+            if needs_all || self.people.iter().any(|(_, other)| other == id) {
                 self.people.push((keys.person_token(id), id.clone()));
             }
         }

@@ -24,6 +24,11 @@ pub struct RestoredValue {
 }
 
 impl RestoredValue {
+    /// Returns the value.
+    pub fn value(&self) -> &str {
+        &self.value
+    }
+
     /// Returns the forms in which a response may have the value, each with its stand-in.
     fn spellings(self) -> impl Iterator<Item = Self> {
         let other = match self.value.rsplit_once(' ') {

@@ -70,6 +70,9 @@ pub enum Error {
     /// A request has a data token that its API has not returned during this run.
     #[error("this run did not get {0} from here, or has forgotten it; fetch the record again")]
     UnknownToken(String),
+    /// A path continues after the token of a link.
+    #[error("{0} stands for a whole link, so no path can follow it; build the path from the record's id")]
+    ExtendedLink(String),
     /// A data token is part of a longer argument, whose meaning its value could change.
     #[error("{0} stands for a value with special characters, so it must be a whole argument")]
     UnsafeValue(String),

@@ -73,7 +73,17 @@ impl StandInWriter<'_> {
         }
         self.tokenizer.known_values.prepare_for_anyone()?;
         let findings = find_through_escapes(text, |text| {
-            let mut findings = self.add_other_findings(text, self.tokenizer.known_values.find_for_anyone(text), None);
+            let mut findings = self.tokenizer.known_values.find_for_anyone(text);
+            // A real number that is also a stand-in could mean two people, so its token stands for neither.
+            for Finding { range, replacement, .. } in &mut findings {
+                let digits =
+                    matches!(replacement, Replacement::Field(Kind::Number, _)).then(|| digits_of(&text[range.clone()]));
+                if let Some(digits) = digits.filter(|digits| self.tokenizer.shown_numbers.get(digits).is_some()) {
+                    *replacement =
+                        Replacement::StandIn(self.tokenizer.keys.identifier(&format!("\0number {digits}")).into());
+                }
+            }
+            let mut findings = self.add_other_findings(text, findings, None);
             // These tokens match no record and never turn back, or a program could get the token for any guess.
             findings.extend(find_labelled_names(text).map(|range| {
                 let token = self

@@ -38,36 +38,21 @@ const RELATIONSHIPS: [&str; 11] = [
     "self", "mother", "father", "parent", "spouse", "wife", "husband", "partner", "daughter", "sister", "brother",
 ];
 /// The words of which placeholders such as "No next of kin" consist. Replacing them would remove negations.
-const PLACEHOLDER_WORDS: [&str; 18] = [
-    "no",
-    "not",
-    "none",
-    "unknown",
-    "known",
-    "provided",
-    "given",
-    "available",
-    "applicable",
-    "specified",
-    "next",
-    "of",
-    "kin",
-    "middle",
-    "first",
-    "last",
-    "name",
-    "null",
-];
+const PLACEHOLDER_WORDS: &str = "no not provided given available applicable specified next of kin middle first last name null \
+                                 known patient pt declines to answer provide on file fixed abode address contact";
+/// The words that are placeholders on their own too. Last and Given are surnames.
+const PLACEHOLDERS: [&str; 6] = ["none", "unknown", "declined", "refused", "homeless", "deceased"];
 
-/// The class of a remembered value. Each class has its own limit, so that many ids cannot displace a name.
+/// The class of a remembered value. Each class has its own limit, so that the ids of many results displace neither a name nor a
+/// record number.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ValueClass {
     Name,
     /// The `display` of a FHIR reference to the person, or a name that is removed. It may be only a part of their name.
     Display,
     Alias,
-    /// An identifier, with the kind of its field.
-    Id(Kind),
+    /// An identifier, with the kind of its field and a checksum of that field's name.
+    Id(Kind, u16),
     Number,
     Birthday,
 }
@@ -102,12 +87,13 @@ impl KnownPerson {
         if !entry.1.contains(char::is_alphanumeric) || self.values.contains(&entry) {
             return false;
         }
-        if RELATIONSHIPS.contains(&&*entry.1) || ["NA", "N/A", "NMN", "NMI"].contains(&value) {
+        // Parent and Self are surnames too.
+        if class != ValueClass::Name && RELATIONSHIPS.contains(&&*entry.1) || ["N/A", "NMN", "NMI"].contains(&value) {
             return false;
         }
-        let is_placeholder_word = |word| PLACEHOLDER_WORDS.contains(&word);
-        // Last and Given are surnames too.
-        let could_be_placeholder = words(&entry.1).nth(1).is_some() || ["none", "unknown"].contains(&&*entry.1);
+        let is_placeholder_word =
+            |word| PLACEHOLDERS.contains(&word) || PLACEHOLDER_WORDS.split(' ').any(|other| other == word);
+        let could_be_placeholder = words(&entry.1).nth(1).is_some() || PLACEHOLDERS.contains(&&*entry.1);
         if could_be_placeholder && words(&entry.1).all(is_placeholder_word) {
             return false;
         }
@@ -128,7 +114,7 @@ impl KnownPerson {
             }
             // It may be another person's stand-in.
             ValueClass::Birthday => false,
-            ValueClass::Alias | ValueClass::Id(_) | ValueClass::Number => true,
+            ValueClass::Alias | ValueClass::Id(..) | ValueClass::Number => true,
         };
         let mut values: Vec<_> = self.values.iter().filter(is_distinctive).cloned().collect();
         let mut parts: Vec<&str> = Vec::new();
@@ -169,7 +155,7 @@ fn is_initial(name: &str) -> bool {
 /// The values of the latest people.
 pub(crate) struct KnownValues {
     people: Recent<PersonToken, KnownPerson>,
-    /// The identifiers in people's other FHIR resources. They are so many that they would displace the names.
+    /// The ids of people's other FHIR resources. They are so many that they would displace the names.
     resource_ids: Recent<PersonToken, KnownPerson>,
     /// Everyone's distinctive values. Those of `changed_people` are added when they are needed.
     searcher: Option<ValueSearcher<Replacement>>,
@@ -220,7 +206,7 @@ impl KnownValues {
         };
         for (class, value) in values {
             let mut is_new = known.add(class, value);
-            if class == ValueClass::Name && value.contains(['ä', 'ö', 'ü']) {
+            if matches!(class, ValueClass::Name | ValueClass::Display) && value.contains(['ä', 'ö', 'ü']) {
                 is_new |= known.add(class, &value.replace('ä', "ae").replace('ö', "oe").replace('ü', "ue"));
             }
             if class == ValueClass::Number && value.contains(|sign: char| !sign.is_ascii_digit()) {
@@ -244,7 +230,7 @@ impl KnownValues {
         self.people.has_forgotten
     }
 
-    /// Returns whether people, or the identifiers in their other resources, were forgotten.
+    /// Returns whether people, or the ids of their other resources, were forgotten.
     pub(crate) fn has_forgotten_any_value(&self) -> bool {
         self.has_forgotten() || self.resource_ids.has_forgotten
     }
@@ -342,7 +328,7 @@ impl KnownValues {
             for (class, value) in known.distinctive_values() {
                 let own_replacement = match class {
                     // An identifier gets the stand-in of its field, so that a model can match it with the record.
-                    ValueClass::Id(kind) => Replacement::Field(kind, known.person.clone()),
+                    ValueClass::Id(kind, _) => Replacement::Field(kind, known.person.clone()),
                     _ => known.replacement(class),
                 };
                 // A name that several people have must not be attributed to one of them.

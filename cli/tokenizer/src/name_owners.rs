@@ -58,7 +58,7 @@ pub(crate) fn is_name_of_other(field: &str) -> bool {
     is_other_owner(parts.find_map(|part| owner.strip_suffix(part)).unwrap_or(owner))
 }
 
-/// Returns whether the member `field` of an object under `parent`, inside a person's record, may be somebody else's name.
+/// Returns whether an object under `parent`, inside a person's record, may have somebody else's name under the rule for `field`.
 pub(crate) fn is_nested_name_of_other(parent: &str, field: &str) -> bool {
     let parent = normalize(parent);
     let is_group = parent.is_empty() || precedes_person(&parent) || GROUPS.iter().any(|end| parent.ends_with(end));

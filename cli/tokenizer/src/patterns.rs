@@ -61,9 +61,11 @@ pub(crate) fn find_patterns(text: &str) -> Vec<Finding> {
             .find_at(text, position)
             .filter(|_| findings.len() <= REPLACEMENTS_MAX)
         {
-            let is_replaced = is_identifier(number.as_str()) && !is_part_of_other_value(text, number.range());
             // Other digits would pass for real amounts.
-            let is_doubtful = could_be_measurements(number.as_str()) && !follows_phone_label(&text[..number.start()]);
+            let is_doubtful = could_be_measurements(number.as_str()) && !follows_label(&text[..number.start()]);
+            let is_replaced = is_identifier(number.as_str())
+                && !is_part_of_other_value(text, number.range())
+                && !(is_doubtful && starts_with_short_unit(&text[number.end()..]));
             let kind = if is_doubtful { Kind::Id } else { Kind::Number };
             findings.extend(is_replaced.then(|| finding(number.range(), kind)));
             // Another number can begin inside one that was rejected.
@@ -113,7 +115,7 @@ fn is_international_phone(text: &str) -> bool {
 }
 
 fn is_time(digits: &str) -> bool {
-    digits.len() == 4 && digits <= "2400" && digits.ends_with(['0', '5']) && &digits[2..] < "60"
+    digits.len() == 4 && digits.is_ascii() && digits <= "2400" && digits.ends_with(['0', '5']) && &digits[2..] < "60"
 }
 
 /// Returns whether `text` is like `0800 1200 1600`.
@@ -121,18 +123,29 @@ fn is_list_of_times(text: &str) -> bool {
     text.split([' ', '-', '/']).all(is_time)
 }
 
-/// Returns whether a phone number could also be a time and an amount, as in `0600 25000`, or three amounts.
+/// Returns whether a phone or social security number could also be a time and an amount, as in `0600 25000`, or a result and
+/// its normal range.
 pub(crate) fn could_be_measurements(number: &str) -> bool {
-    let lengths = number.split(' ').map(str::len);
-    number
-        .bytes()
-        .all(|byte| byte.is_ascii_digit() || b" -/".contains(&byte))
-        && (lengths.eq([3, 3, 4]) || number.starts_with('0') && number.split([' ', '-', '/']).take(1).all(is_time))
+    let starts_with_time = number.starts_with('0') && number.split([' ', '-', '/']).take(1).all(is_time);
+    let has_short_groups = number.contains(' ') && number.split([' ', '-', '/', '.']).all(|group| group.len() <= 4);
+    (has_short_groups || starts_with_time)
+        && number
+            .bytes()
+            .all(|byte| byte.is_ascii_digit() || b" -/.".contains(&byte))
+        && digits_of(number).len() < 13
 }
 
-fn follows_phone_label(before: &str) -> bool {
+/// Returns whether `text` begins with a unit that could also be an abbreviation.
+fn starts_with_short_unit(text: &str) -> bool {
+    let word = text
+        .strip_prefix(' ')
+        .and_then(|text| text.split([' ', ',', ';', '/', '\n']).next());
+    word.is_some_and(|word| ["U", "IE", "g", "pg", "cc", "cells"].contains(&word.trim_end_matches('.')))
+}
+
+fn follows_label(before: &str) -> bool {
     let end = before[before.ceil_char_boundary(before.len().saturating_sub(20))..].to_ascii_lowercase();
-    ["tel", "phone", "call", "fax", "mobil"]
+    ["tel", "phone", "call", "fax", "mobil", "ssn"]
         .iter()
         .any(|label| end.contains(label))
 }
@@ -144,9 +157,7 @@ pub(crate) fn is_part_of_other_value(text: &str, range: Range<usize>) -> bool {
         regex::bytes::Regex::new(r"(?i-u)[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}").expect("a valid expression")
     });
     static UNIT: LazyLock<Regex> = LazyLock::new(|| {
-        crate::compile(
-            r"^ ?(?:[mµnk]g|mcg|[mµd][lL]|k?[hH]z|I[UE]|U|g|cc|[uU]nits|mm[hH]g|mmol|mEq|kcal|[mc]m)(?-u:\b)",
-        )
+        crate::compile(r"^ ?(?:[mµnk]g|mcg|[mµd][lL]|k?[hH]z|IU|[uU]nits|mm[hH]g|mmol|mEq|kcal|[mc]m)(?-u:\b)")
     });
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::MeasurementsChange.on() {
@@ -177,7 +188,11 @@ pub(crate) fn is_part_of_other_value(text: &str, range: Range<usize>) -> bool {
                 .strip_prefix(' ')
                 .and_then(|text| text.split(|sign: char| !sign.is_alphanumeric()).next()),
         ));
-    if has_unit || is_in_series {
+    let ends_with_year = digits.contains(' ') && after.starts_with('-') && {
+        let date = text.get(range.end.saturating_sub(4)..range.end + 6);
+        date.is_some_and(|date| crate::dates::is_date(date, None))
+    };
+    if has_unit || is_in_series || ends_with_year {
         return true;
     }
 

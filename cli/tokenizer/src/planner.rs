@@ -342,8 +342,11 @@ impl<'a> Planner<'a> {
         parts.reserve_exact(members.len());
         for ((name, value), (rule, mut fhir)) in members.into_iter().zip(rules) {
             fhir.has_inferred_person &= !has_own_id;
-            if !place.is_fhir && owners.people.is_empty() && rule.is_some_and(|rule| rule.kind == Kind::Name) {
-                fhir.is_about_other |= is_nested_name_of_other(place.name, &name);
+            if !place.is_fhir
+                && owners.people.is_empty()
+                && let Some(rule) = rule.filter(|rule| rule.kind == Kind::Name)
+            {
+                fhir.is_about_other |= is_nested_name_of_other(place.name, &rule.field);
             }
             (fhir.is_confirmed, fhir.names_thing) = (confirmed_member == Some(&name), names_thing);
             let member_place = Place {

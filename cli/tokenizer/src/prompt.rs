@@ -71,8 +71,8 @@ const MEDIA_WORDS: [&str; 9] = [
 /// A function that returns the replacement for a text.
 pub type Replacer<'a> = &'a mut dyn FnMut(&str) -> Result<String, Error>;
 
-/// Passes each text in the JSON `request` through `replace`. All other bytes stay, including the model's own turns,
-/// which providers sign.
+/// Passes each text in the JSON `request` through `replace`. All other bytes stay, including the model's calls and
+/// reasoning, which providers sign.
 pub fn rewrite(request: &str, replace: Replacer<'_>) -> Result<String, Error> {
     let Node::Object(members) = Node::of(parse_raw(request)?, 0)? else {
         return Err(Error::InvalidJson(1));
@@ -169,8 +169,12 @@ impl Walker<'_, '_> {
         };
         let kind = text_of("type").unwrap_or_default();
         let is_model_item = kind == "reasoning" || kind == "compaction" || kind.ends_with("_call");
-        if context == Context::Conversation && (is_model_item || text_of("role").as_deref() == Some("assistant")) {
+        if context == Context::Conversation && is_model_item {
             return Ok(());
+        }
+        if context == Context::Conversation && text_of("role").as_deref() == Some("assistant") {
+            let mut contents = members.iter().filter(|(name, _)| name == "content");
+            return contents.try_for_each(|(_, content)| self.walk_own_text(content, depth));
         }
         let is_text = match kind.as_str() {
             "" => context != Context::Content || text_of("text").is_some(),
@@ -194,6 +198,27 @@ impl Walker<'_, '_> {
             self.walk(value, context, depth)?;
         }
         Ok(())
+    }
+
+    /// Walks the content of a model's turn if it is only text. Frameworks write summaries of the conversation in such turns.
+    fn walk_own_text(&mut self, content: &RawValue, depth: usize) -> Result<(), Error> {
+        let mut texts = Vec::new();
+        match Node::of(content, depth)? {
+            Node::Array(parts) => {
+                for part in parts {
+                    let Node::Object(members) = Node::of(part, depth + 1)? else {
+                        return Ok(());
+                    };
+                    match members.into_iter().rfind(|(name, _)| name == "text") {
+                        Some((_, text)) => texts.push(text),
+                        None => return Ok(()),
+                    }
+                }
+            }
+            _ => texts.push(content),
+        }
+        let mut texts = texts.into_iter();
+        texts.try_for_each(|text| self.walk(text, Context::Setting, depth + 1))
     }
 
     /// Replaces a text. If that is JSON, its strings are decoded first, because `Zo\u00eb` would match no name.

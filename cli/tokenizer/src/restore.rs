@@ -76,6 +76,20 @@ impl Default for IssuedStandIns {
 }
 
 impl IssuedStandIns {
+    /// Remembers the stand-ins in a prompt. A token that the API has given out keeps that API's spelling of its value.
+    pub fn remember_from_prompt(&mut self, mut stand_ins: Vec<StandIn>) {
+        for stand_in in &mut stand_ins {
+            if let Some(earlier) = self
+                .originals
+                .get(&stand_in.shown)
+                .filter(|earlier| earlier.form == Form::Token)
+            {
+                stand_in.value.clone_from(&earlier.value);
+            }
+        }
+        self.remember(stand_ins);
+    }
+
     /// Remembers stand-ins that are about to be shown.
     pub fn remember(&mut self, stand_ins: Vec<StandIn>) {
         let significant_digits = |number: &str| digits_of(number).trim_start_matches('0').to_owned();
@@ -162,6 +176,15 @@ impl IssuedStandIns {
 
     /// Turns back the stand-ins in one argument, such as a query parameter or an SQL statement.
     pub fn restore(&mut self, argument: &str) -> Result<String, Error> {
+        let is_address = argument.starts_with(['/', 'h']) && !argument.contains(' ');
+        let last_token = argument.rsplit(['/', '=']).next().filter(|_| is_address);
+        if let Some(link) = last_token.and_then(|token| self.link(token)).map(str::to_owned) {
+            self.restored.push(RestoredValue {
+                value: link.clone(),
+                stand_in: argument.to_owned(),
+            });
+            return Ok(link);
+        }
         let mut replacements = Vec::new();
         let mut position = 0;
         // Some programs convert their arguments to lower case.
@@ -302,6 +325,13 @@ impl IssuedStandIns {
 
     /// Turns back the stand-ins in each segment of a URL's path.
     pub fn restore_path(&mut self, path: &str) -> Result<String, Error> {
+        if let Some(token) = path.split('/').find(|segment| {
+            self.originals
+                .get(*segment)
+                .is_some_and(|original| original.form == Form::Link)
+        }) {
+            return Err(Error::ExtendedLink(token.to_owned()));
+        }
         let restore_segment = |segment: &str| match self.restore_encoded(segment, segment, false)? {
             restored if restored != segment && matches!(&*restored, "." | "..") => {
                 Err(Error::UnsafeValue(segment.to_owned()))

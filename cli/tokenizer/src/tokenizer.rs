@@ -268,7 +268,7 @@ impl Tokenizer {
                 let value = self
                     .class_of(field, person)
                     .map(|class| (class, field.value.canonical()));
-                match field.is_fhir && field.is_about_other && field.kind == Kind::Id && person.is_some() {
+                match field.is_fhir && field.is_about_other && field.rule.field == "id" && person.is_some() {
                     true => resource_ids.extend(value),
                     false => values.extend(value),
                 }
@@ -318,7 +318,11 @@ impl Tokenizer {
             Kind::Alias | Kind::Id | Kind::Person(_) if field.names_thing || is_word() => return None,
             Kind::Alias => ValueClass::Alias,
             Kind::Id | Kind::IntegerId | Kind::Person(PersonForm::Token | PersonForm::Integer) => {
-                ValueClass::Id(field.kind)
+                let name = field.rule.field.bytes();
+                ValueClass::Id(
+                    field.kind,
+                    name.fold(0, |sum, byte| sum.rotate_left(5) ^ u16::from(byte)),
+                )
             }
             Kind::Number | Kind::Person(PersonForm::Number) => ValueClass::Number,
             Kind::Date(Shift::Birthday) => ValueClass::Birthday,

@@ -293,8 +293,8 @@ fn many_resources_do_not_displace_the_names_of_their_patients() {
     let subject = |patient: usize| json!({"reference": format!("Patient/{patient}")});
     for patient in 0..120 {
         run.json(&json!({"resourceType": "Patient", "id": patient.to_string(), "name": [{"family": "Smith"}]}));
-        let identifiers = Vec::from_iter((0..256).map(|number| json!({"value": format!("{number:01000}")})));
-        run.json(&json!({"resourceType": "Observation", "subject": subject(patient), "identifier": identifiers}));
+        let entry = |number| json!({"resource": {"resourceType": "Observation", "subject": subject(patient), "id": format!("{number:01000}")}});
+        run.json(&json!({"resourceType": "Bundle", "entry": Vec::from_iter((0..256).map(entry))}));
     }
     let allergy = json!({"resourceType": "Condition", "subject": subject(0), "code": {"text": "Smith: penicillin"}});
     assert_eq!(

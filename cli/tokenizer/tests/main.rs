@@ -14,6 +14,7 @@ mod kinds;
 mod notes;
 mod properties;
 mod proposals;
+mod requests;
 
 use std::sync::Arc;
 

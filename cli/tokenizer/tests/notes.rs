@@ -9,15 +9,13 @@ use crate::{Run, blank};
 fn a_note_keeps_its_facts_and_loses_the_values_that_touch_a_label() {
     let mut run = Run::new("id=person; names=name; dob=birthday; phone=alias; note=text");
     for (note, expected) in [
-        (
-            "Hepatitis B, Na 118, mother had cancer",
-            "Hepatitis B, Na 118, mother had cancer",
-        ),
+        ("Hepatitis B, N/A", "Hepatitis B, N/A"),
         ("John B. Smith and JohnSmith", "_ _. _ and _"),
         (
             "Heparin 0600 25000 U; urine 0700-1900 850 cc",
             "Heparin 0600 25000 U; urine 0700-1900 850 cc",
         ),
+        ("MRN 600123 CC: pain, 555-0101 cc Dr X", "MRN _ CC: pain, _ cc Dr X"),
         ("ANC 0530 12500, plt 250 180 1200", "ANC _, plt _"),
         (
             "MRN600123, 0600123, 555–0101x22, 1980-05-15T00:00",
@@ -28,7 +26,7 @@ fn a_note_keeps_its_facts_and_loses_the_values_that_touch_a_label() {
             "fe600123 600123ab 1600123 0.0600123",
         ),
     ] {
-        let names = ["John", "B", "Smith", "NA", "Mother"];
+        let names = ["John", "B", "Smith", "N/A"];
         let record = json!({"id": "600123", "names": names, "dob": "1980-05-15", "phone": "555-0101", "note": note});
         assert_eq!(blank(run.json(&record)["note"].as_str().unwrap()), expected);
     }
@@ -52,4 +50,14 @@ fn only_the_person_s_own_name_makes_a_note_safe() {
         let notices = run.tokenizer.take_notices();
         assert_eq!(notices.iter().all(|notice| notice.kind != NoticeKind::NoName), is_shown);
     }
+}
+
+#[test]
+fn results_and_refusals_stay_and_many_ids_do_not_displace_a_record_number() {
+    let mut run = Run::new("patient=person; name=name; mrn=id; result=id; note=text");
+    let results = Vec::from_iter((0..300).map(|number| format!("R{number:06}")));
+    let note = "Patient declined. MR-987654: B12 180 200-1100 pg/mL, BP 120 80 2026-03-01";
+    let record = json!({"patient": "1", "name": ["Ann", "Patient Declined"], "mrn": "MR-987654", "result": results, "note": note});
+    let expected = "Patient declined. _: B12 180 200-1100 pg/mL, BP 120 80 2026-03-01";
+    assert_eq!(blank(run.json(&record)["note"].as_str().unwrap()), expected);
 }
