@@ -351,6 +351,8 @@ async fn neither_an_empty_database_nor_a_wrong_clock_displaces_a_good_backup() {
     );
     let unpack = "mkdir copy; tar -C copy -xf $(ls backups/*.tar | tail -1); mkdir copy/db/db/@eaDir";
     world.expect_exit(0, &format!("{unpack}; {}", drill("copy")));
+    let misdate = r#"cp -r copy misdated; sed -i 's/"taken_ms": 1/"taken_ms": 2/' misdated/manifest"#;
+    world.expect_output(1, &format!("{misdate}; {}", drill("misdated")), "manifest");
 
     world.cluster.kill(2).unwrap();
     let data = world.cluster.paths().data(2);
@@ -460,6 +462,25 @@ async fn the_backups_of_a_stopped_node_displace_only_each_other() {
         &world.node_line(2, "drill --from mixed"),
         "is not part of this backup",
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn an_outdated_copy_of_a_node_adds_no_backup_to_those_of_the_restored_one() {
+    let mut world = World::with_a_bot().await;
+    world.back_up(2);
+    world.copy_disk(2).await;
+    world.restore(2);
+    world.cluster.start(2).unwrap();
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    world.expect_exit(0, "find old-disk-2 -exec touch -d '1 hour ago' {} +");
+    world.back_up(2);
+    let listing = world.expect_exit(0, "ls backups");
+
+    world.put_old_disk_back(2);
+    world.expect_output(1, &world.node_line(2, "backup --into backups"), "has newer data");
+    assert_eq!(world.expect_exit(0, "ls backups"), listing);
+    world.expect_exit(0, &world.node_line(2, "backup --to outdated.tar"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

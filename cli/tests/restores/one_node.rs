@@ -231,7 +231,9 @@ async fn a_restore_that_an_earlier_build_has_opened_is_not_dated_again() {
 
     // An earlier build would have left the mark.
     world.cluster.stop(1).await.unwrap();
+    std::fs::write(mark.with_file_name("restored-unused"), "").unwrap();
     std::fs::write(mark, content).unwrap();
+    world.back_up(1);
     world.cluster.start(1).unwrap();
     world.wait_for_warning("symbolon audit gap record 1").await;
     let again = world.records(&["audit", "gap", "list"]).remove(0);

@@ -47,14 +47,27 @@ impl Manifest {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             result => result.map_err(file_error(&path))?,
         };
-        let is_intact = |manifest: &Self| {
-            let expected = manifest_label(manifest.node, manifest.taken_ms);
-            manifest.label.as_ref().is_none_or(|label| *label == expected)
-        };
-        let manifest = serde_json::from_slice(&text).ok().filter(is_intact);
-        manifest.map(Some).ok_or_else(|| BackupCommandError::Damaged {
-            name: MANIFEST_FILE.to_owned(),
-        })
+        Self::decode(&text[..])
+            .map(Some)
+            .ok_or_else(|| BackupCommandError::Damaged {
+                name: MANIFEST_FILE.to_owned(),
+            })
+    }
+
+    /// Returns the manifest with which the tar file at `path` begins, if it has one that is readable and intact.
+    pub(super) fn of_tar_file(path: &Path) -> Option<Self> {
+        let mut archive = tar::Archive::new(BufReader::new(open(path).ok()?));
+        Self::decode(archive.entries().ok()?.next()?.ok()?)
+    }
+
+    fn decode(json: impl Read) -> Option<Self> {
+        let manifest: Self = serde_json::from_reader(json).ok()?;
+        let expected = manifest_label(manifest.node, manifest.taken_ms);
+        manifest
+            .label
+            .as_ref()
+            .is_none_or(|label| *label == expected)
+            .then_some(manifest)
     }
 
     /// Removes from the temporary copy in `directory` whatever is below `name` and not listed. The database would replay the

@@ -102,9 +102,7 @@ fn write_backup(
         );
     }
     // Restored data is as old as its backup.
-    let restored_backup_ms = Mark::Restored
-        .is_set(&config.data)
-        .then(|| Event::Backup.time_ms(&config.data));
+    let restored_backup_ms = marks::is_unused_since_restore(&config.data).then(|| Event::Backup.time_ms(&config.data));
     let taken_ms = restored_backup_ms
         .filter(|time_ms| *time_ms != 0)
         .unwrap_or_else(clocks::wall_ms);
@@ -115,17 +113,7 @@ fn write_backup(
         None => config.data.join(STORE_DIR),
     };
     let mut contents = Contents::list(&config.data, &store)?;
-    // A stopped or isolated node has nothing that the cluster has stored since.
-    let modified = symbolon_store::backup::last_modified(&store)
-        .ok()
-        .into_iter()
-        .chain(Mark::Started.set_since(&config.data))
-        .min()
-        .filter(|_| live_copy.is_none());
-    let idle_ms = modified.and_then(|time| u64::try_from(time.elapsed().ok()?.as_millis()).ok());
-    let stalled_ms = marks::stalled_since_ms(&config.data);
-    let written_ms = clocks::wall_ms().saturating_sub(idle_ms.unwrap_or_default());
-    let data_ms = taken_ms.min(written_ms).min(stalled_ms.unwrap_or(u64::MAX));
+    let data_ms = taken_ms.min(last_current_ms(&config.data, live_copy.is_some()));
 
     let mut copy = || {
         symbolon_store::backup::require_write_ahead_log(&store)?;
@@ -183,6 +171,19 @@ fn write_backup(
         None => summary += "symbolon status counts it even if its receiver fails, so check that one's exit code.\n",
     }
     Ok((name, summary))
+}
+
+/// Returns when the node's `data` was last current. A stopped or isolated node has nothing that the cluster has stored since.
+pub(super) fn last_current_ms(data: &Path, is_running: bool) -> u64 {
+    let modified = symbolon_store::backup::last_modified(&data.join(STORE_DIR))
+        .ok()
+        .into_iter()
+        .chain(Mark::Started.set_since(data))
+        .min()
+        .filter(|_| !is_running);
+    let idle_ms = modified.and_then(|time| u64::try_from(time.elapsed().ok()?.as_millis()).ok());
+    let written_ms = clocks::wall_ms().saturating_sub(idle_ms.unwrap_or_default());
+    written_ms.min(marks::stalled_since_ms(data).unwrap_or(u64::MAX))
 }
 
 /// Fails if the key file is damaged. A running node no longer reads it, but no backup would open without it.

@@ -97,6 +97,11 @@ pub(crate) fn note_exit(data: &Path, error: &RunError) {
     }
 }
 
+/// Returns whether the node has not served since its restore. An earlier build leaves that mark behind when it serves.
+pub(super) fn is_unused_since_restore(data: &Path) -> bool {
+    Mark::Restored.is_set(data) && !super::times::was_opened_by_earlier_build(data)
+}
+
 /// Fails if the node has learned that it was replaced.
 pub(crate) fn require_not_replaced(data: &Path) -> Result<(), BackupCommandError> {
     match Mark::Replaced.is_set(data) {

@@ -105,6 +105,15 @@ pub(crate) enum BackupCommandError {
          elsewhere, disable the timer here; otherwise start it"
     )]
     Superseded,
+    /// Another disk of this node has made a backup with newer data.
+    #[error(
+        "{} has newer data than this disk, so a new backup would wrongly pass for the newest. If the node runs elsewhere, \
+         disable the timer here; otherwise let it catch up first, or use --to", newer.display()
+    )]
+    OutdatedCopy {
+        /// That backup.
+        newer: PathBuf,
+    },
     /// The destination names another machine.
     #[error(
         "{} looks like a remote location, which needs a pipe: symbolon-node backup --to - | ssh HOST 'cat >NEW-FILE'. For a \

@@ -1,7 +1,10 @@
 //! Maintains a directory of dated backups: names them, finds the newest, and removes the old ones.
 
-use super::create::{PARTIAL_EXTENSION, format_time, require_local, require_outside_data, write_tar_backup};
-use super::marks::Mark;
+use super::archive::Manifest;
+use super::create::{
+    PARTIAL_EXTENSION, format_time, last_current_ms, require_local, require_outside_data, write_tar_backup,
+};
+use super::marks::{self, Mark};
 use super::times::Event;
 use super::{BackupCommandError, Room, STORE_DIR, file_error, is_stream};
 use crate::config::Config;
@@ -18,6 +21,9 @@ const KEEP_DEFAULT: usize = 7;
 /// How much older than the node's last backup the newest one in a directory may be. This allows for weekly backups.
 const ABANDONED_AFTER_MS: u64 = 8 * 24 * 3_600_000;
 
+/// By how much the dates of two backups of the same data may differ, because of the precision of file times.
+const SAME_DATA_WITHIN_MS: u64 = 2_000;
+
 /// Adds a backup to `directory`, and returns a summary for the user. Its name has the node, the start of the genesis hash
 /// and the time. This node's oldest backups there are then removed, so that `keep` remain, or fewer if they crowd the
 /// node's own disk. If that disk has no room for the new backup, some are removed first.
@@ -33,7 +39,7 @@ pub(crate) fn backup_into(
     }
     require_local(directory)?;
     require_outside_data(config, directory)?;
-    if Mark::Restored.is_set(&config.data) && !Mark::Frozen.is_set(&config.data) {
+    if marks::is_unused_since_restore(&config.data) && !Mark::Frozen.is_set(&config.data) {
         return Err(BackupCommandError::NotRejoined);
     }
     if Mark::Superseded.is_set(&config.data) && !Mark::Frozen.is_set(&config.data) {
@@ -48,6 +54,7 @@ pub(crate) fn backup_into(
     let path_at = |time_ms| dated_path(directory, &prefix, time_ms);
     // A disk that was rolled back does not know of its later backups.
     let last_known = path_at(Event::Backup.time_ms(&config.data));
+    require_newest_data(config, directory, &last_known)?;
     // The previous backup may be from the same second.
     if path_at(clocks::wall_ms()).exists() {
         std::thread::sleep(Duration::from_secs(1));
@@ -77,6 +84,20 @@ pub(crate) fn backup_into(
     let pruning = warn_of_later_backups(directory, &prefix, &written)
         .and_then(|()| prune(config, directory, &removable(&written)?, keep));
     Ok(summary + &pruning.map_err(|error| BackupCommandError::Pruning(Box::new(error)))?)
+}
+
+/// Fails if another disk has added a backup with newer data since `last_known`. This one is then an outdated copy of the node,
+/// whose backups would pass for the newest.
+fn require_newest_data(config: &Config, directory: &Path, last_known: &Path) -> Result<(), BackupCommandError> {
+    let Some(newest) = newest_in(config, directory)?.filter(|newest| newest.as_path() > last_known) else {
+        return Ok(());
+    };
+    let is_running = live_copy::is_running(config).map_err(file_error(&config.data))?;
+    let later_times_ms = last_current_ms(&config.data, is_running) + SAME_DATA_WITHIN_MS..=clocks::wall_ms();
+    match Manifest::of_tar_file(&newest).is_some_and(|manifest| later_times_ms.contains(&manifest.taken_ms)) {
+        true => Err(BackupCommandError::OutdatedCopy { newer: newest }),
+        false => Ok(()),
+    }
 }
 
 /// Nothing shows whether the clock is wrong now or was then, so backups with later names are neither counted nor removed.

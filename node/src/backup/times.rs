@@ -127,6 +127,15 @@ pub(crate) fn claim_unopened(data: &Path) -> Result<bool, BackupCommandError> {
     sync(data).map(|()| true)
 }
 
+/// Returns whether the restored store is known to have been opened, by a build that has left its mark behind.
+pub(super) fn was_opened_by_earlier_build(data: &Path) -> bool {
+    let versions = (
+        std::fs::read(data.join(UNOPENED_FILE)),
+        store_version(&data.join(STORE_DIR)),
+    );
+    matches!(versions, (Ok(restored), Ok(current)) if !restored.is_empty() && restored != current)
+}
+
 /// Returns whether a store in `data` has had a record of the last restore. Earlier builds write none.
 pub(crate) fn was_restore_recorded(data: &Path) -> bool {
     let restored_ms = Event::Restore.time_ms(data);
