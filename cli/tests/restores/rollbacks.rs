@@ -110,3 +110,26 @@ async fn the_reads_of_a_restored_copy_are_inside_the_gap_of_the_original_that_re
         .wait_for_output("symbolon audit prove receipt --to proof || true", "inside gap 1")
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn a_node_whose_clock_has_gone_back_does_not_backdate_a_change() {
+    let mut world = World::with_a_bot().await;
+    let clock = symbolon_fault_injection::ClockShim::new(&world.path("clock"));
+    clock.set_offset_ms(0).unwrap();
+    world.cluster.stop(3).await.unwrap();
+    world.cluster.start_with(3, clock.variables()).unwrap();
+    world.wait_until_serving(&[3]).await;
+    clock.set_offset_ms(-48 * 3_600_000).unwrap();
+    world.put("prod/key", b"value");
+    world.wait_until_logged("write").await;
+    let yesterday = world.expect_exit(0, "date -u -d yesterday +%FT%T");
+    let requests = world.records(&["audit", "search", "--action", "write"]);
+    let change = requests
+        .iter()
+        .find(|request| request["entries"].as_array().unwrap().len() >= 3);
+    assert!(
+        change.is_some_and(|change| change["local_time"].as_str() > Some(yesterday.trim())),
+        "{requests:?}"
+    );
+}

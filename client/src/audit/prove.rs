@@ -157,14 +157,12 @@ impl ProofFetcher<'_> {
             ));
             return Some(error.next(KEEP_RECEIPT));
         }
-        let is_reverted = |signed: &&SignedGap| {
-            let gap = &signed.gap;
-            gap.boot_counter == reply.boot_counter && (gap.surviving_size..gap.anchored_size).contains(&entry)
-        };
-        if let Some(signed) = gaps
-            .iter()
-            .find(is_reverted)
-            .filter(|_| !gaps.iter().filter(may_cover).any(is_later))
+        // A virtual machine that is reverted with its memory has the same boot on both sides of its gap.
+        if let Some(signed) = gaps.iter().rfind(may_cover)
+            && !gaps.iter().filter(may_cover).any(is_later)
+            && signed.gap.boot_counter == reply.boot_counter
+            && (entry < signed.gap.anchored_size
+                || self.last_surviving_boot(&signed.gap).await == Some(reply.boot_counter))
         {
             return Some(blame.clone().because(format!(
                 "that is an honest mistake if its virtual machine was reverted after this read, which is then inside gap {}",
@@ -174,7 +172,11 @@ impl ProofFetcher<'_> {
         gaps.retain(is_later);
         let next_gap = gaps.first()?.gap.number;
         let mut position = gaps.iter().position(|signed| entry >= signed.gap.surviving_size);
-        if position.is_none() && self.has_lost_whole_boot(&gaps.first()?.gap, reply.boot_counter).await {
+        // A boot that is wholly lost may have run on a shorter copy of the log, and used the numbers of surviving entries.
+        if position.is_none()
+            && let Some(surviving_boot) = self.last_surviving_boot(&gaps.first()?.gap).await
+            && surviving_boot < reply.boot_counter
+        {
             position = Some(0);
         }
         let Some(SignedGap { gap, signers, .. }) = gaps.get(position.unwrap_or(usize::MAX)) else {
@@ -197,9 +199,8 @@ impl ProofFetcher<'_> {
         Some(error)
     }
 
-    /// Returns whether the last entry that has survived `gap` is from before the boot `boot_counter`. That boot may have run on
-    /// a shorter copy of the log, and so have used the numbers of surviving entries. It is false unless the node proves that entry.
-    async fn has_lost_whole_boot(&self, gap: &v1::AuditGap, boot_counter: u64) -> bool {
+    /// Returns the boot counter of the last entry that has survived `gap`, if the node proves that entry.
+    async fn last_surviving_boot(&self, gap: &v1::AuditGap) -> Option<u64> {
         let fetcher = ProofFetcher {
             entry: gap.surviving_size.saturating_sub(1),
             receipt: None,
@@ -207,7 +208,7 @@ impl ProofFetcher<'_> {
         };
         let proof = fetcher.run(ANCHOR_WITHIN).await.ok();
         let survivor = proof.and_then(|(proof, _)| audit::decode(hex::decode(proof.leaf).ok()?.into()).ok());
-        survivor.is_some_and(|leaf| leaf.boot_counter < boot_counter)
+        survivor.map(|leaf| leaf.boot_counter)
     }
 
     /// Returns whether t nodes report a restore of the whole cluster.

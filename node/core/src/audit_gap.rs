@@ -1,7 +1,7 @@
 //! Describes what this node's audit log has lost in a restore, so that operators can record it as a gap
 //! (docs/specs/audit.md, "Gaps").
 
-use crate::cosign::{self, RoundError};
+use crate::cosign::{self, Rollback, RoundError};
 use crate::machine::ViewAdapter;
 use crate::member::{Member, ServingState};
 use crate::own_boots;
@@ -16,6 +16,25 @@ use symbolon_wire::{audit, v1};
 
 /// The key of the local record with the counters of the boots that have followed a rollback, in eight bytes each.
 const REUSED_BOOT_KEY: &[u8] = &[0x0f, 3];
+
+/// The key of the local record with the counter of the last boot that has lost entries while it ran.
+const REVERTED_BOOT_KEY: &[u8] = &[0x0f, 7];
+
+/// Notes if this boot has lost a checkpoint that it has signed itself. After a restart, nothing else would show that.
+pub(crate) async fn note_revert(member: &Member, rollback: Rollback) -> Result<(), StoreFault> {
+    if rollback.boot_counter != member.boot.signer.boot_counter || was_reverted(member, rollback.boot_counter)? {
+        return Ok(());
+    }
+    let counter = rollback.boot_counter.to_be_bytes().to_vec();
+    let record = LocalOp::Put(REVERTED_BOOT_KEY.to_vec(), counter.into());
+    member.local.write_from_reserve(vec![record], Durability::Synced).await
+}
+
+/// Returns whether [`note_revert`] has noted the boot with this counter.
+pub(crate) fn was_reverted(member: &Member, boot_counter: u64) -> Result<bool, StoreFault> {
+    let noted = member.local.get(REVERTED_BOOT_KEY)?;
+    Ok(noted.is_some_and(|noted| noted[..] == boot_counter.to_be_bytes()))
+}
 
 /// Notes that another boot had the counter of this one, so that the entries of this one have followed a rollback.
 pub(crate) async fn note_reused_boot(member: &Member) -> Result<(), StoreFault> {
@@ -158,7 +177,8 @@ pub(crate) fn unrecorded(member: &Member) -> Result<Option<v1::AuditGap>, RoundE
             || rolled_back_boot.is_some_and(|boot_counter| leaf.boot_counter > boot_counter)
             || reused_boot.is_some_and(|boot_counter| leaf.boot_counter >= boot_counter)
     })?;
-    if revert.is_some() {
+    let is_reverted_boot = rolled_back_boot.map_or(Ok(false), |counter| was_reverted(member, counter));
+    if revert.is_some() || is_reverted_boot.map_err(AuditFault::from)? {
         surviving_size = surviving_size.min(member.audit_witness.cosigned_size());
     }
     // A backup from before an earlier restore lacks the history that has continued after that gap.

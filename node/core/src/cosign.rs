@@ -68,8 +68,10 @@ pub(crate) struct Contradiction {
 pub(crate) struct Rollback {
     /// The boot that signed the checkpoint.
     pub(crate) boot_counter: u64,
-    /// When this was noticed, by the node's clock or by log time, whichever is later.
+    /// When the last evidence was noticed, by the node's clock or by log time, whichever is later.
     pub(crate) noticed_ms: u64,
+    /// The index of the newest anchor in the replicated log at that time.
+    anchor_index: u64,
     /// The number of gaps that were recorded when this was noticed. The next one ends the contradiction.
     gap_count: u64,
 }
@@ -203,6 +205,16 @@ impl AuditWitnessState {
                 "this node's audit log is contradicted; it is not signed unless operators record a gap"
             );
             *contradiction = Some(Contradiction { description, rollback });
+        }
+    }
+
+    /// Dates a rollback by the anchor at `anchor_index`, if that is new. A node that catches up finds its lost anchors one by
+    /// one, and its own clock may be as old as its data.
+    fn redate_rollback(&self, anchor_index: u64, now_ms: u64) {
+        let mut contradiction = self.contradiction.lock();
+        let rollback = contradiction.as_mut().and_then(|known| known.rollback.as_mut());
+        if let Some(rollback) = rollback.filter(|rollback| rollback.anchor_index < anchor_index) {
+            (rollback.anchor_index, rollback.noticed_ms) = (anchor_index, now_ms.max(rollback.noticed_ms));
         }
     }
 
@@ -411,7 +423,12 @@ pub(crate) async fn collect(member: Arc<Member>) {
 async fn round(member: &Arc<Member>) -> Result<(), RoundError> {
     let size = member.audit.durable_size();
     let anchor = compare_anchor(member)?;
-    if member.audit_witness.contradiction().is_some() {
+    if let Some(contradiction) = member.audit_witness.contradiction() {
+        if let Some(rollback) = contradiction.rollback {
+            audit_gap::note_revert(member, rollback)
+                .await
+                .map_err(AuditFault::from)?;
+        }
         return Ok(());
     }
     let anchored_size = anchor.map_or(0, |head| head.size);
@@ -438,6 +455,9 @@ async fn round(member: &Arc<Member>) -> Result<(), RoundError> {
 pub(crate) fn compare_anchor(member: &Member) -> Result<Option<TreeHead>, RoundError> {
     let record = anchor_record(member, member.node)?;
     member.audit_witness.forget_recorded_rollback(record.gap_count);
+    member
+        .audit_witness
+        .redate_rollback(record.log_index, latest_time_ms(member));
     let anchored_head = record.head()?;
     if let Some(head) = anchored_head
         && member.audit_witness.contradiction().is_none()
@@ -450,6 +470,7 @@ pub(crate) fn compare_anchor(member: &Member) -> Result<Option<TreeHead>, RoundE
         let rollback = Rollback {
             boot_counter,
             noticed_ms: latest_time_ms(member),
+            anchor_index: record.log_index,
             gap_count: record.gap_count,
         };
         contradicted_by(member, "the replicated log holds an anchor", head, rollback);
@@ -544,10 +565,14 @@ async fn request_cosignature(
         if !member.audit.has_prefix(known_head)? {
             // A node that has not applied the last gap still remembers a checkpoint from before it.
             let gaps = audit_gap::recorded(member)?;
-            if gaps.last().is_none_or(|gap| signing_boot >= gap.boot_counter) {
+            let is_reverted = audit_gap::was_reverted(member, signing_boot).map_err(AuditFault::from)?;
+            let precedes =
+                |gap: &v1::AuditGap| signing_boot < gap.boot_counter || signing_boot == gap.boot_counter && is_reverted;
+            if !gaps.last().is_some_and(precedes) {
                 let rollback = Rollback {
                     boot_counter: signing_boot,
                     noticed_ms: latest_time_ms(member),
+                    anchor_index: anchor_record(member, member.node)?.log_index,
                     gap_count: gaps.len() as u64,
                 };
                 contradicted_by(

@@ -220,7 +220,8 @@ impl NodeMachine {
     /// readings that were logged with it.
     fn change_time_ms(&self, host: &dyn Host) -> u64 {
         match self.has_caught_up() {
-            true => host.wall_ms(),
+            // Readers date a change by its earliest entry, which must not be that of a clock that is behind.
+            true => host.wall_ms().max(self.next.clocks_ms),
             false => self.next.clocks_ms.max(self.next.log_time_ms),
         }
     }
