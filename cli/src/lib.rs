@@ -30,7 +30,7 @@ use symbolon_cli_common::suggestions;
 use symbolon_run::child;
 
 use crate::args::Arguments;
-use crate::usage::report_clap_error;
+use crate::usage::{report_clap_error, without_unusable_advice};
 
 /// Runs the `symbolon` command and returns its exit code. The first of the `arguments` is the program's name.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -42,7 +42,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(arguments) => arguments,
         Err(error) => return report_clap_error(&error, &words),
     };
-    to_exit_code(run(arguments))
+    to_exit_code(run(arguments).map_err(|error| without_unusable_advice(error, &words)))
 }
 
 /// Converts a command's result into the process's exit code, and prints the error if there is one.

@@ -8,6 +8,7 @@ use clap::CommandFactory;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use symbolon_cli_common::failure::{Error, show, usage};
 use symbolon_cli_common::output::printable;
+use symbolon_wire::Code;
 use symbolon_wire::codes::Exit;
 
 use crate::args::Arguments;
@@ -28,6 +29,24 @@ pub(crate) fn report_clap_error(error: &clap::Error, words: &[OsString]) -> Exit
         _ => {
             show(&usage_error(error, words));
             ExitCode::from(Exit::Usage as u8)
+        }
+    }
+}
+
+/// Replaces the nodes' advice to wait for an approval, if the command in `words` has no option for that.
+pub(crate) fn without_unusable_advice(error: Error, words: &[OsString]) -> Error {
+    if error.code != Code::ApprovalMissing || !error.next.as_ref().is_some_and(|next| next.contains("--wait")) {
+        return error;
+    }
+    let root = Arguments::command();
+    let command = split_verbs(words)
+        .0
+        .iter()
+        .try_fold(&root, clap::Command::find_subcommand);
+    match command.is_some_and(|command| takes_value(command, "--wait")) {
+        true => error,
+        false => {
+            error.next("approvers see the request in symbolon approve; repeat this command once they have approved it")
         }
     }
 }
@@ -198,6 +217,16 @@ mod tests {
                 "{arguments:?}: {message}"
             );
         }
+    }
+
+    #[test]
+    fn only_a_command_that_can_wait_is_advised_to() {
+        let advises_waiting = |verb: &str| {
+            let error = Error::new(Code::ApprovalMissing, "approval missing").next("add --wait 10m");
+            let words = ["symbolon", verb, "prod/key"].map(OsString::from);
+            without_unusable_advice(error, &words).to_string().contains("--wait")
+        };
+        assert_eq!(["get", "import"].map(advises_waiting), [true, false]);
     }
 
     #[test]
