@@ -458,7 +458,9 @@ async fn a_destroyed_secret_that_the_listing_lacks_is_a_conflict() {
     );
     let forbid = r#"forbid(principal, action == Action::"list", resource == Secret::"prod/db");"#;
     crate::import_order::apply(&old, "unlisted", forbid);
-    new.expect_output(8, IMPORT, "revoked the original of prod/db");
+    for _ in 0..2 {
+        new.expect_output(8, IMPORT, "revoked the original of prod/db");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -641,11 +643,26 @@ async fn an_own_value_is_marked_although_its_leaked_original_was_never_imported(
 async fn a_copy_that_the_imported_policies_hide_stays_a_conflict() {
     let (old, new) = old_and_new().await;
     old.put("prod/hr/pay", b"value");
+    old.put("prod/shop/key", b"value");
     new.expect_exit(0, IMPORT);
     let forbid = r#"forbid(principal, action, resource in Folder::"prod/hr");"#;
     crate::import_order::apply(&old, "hr", forbid);
     for _ in 0..2 {
         new.expect_output(8, IMPORT, "has revoked the original of prod/hr/pay");
     }
+    new.expect_output(8, &format!("{IMPORT} prod/shop"), "the original of prod/hr/pay");
     new.expect_exit(0, &format!("{IMPORT} --accept prod/hr/pay; {IMPORT}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
+async fn people_whom_the_imported_policies_hide_stay_a_conflict() {
+    let (old, new) = old_and_new().await;
+    old.add_patient();
+    new.expect_exit(0, IMPORT);
+    let forbid = r#"forbid(principal, action, resource in Folder::"data/clinic/people");"#;
+    crate::import_order::apply(&old, "people", forbid);
+    for _ in 0..2 {
+        new.expect_output(8, IMPORT, "the original of data/clinic/people/");
+    }
 }

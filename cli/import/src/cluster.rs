@@ -9,7 +9,7 @@ use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, v1};
 use symbolon_data::RuleSetFolders;
-use symbolon_data::erase::is_erased;
+use symbolon_data::erase::{is_erased, values_folder_of_key};
 use symbolon_recovery::revocation::Revocation;
 use symbolon_recovery::secrets::rule_set_of_keys;
 use symbolon_wire::Code;
@@ -18,6 +18,7 @@ use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::equal_values::describe_rollback;
+use crate::hidden_copies;
 use crate::late_revocations::Original;
 use crate::metadata::{self, renumber_leak_marks};
 use crate::origin::{self, KnownCopy, Origin};
@@ -433,5 +434,7 @@ fn record_origin((item, change): (&mut ImportItem, &mut Change), candidate: Cand
             version,
             metadata_version,
         });
+    } else if values_folder_of_key(item.path.as_str()).is_some() {
+        hidden_copies::record_person(&mut differences.known_copies, &item.path);
     }
 }

@@ -17,6 +17,7 @@ use symbolon_recovery::revocation::{self};
 use crate::access::AccessImport;
 use crate::comparison::Comparison;
 use crate::differences::Differences;
+use crate::hidden_copies;
 use crate::last_import::LastImport;
 use crate::origin::{KnownCopy, Origin};
 use crate::outside_copies::OutsideCheck;
@@ -76,7 +77,7 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
         .filter(|time_ms| *time_ms >= created_ms)
         .unwrap_or_default();
     if own_position.has_lost_changes() {
-        position.known_copies().clear();
+        hidden_copies::keep_only_paths(position.known_copies());
     }
     match own_position.has_lost_changes() && !import.after_restore {
         true => plan.access_differences.permission_conflict(
@@ -100,7 +101,7 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
     if !import.secrets_only && (import.access || old.roster().cluster != client.roster().cluster) {
         let earlier_differences = plan.access_differences.clone();
         if import.access {
-            planner.check_outside(folder, &mut plan).await?;
+            planner.check_outside(folder, &mut position, &mut plan).await?;
         }
         is_first = planner.add_access(&mut plan, old_settings).await?;
         // Imported agents join groups even without --access.
@@ -109,7 +110,9 @@ pub(super) async fn make(import: &Import, client: &Client, old_settings: &Settin
             && plan.access.as_ref().is_some_and(AccessImport::may_add_readers)
         {
             plan.access_differences = earlier_differences;
-            planner.check_outside(to.unwrap_or(folder), &mut plan).await?;
+            planner
+                .check_outside(to.unwrap_or(folder), &mut position, &mut plan)
+                .await?;
             planner.add_access(&mut plan, old_settings).await?;
         }
     }
@@ -152,11 +155,12 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     /// Adds a conflict if more access could expose something outside `folder`.
-    async fn check_outside(&self, folder: &str, plan: &mut Plan) -> Result<(), Error> {
+    async fn check_outside(&self, folder: &str, position: &mut Position, plan: &mut Plan) -> Result<(), Error> {
         if !folder.is_empty() && self.client.policies().await?.version > 0 {
             let check = OutsideCheck {
                 folder: folder.to_owned(),
                 restored_ms: self.restored_ms,
+                known_paths: hidden_copies::known_paths(position.known_copies(), &self.import.accept),
             };
             check.run((self.old, self.client), &mut plan.access_differences).await;
             plan.outside_check = Some(check);
@@ -272,7 +276,7 @@ impl Planner<'_> {
             }
             let (folder, differences) = (to.unwrap_or(folder), &mut plan.secret_differences);
             differences.known_copies = position.known_copies().clone();
-            missing_originals::forget_copies(&self.import.accept, differences);
+            hidden_copies::forget(&mut differences.known_copies, &self.import.accept);
             if self.own_restored_ms > 0 {
                 note_lost_copies(&source, differences);
             }
@@ -290,7 +294,6 @@ impl Planner<'_> {
             }
             let is_held_back = read_error.is_some() || plan.access_differences.has_outdated_permissions;
             let mut writes = cluster::compare((old, readable_client), source, is_held_back, differences).await?;
-            differences.spare_last_copies();
             if !is_first {
                 self.skip_keys_with_outdated_rules(folder, &mut writes, differences)
                     .await;
@@ -307,6 +310,7 @@ impl Planner<'_> {
         };
         let compared = compare_secrets.await;
         let differences = &mut plan.secret_differences;
+        differences.spare_last_copies();
         if compared.is_err() {
             differences.metadata_restrictions = std::mem::take(&mut differences.restrictions_with_leaks);
         }

@@ -15,6 +15,7 @@ mod differences;
 mod env_text;
 mod equal_values;
 mod execution;
+mod hidden_copies;
 mod issuers;
 mod json;
 mod last_import;
@@ -119,16 +120,6 @@ pub struct Import {
 
 /// Runs `symbolon import`, and returns its exit code.
 pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
-    // The nodes suggest --wait, which this command lacks.
-    run(import, settings).await.map_err(|error| match error.code {
-        symbolon_wire::Code::ApprovalMissing => {
-            error.next("approvers see the request in symbolon approve; import again once they have approved it")
-        }
-        _ => error,
-    })
-}
-
-async fn run(import: &Import, settings: &Settings) -> Result<u8, Error> {
     match &import.source {
         Some(file) if import.moves => {
             return move_secrets::move_keys(import, file, settings).await.map(|()| DONE);

@@ -14,7 +14,8 @@ use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::equal_values::has_same_value;
-use crate::origin::{self, CHECKED_KEY, KEEP_KEY, KnownCopy, Origin};
+use crate::hidden_copies;
+use crate::origin::{self, CHECKED_KEY, KEEP_KEY, Origin};
 use crate::outside_copies::{is_left_out, metadata_by_id, report_moved_copy, report_moved_rule_set};
 use crate::restrictions::is_personal;
 use crate::source_cluster::{Source, SourceSecret};
@@ -28,18 +29,24 @@ pub(super) async fn report(
     source: &Source,
     differences: &mut Differences,
 ) -> Result<(), Error> {
-    report_hidden_copies(client, folder, source, differences).await?;
-    let listed = match while_waiting("listing", client.secrets_below(folder)).await {
+    let known = hidden_copies::check(client, folder, source, differences).await?;
+    let mut listed = match while_waiting("listing", client.secrets_below(folder)).await {
         Err(error) if error.code == Code::Denied => {
             let text = "you may not list the secrets that exist only in this cluster";
             match source.restored_ms {
                 Some(_) => differences.conflict(format!("{text}, and the other one may have lost some in its restore")),
                 None => differences.note(text),
             }
-            return Ok(());
+            if known.is_empty() {
+                return Ok(());
+            }
+            Vec::new()
         }
         result => result?,
     };
+    listed.extend(known);
+    listed.sort_unstable();
+    listed.dedup();
     skip_rule_sets_with_erasures(client, source, &listed, differences).await?;
     let unmatched = fetch_unmatched(client, &listed, source, differences).await?;
     let mut originals = source.metadata_by_id();
@@ -122,59 +129,6 @@ pub(super) async fn report(
             "this cluster keeps people of {rule_set} whom the other one has lost in a restore; repeat there any erasure \
              that followed its last audit export: symbolon --context OLD data erase {rule_set} ID"
         ));
-    }
-    Ok(())
-}
-
-/// Stops counting on the copies at the `accepted` paths. They may have been destroyed, or their writes denied.
-pub(super) fn forget_copies(accepted: &[String], differences: &mut Differences) {
-    for (key, copy) in &mut differences.known_copies {
-        if key
-            .split_once(' ')
-            .is_some_and(|(_, path)| accepted.iter().any(|name| name == path))
-        {
-            *copy = KnownCopy::LOST;
-        }
-    }
-}
-
-/// Adds a conflict for each copy that this machine has imported below `folder`, and that both clusters now hide. An import
-/// of the policies hides a copy along with its original.
-async fn report_hidden_copies(
-    client: &Client,
-    folder: &str,
-    source: &Source,
-    differences: &mut Differences,
-) -> Result<(), Error> {
-    let is_unseen = |path: &&str| {
-        let is_in_folder = folder.is_empty() || path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'));
-        is_in_folder && Path::parse(path).is_ok_and(|path| !source.targets.contains(&path))
-    };
-    let copies = differences
-        .known_copies
-        .iter()
-        .filter(|(_, copy)| **copy != KnownCopy::LOST);
-    let paths = copies
-        .filter_map(|(key, _)| Some(key.split_once(' ')?.1))
-        .filter(is_unseen);
-    let paths = Vec::from_iter(BTreeSet::from_iter(paths));
-    let mut hidden = Vec::new();
-    for (path, result) in paths
-        .iter()
-        .zip(while_waiting("comparing", fetch_metadata(client, &paths)).await)
-    {
-        match result {
-            Err(error) if error.code == Code::Denied => hidden.push((*path).to_owned()),
-            Err(error) if error.code != Code::NotFound => return Err(error),
-            _ => {}
-        }
-    }
-    for path in hidden {
-        let text = format!(
-            "you cannot see whether the other cluster has revoked the original of {path}, nor its copy here; allow yourself \
-             list and readMetadata there, and import with --access. If no copy is left, add --accept {path}"
-        );
-        differences.restriction_conflict(&path, text);
     }
     Ok(())
 }

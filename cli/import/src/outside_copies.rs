@@ -1,6 +1,6 @@
 //! Checks the copies that an import does not update: those outside its folder, and those that `--to` has put elsewhere.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_cli_common::bulk_write::fetch_metadata;
 use symbolon_cli_common::failure::Error;
@@ -14,6 +14,7 @@ use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::equal_values::uncompared_versions;
+use crate::hidden_copies;
 use crate::metadata::comparable_entries;
 use crate::missing_originals::{describe_hidden_original, lost_versions};
 use crate::origin::{self, Origin};
@@ -101,13 +102,15 @@ pub(super) struct OutsideCheck {
     pub(super) folder: String,
     /// When the other cluster was last restored or rolled back.
     pub(super) restored_ms: Option<u64>,
+    /// The copies that this machine has imported. A listing may lack them.
+    pub(super) known_paths: BTreeSet<String>,
 }
 
 impl OutsideCheck {
     /// Adds a conflict about permissions if more access could expose one of those secrets. Returns whether all of them
     /// could be compared.
     pub(super) async fn run(&self, clients: (&Client, &Client), differences: &mut Differences) -> bool {
-        let result = report_outside(clients, (&self.folder, self.restored_ms), differences).await;
+        let result = report_outside(clients, self, differences).await;
         if let Err(error) = &result {
             differences.permission_conflict(format!(
                 "the secrets outside {} cannot be compared: {}",
@@ -118,25 +121,24 @@ impl OutsideCheck {
     }
 }
 
-/// Reports the copies outside `folder` whose originals in `old` are revoked. Imported agents could read those too.
+/// Reports the copies outside the folder whose originals in `old` are revoked. Imported agents could read those too.
 async fn report_outside(
     (old, client): (&Client, &Client),
-    (folder, restored_ms): (&str, Option<u64>),
+    check: &OutsideCheck,
     differences: &mut Differences,
 ) -> Result<(), Error> {
+    let (folder, restored_ms) = (&check.folder, check.restored_ms);
     let listed = match while_waiting("listing", client.secrets_below("")).await {
         Err(error) if error.code == Code::Denied => {
             differences.note(format!("revocations of secrets outside {folder} are not carried over"));
-            return Ok(());
+            Vec::new()
         }
         result => result?,
     };
     let prefix = format!("{folder}/");
-    let paths: Vec<&str> = listed
-        .iter()
-        .map(Path::as_str)
-        .filter(|path| !path.starts_with(&prefix))
-        .collect();
+    let known_paths = check.known_paths.iter().map(String::as_str);
+    let paths: BTreeSet<&str> = listed.iter().map(Path::as_str).chain(known_paths).collect();
+    let paths: Vec<&str> = paths.into_iter().filter(|path| !path.starts_with(&prefix)).collect();
     let originals = while_waiting("comparing", fetch_metadata(old, &paths)).await;
     let copies = while_waiting("comparing", fetch_metadata(client, &paths)).await;
     let (cluster, now_ms, mut moved) = (short_id(old), cluster_time_ms(old).await?, Vec::new());
@@ -166,6 +168,10 @@ async fn report_outside(
             moved.push((*path, copy.clone()));
         }
         let (original, copy) = match results {
+            (Err(_), Err(error)) if error.code == Code::Denied && check.known_paths.contains(*path) => {
+                differences.permission_conflict(hidden_copies::describe(path));
+                continue;
+            }
             (Err(error), _) | (_, Err(error)) if error.code == Code::NotFound => continue,
             (Err(error), _) | (_, Err(error)) if error.code == Code::Denied => {
                 differences.note(format!(

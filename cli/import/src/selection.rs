@@ -273,7 +273,10 @@ impl Selection {
                 }
                 report_lost_value(path, has_copy, differences);
             }
-            // The import fails with this error.
+            // The import fails with this error. While a node is down, nothing shows whether a restore has lost the value.
+            Some(_) if self.restored_ms.is_some() && !restrictions::is_personal(path) => {
+                differences.paths_with_lost_values.insert(path.to_owned());
+            }
             Some(_) => {}
         }
         let mut change = MetadataChange {

@@ -99,6 +99,28 @@ async fn lost_keys_names_and_rotation_records_can_be_repaired() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: make test-restores"]
+async fn an_import_only_deletes_a_copy_whose_successor_has_lost_its_fragments() {
+    let (mut old, new) = tokio::join!(World::with_frequent_snapshots(), World::with_a_bot());
+    new.add_old_context(&old, &old.cluster.paths().identity("op-1"));
+    let import = "symbolon import --from old --secrets-only --yes prod";
+    old.put("prod/key", b"value");
+    new.expect_exit(0, import);
+    old.wait_for_replication();
+    [1, 2].into_iter().for_each(|node| old.back_up(node));
+    old.write_until_purged(3, &["prod/key"]).await;
+    old.ok(&["destroy", "prod/key", "--versions", "1", "--yes"]);
+    old.wait_for_replication();
+    old.back_up(3);
+    crate::import_after_losses::restore_and_confirm(&mut old).await;
+
+    new.expect_output(8, import, "copies are only deleted");
+    new.expect_exit(7, "symbolon get prod/key");
+    new.ok(&["undelete", "prod/key", "--versions", "1"]);
+    assert_eq!(new.ok(&["get", "prod/key"]), "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn keys_names_and_relations_are_replaced_after_their_fragments_are_lost() {
     let mut world = World::with_frequent_snapshots().await;
     world.add_patient();
