@@ -197,6 +197,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                                   undelete); destroy them once the rule set works";
                     plan.advise(path, advice);
                 }
+                let unreadable_paths = Some(&unreadable_paths[..]).filter(|_| !unreadable.is_cut_off);
                 let new_path = stored
                     .as_ref()
                     .filter(|stored| {
@@ -204,7 +205,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                             && !lost.iter().chain(later).any(is_write)
                             && stored.versions.last().is_some_and(|latest| !latest.destroyed)
                     })
-                    .and_then(|stored| find_new_path((&lost, stored.latest), &creations, &unreadable_paths));
+                    .and_then(|stored| find_new_path((&lost, stored.latest), &creations, unreadable_paths));
                 if let Some(new_path) = new_path {
                     let advice = format!(
                         "it was destroyed, and is only deleted now, because it may have been moved to {new_path}, which is lost. \
@@ -308,11 +309,11 @@ fn lost_creations(changes: &LostChanges) -> BTreeMap<&str, Vec<&Change>> {
 }
 
 /// Returns the path of a secret of the same name that was created before a `lost` change destroyed the `latest` version, or
-/// that is among the `unreadable_paths`.
+/// that is among the `unreadable_paths`. If not all of those are known, any other path may be the new one.
 fn find_new_path<'a>(
     (lost, latest): (&[&Change], u64),
     creations: &BTreeMap<&str, Vec<&'a Change>>,
-    unreadable_paths: &'a [String],
+    unreadable_paths: Option<&'a [String]>,
 ) -> Option<&'a str> {
     let destroys_latest =
         |change: &&&Change| matches!(change.effect(), Effect::Destroyed(versions) if versions.includes(latest));
@@ -327,13 +328,11 @@ fn find_new_path<'a>(
         .flatten()
         .filter(|creation| **creation < *destruction)
         .max();
-    let unreadable = unreadable_paths
-        .iter()
-        .find(|path| last_segment(path) == name && **path != destruction.subject);
-    creation
-        .map(|creation| &creation.subject)
-        .or(unreadable)
-        .map(String::as_str)
+    let is_namesake = |path: &&str| last_segment(path) == name && *path != destruction.subject;
+    let unreadable = unreadable_paths.map_or(Some("another path"), |paths| {
+        paths.iter().map(String::as_str).find(is_namesake)
+    });
+    creation.map(|creation| creation.subject.as_str()).or(unreadable)
 }
 
 /// Names the rule sets that may have lost `--store`.
@@ -620,15 +619,16 @@ pub(crate) mod tests {
                 ..LostChanges::default()
             };
             assert_eq!(
-                find_new_path((&[&destruction], 1), &lost_creations(&changes), &[]),
+                find_new_path((&[&destruction], 1), &lost_creations(&changes), Some(&[])),
                 is_found.then_some(path)
             );
         }
         let unreadable = ["shop/key", "prod/key"].map(str::to_owned);
         assert_eq!(
-            find_new_path((&[&destruction], 1), &BTreeMap::new(), &unreadable),
+            find_new_path((&[&destruction], 1), &BTreeMap::new(), Some(&unreadable)),
             Some("prod/key")
         );
+        assert!(find_new_path((&[&destruction], 1), &BTreeMap::new(), None).is_some());
     }
 
     #[test]

@@ -8,7 +8,8 @@ use symbolon_wire::v1::{AuditLeaf, UnsealStatus};
 /// and enabled.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct KeySet {
-    first_seen_ms: u64,
+    /// When the keys were created. It is unknown if those entries are archived, so that the keys are among the oldest.
+    created_ms: Option<u64>,
     generation: u64,
 }
 
@@ -22,11 +23,11 @@ impl UnsealKeyHistory {
         let generation = leaf.resource.strip_prefix("keys/").and_then(|text| text.parse().ok());
         if let Some(generation) = generation.filter(|_| leaf.action == "unseal" && leaf.allowed) {
             let keys = KeySet {
-                first_seen_ms: leaf.local_time_ms,
+                created_ms: leaf.purpose.starts_with("new keys").then_some(leaf.local_time_ms),
                 generation,
             };
             let known = self.0.entry(leaf.request_hash.to_vec()).or_insert(keys);
-            *known = keys.min(*known);
+            known.created_ms = known.created_ms.into_iter().chain(keys.created_ms).min();
         }
     }
 
@@ -51,9 +52,15 @@ mod tests {
     fn keys_are_outdated_even_if_their_successors_have_a_lower_generation() {
         let mut history = UnsealKeyHistory::default();
         assert!(!history.has_newer_than(None));
-        // The last entry is of a node that was still unsealed with the old keys.
-        for (ceremony, generation, local_time_ms) in [(1, 1, 10), (2, 2, 20), (3, 1, 30), (2, 2, 40)] {
+        // The last entries are of nodes that were still unsealed with old keys. The creation of the first set is archived.
+        for (ceremony, generation, local_time_ms) in [(2, 2, 20), (3, 1, 30), (2, 2, 40), (1, 1, 50)] {
             history.add(&AuditLeaf {
+                purpose: if local_time_ms < 40 {
+                    "new keys: 2 of a, b"
+                } else {
+                    "a part"
+                }
+                .to_owned(),
                 action: "unseal".to_owned(),
                 resource: format!("keys/{generation}"),
                 request_hash: vec![ceremony].into(),
