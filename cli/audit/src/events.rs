@@ -368,6 +368,17 @@ mod tests {
     }
 
     #[test]
+    fn a_restored_node_that_stops_waiting_is_not_dated_at_its_backup() {
+        let leaf = |action: &str| AuditLeaf {
+            action: action.to_owned(),
+            local_time_ms: 90 * MINUTE_MS,
+            ..attempt("a", 10)
+        };
+        let minutes = ["stopWaiting", "write"].map(|action| event_time_ms(&leaf(action)) / MINUTE_MS);
+        assert_eq!(minutes, [90, 10]);
+    }
+
+    #[test]
     fn ten_thousand_paths_are_ten_short_messages() {
         let attempts: Vec<_> = (0..10_000)
             .map(|number| attempt(&format!("prod/{number}"), 1))

@@ -404,13 +404,21 @@ pub async fn first_index_since(
 ) -> Result<u64, Error> {
     let log = (client, node, archives);
     let is_earlier = |leaf: &AuditLeaf| latest_time_ms(leaf).saturating_add(CLOCK_SKEW_MAX_MS) < since_ms;
-    let mut first = partition_point(log, end, is_earlier).await?;
-    // A node that catches up dates the changes by the log, but logs its own events, such as its unsealing, among them. Only
-    // an earlier request proves that nothing later precedes it.
+    let first = partition_point(log, end, is_earlier).await?;
+    include_late_entries(first, is_earlier, |indices| read_entries(log, indices)).await
+}
+
+/// Moves `first` back to the first entry that is not earlier. A node that catches up dates the changes by the log, but logs
+/// its own events, such as its unsealing, among them. Only an earlier request proves that nothing later precedes it.
+async fn include_late_entries<Entries: Future<Output = Result<Vec<Option<Box<AuditLeaf>>>, Error>>>(
+    mut first: u64,
+    is_earlier: impl Fn(&AuditLeaf) -> bool,
+    read: impl Fn(std::ops::Range<u64>) -> Entries,
+) -> Result<u64, Error> {
     let (mut position, mut limit) = (first, 4);
     while position > 0 {
         let from = position.saturating_sub(limit);
-        let entries = read_entries(log, from..position).await?;
+        let entries = read(from..position).await?;
         for leaf in entries.into_iter().rev() {
             position -= 1;
             match leaf {
@@ -473,6 +481,23 @@ async fn partition_point(log: Log<'_>, end: u64, is_earlier: impl Fn(&AuditLeaf)
 mod tests {
     use super::*;
     use symbolon_wire::framed::write_framed;
+
+    #[tokio::test]
+    async fn an_event_among_older_changes_is_found_unless_an_earlier_request_follows_it() {
+        // Entry 3 is a late event, and the others are earlier changes.
+        for (request_index, expected) in [(1, 3), (20, 50)] {
+            let leaf = |index| AuditLeaf {
+                local_time_ms: u64::from(index == 3),
+                source: if index == request_index { "127.0.0.1" } else { "" }.to_owned(),
+                ..AuditLeaf::default()
+            };
+            let read = |indices: std::ops::Range<u64>| {
+                std::future::ready(Ok(indices.map(|index| Some(Box::new(leaf(index)))).collect()))
+            };
+            let first = include_late_entries(50, |leaf| leaf.local_time_ms == 0, read).await;
+            assert_eq!(first.unwrap(), expected);
+        }
+    }
 
     #[test]
     fn archive_files_from_before_a_restore_hide_no_later_entry() {

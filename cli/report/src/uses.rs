@@ -284,17 +284,27 @@ mod tests {
 
     /// Returns the day and the purpose of each row for days 10 to 19. Each read has its log time and local time in days.
     fn rows(reads: &[(u64, u64, &str)]) -> Vec<(u64, String)> {
+        let lines = lines(reads.iter().map(read)).into_iter();
+        let purpose_in = |line: &str| line.split(',').nth(6).unwrap().trim_matches('"').to_owned();
+        lines.map(|(day, line)| (day, purpose_in(&line))).collect()
+    }
+
+    fn read((log_day, local_day, purpose): &(u64, u64, &str)) -> AuditLeaf {
+        AuditLeaf {
+            log_time_ms: log_day * DAY_MS,
+            local_time_ms: local_day * DAY_MS,
+            principal_name: "bot".to_owned(),
+            source: "127.0.0.1".to_owned(),
+            purpose: (*purpose).to_owned(),
+            ..AuditLeaf::default()
+        }
+    }
+
+    /// Returns the rows for a log of node 1, each with its day.
+    fn lines(leaves: impl Iterator<Item = AuditLeaf>) -> Vec<(u64, String)> {
         let report = tempfile::tempdir().unwrap();
         let (report, mut bytes) = (report.path(), Vec::new());
-        for (log_day, local_day, purpose) in reads {
-            let leaf = AuditLeaf {
-                log_time_ms: log_day * DAY_MS,
-                local_time_ms: local_day * DAY_MS,
-                principal_name: "bot".to_owned(),
-                source: "127.0.0.1".to_owned(),
-                purpose: (*purpose).to_owned(),
-                ..AuditLeaf::default()
-            };
+        for leaf in leaves {
             write_framed(&mut bytes, &leaf.encode_to_vec()).unwrap();
         }
         std::fs::create_dir_all(log_directory(report, 1)).unwrap();
@@ -316,8 +326,7 @@ mod tests {
         };
         let mut rows = Vec::new();
         let on_row = |row: Use<'_>| {
-            let purpose = row.line.split(',').nth(6).unwrap().trim_matches('"');
-            rows.push((row.day_ms / DAY_MS, purpose.to_owned()));
+            rows.push((row.day_ms / DAY_MS, row.line.to_owned()));
             Ok(())
         };
         table.derive(|_| Ok(()), on_row).unwrap();
@@ -328,6 +337,23 @@ mod tests {
     fn reads_right_after_an_outage_have_their_real_day() {
         let found = rows(&[(5, 5, "earlier"), (5, 12, "a"), (5, 12, "b"), (12, 25, "later")]);
         assert_eq!(found, [(12, "a".to_owned()), (12, "b".to_owned())]);
+    }
+
+    #[test]
+    fn a_change_that_a_node_has_logged_again_counts_once() {
+        let write = |state_index| AuditLeaf {
+            action: "write".to_owned(),
+            allowed: true,
+            source: String::new(),
+            request_hash: vec![1].into(),
+            state_index,
+            ..read(&(12, 12, ""))
+        };
+        let found = lines([7, 7, 8].map(write).into_iter());
+        assert!(
+            matches!(&found[..], [(12, line)] if line.contains("node 1: 2")),
+            "{found:?}"
+        );
     }
 
     #[test]
