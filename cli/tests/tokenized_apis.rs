@@ -508,6 +508,44 @@ async fn an_mcp_server_returns_only_stand_ins() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-long"]
+async fn a_tool_writes_only_for_the_numbers_that_its_server_has_given_out() {
+    let world = World::with_rule_set("--key prod/clinic").await;
+    fs::write(world.path("server.py"), SERVER).unwrap();
+    world.expect_exit(
+        0,
+        r#"symbolon get data/research/rules --reveal | sed 's|person keep|person number|; s|^plain = .*|writes = ["*"]|' |
+            symbolon put data/research/rules -
+        symbolon mcp add --untried db --env URL=prod/clinic -- python3 server.py"#,
+    );
+    let mut server = world.start_as_bot(&["mcp", "serve", "db"], "serve.log", |command| command);
+    let mut request = |method: &str, params: Value, result: Value| {
+        fs::write(world.path("replies"), json!({"id": "ID", "result": result}).to_string()).unwrap();
+        let message = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
+        writeln!(server.0.stdin.as_mut().unwrap(), "{message}").unwrap();
+        server.read_line().replace('\\', "")
+    };
+    let tools = json!([{"name": "update_patient", "annotations": {"readOnlyHint": false}}]);
+    request("tools/list", json!({}), json!({"tools": tools}));
+    let mut update = |arguments: Value| {
+        let result = json!({"content": [{"type": "text", "text": r#"{"id": "123456789"}"#}]});
+        request(
+            "tools/call",
+            json!({"name": "update_patient", "arguments": arguments}),
+            result,
+        )
+    };
+    assert!(update(json!({"id": "555123456"})).contains("has not given out"));
+    let shown = update(json!({}));
+    assert!(update(json!({"id": after(&shown, r#"{"id":""#)})).contains(r#""isError":false"#));
+    let received = fs::read_to_string(world.path("received")).unwrap();
+    assert!(
+        received.contains("123456789") && !received.contains("555123456"),
+        "{received}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_run_that_cannot_learn_the_rules_of_a_key_does_not_get_the_key() {
     let world = World::with_rule_set("--key prod/clinic").await;
     let hide_metadata = r#"@id("hidden") forbid(principal is Agent, action == Action::"readMetadata", resource);"#;

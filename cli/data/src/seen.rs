@@ -219,7 +219,8 @@ impl PersonHistory {
         let mut allowed_by: Vec<String> = Vec::new();
         for release in access.grants() {
             let texts = reasons(release).map(|reason| describe(release, reason));
-            allowed_by.extend(Vec::from_iter(texts.filter(|text| !allowed_by.contains(text))));
+            let new_texts: Vec<_> = texts.filter(|text| !allowed_by.contains(text)).collect();
+            allowed_by.extend(new_texts);
         }
         let record = Record::new()
             .with("who", name(&access.first.principal_name))

@@ -170,7 +170,7 @@ impl Session {
 
     /// Fails if a write names a person by a number that this run has not given out. It could be a stand-in from an earlier
     /// run, and so another person's real id. The rule sets of earlier releases accepted it.
-    pub(crate) fn check_numbers_of_write(&self, origin: &Origin) -> Result<(), Error> {
+    pub fn check_numbers_of_write(&self, origin: &Origin) -> Result<(), Error> {
         let tokenizer = self.tokenizer.lock();
         let is_checked = tokenizer.keys().version() == KeyVersion::Two && tokenizer.rules().have_person_numbers();
         let is_unknown =

@@ -122,6 +122,10 @@ impl ToolDataFilter {
                 self.session.rule_set()
             ));
         }
+        if declares_writes == Some(true) {
+            let numbers = self.session.check_numbers_of_write(&origin);
+            numbers.map_err(|error| error.message.clone())?;
+        }
         let owners = self.runtime.block_on(self.session.check_owners(&origin));
         owners.map_err(|error| error.message.clone())?;
         let id = member(&message, "id").and_then(|id| serde_json::from_str(id.get()).ok());

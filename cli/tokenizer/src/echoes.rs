@@ -1,7 +1,8 @@
 //! Remembers the values that requests have had in place of stand-ins, because a response can repeat them in any field.
 //!
 //! A single word or a short number can also be ordinary text: a patient is called Low, or has the id 10000. So it is looked
-//! for only while its request is open, or if that could store it, also later in its exact spelling.
+//! for only while its request is open, or if that could store it, also later in its exact spelling. Outside its
+//! person's records, such a later match is removed with its whole field, because a stand-in could change the meaning.
 
 use std::sync::{Arc, Weak};
 
@@ -120,8 +121,12 @@ impl Echoes {
                 return None;
             }
             let range = folded.original(range)?;
-            let is_same = spelling.is_none_or(|spelling| text[range.clone()] == *spelling);
-            is_same.then(|| Finding::new(range, Replacement::StandIn(Arc::clone(stand_in))))
+            let replacement = match spelling {
+                None => Replacement::StandIn(Arc::clone(stand_in)),
+                Some(spelling) if text[range.clone()] == *spelling => Replacement::PossibleEcho(Arc::clone(stand_in)),
+                Some(_) => return None,
+            };
+            Some(Finding::new(range, replacement))
         });
         findings.take(REPLACEMENTS_MAX + 1).collect()
     }

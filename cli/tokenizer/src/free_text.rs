@@ -7,7 +7,7 @@ use unicode_normalization::UnicodeNormalization as _;
 
 use crate::document::Field;
 use crate::escapes::unescape;
-use crate::keys::Person;
+use crate::keys::{Person, PersonToken};
 use crate::notices::NoticeKind;
 use crate::numbers::digits_of;
 use crate::patterns::{could_be_measurements, find_labelled_names, find_patterns};
@@ -97,7 +97,7 @@ impl StandInWriter<'_> {
                 let is_number = match finding.replacement {
                     Replacement::Field(Kind::Id, None) => could_be_measurements(value),
                     Replacement::Field(kind, _) => kind == Kind::Number,
-                    Replacement::StandIn(_) => false,
+                    Replacement::StandIn(_) | Replacement::PossibleEcho(_) => false,
                 };
                 is_number && self.tokenizer.shown_numbers.get(&digits_of(value)).is_some()
             };
@@ -150,13 +150,26 @@ impl StandInWriter<'_> {
         findings
     }
 
+    /// Returns whether `finding` is a short value of somebody else than the people of the current record.
+    fn may_be_coincidence(&self, finding: &Finding) -> bool {
+        let Replacement::PossibleEcho(stand_in) = &finding.replacement else {
+            return false;
+        };
+        let is_own = |owner: &PersonToken| stand_in.starts_with(&owner.to_string()) || **stand_in == owner.integer();
+        !self.fields.is_empty() && !self.owners.iter().any(is_own)
+    }
+
     fn replace_findings(&mut self, text: &str, findings: Vec<Finding>) -> Result<String, NoticeKind> {
         // Each search stops just beyond the limit, so a text with more findings may still have values.
         if self.replacement_count + findings.len() > REPLACEMENTS_MAX {
             return Err(NoticeKind::TooLong);
         }
         self.replacement_count += findings.len();
-        let replacements = disjoint(text, findings).into_iter().map(|finding| {
+        let findings = disjoint(text, findings);
+        if findings.iter().any(|finding| self.may_be_coincidence(finding)) {
+            return Err(NoticeKind::PossibleEcho);
+        }
+        let replacements = findings.into_iter().map(|finding| {
             let written = &text[finding.range.clone()];
             let value = if finding.is_escaped {
                 unescape(written)
@@ -165,7 +178,7 @@ impl StandInWriter<'_> {
             };
             let stand_in = match finding.replacement {
                 Replacement::Field(kind, person) => self.token_or_number(kind, &value, person.as_ref()),
-                Replacement::StandIn(stand_in) => Some(stand_in.to_string()),
+                Replacement::StandIn(stand_in) | Replacement::PossibleEcho(stand_in) => Some(stand_in.to_string()),
             };
             let mut stand_in = stand_in.unwrap_or_else(|| self.identifier(&value, StandInKind::Token));
             // The suffix of a number must not become a part of its token.

@@ -27,6 +27,8 @@ pub enum NoticeKind {
     TooLong,
     /// The value is a date that may be a placeholder, which would reveal how far its person's dates are moved.
     Placeholder,
+    /// The value may repeat another person's short value that the program has written, or equal it by chance.
+    PossibleEcho,
     /// The field is a FHIR modifier that cannot be kept. Without it, its resource could mean the opposite.
     Modified,
     /// The record needs a stored key, but this field does not say whose.
@@ -49,6 +51,7 @@ impl NoticeKind {
             Self::Unsearched => "kept the texts of codes without knowing their patient's name, which they may contain",
             Self::TooLong => "removed text with more than 8 MiB, or with too many values to replace",
             Self::Placeholder => "removed dates that may be placeholders",
+            Self::PossibleEcho => "removed values that may repeat a name or an id that the program has written",
             Self::Modified => "left out resources that could mean something else without",
             Self::Unidentified => "left out records whose person cannot be identified by",
             Self::NoPersonField => {

@@ -53,6 +53,8 @@ pub(crate) enum Replacement {
     Field(Kind, Option<Arc<Person>>),
     /// This stand-in, which a request had in place of the value.
     StandIn(Arc<str>),
+    /// The same for a short value in an earlier write. The text may have that word or number by chance.
+    PossibleEcho(Arc<str>),
 }
 
 /// Returns what `search` finds in `text`, as it is written and with its escapes decoded.

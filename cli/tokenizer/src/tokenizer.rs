@@ -312,6 +312,8 @@ impl Tokenizer {
         // In FHIR, ids such as `medication` and displays such as `Self` are ordinary words.
         let is_word = || field.is_fhir && !value.contains([' ', '@']) && value.matches(char::is_numeric).count() < 3;
         Some(match field.kind {
+            // Na is a surname too.
+            Kind::Name if value == "NA" && field.rule.field.to_ascii_lowercase().contains("middle") => return None,
             Kind::Name if field.is_about_other && person.is_some() => ValueClass::Display,
             Kind::Name => ValueClass::Name,
             Kind::Alias if field.referenced_patient.as_deref().is_some_and(is_own_id) => ValueClass::Display,

@@ -294,7 +294,7 @@ fn many_resources_do_not_displace_the_names_of_their_patients() {
     for patient in 0..120 {
         run.json(&json!({"resourceType": "Patient", "id": patient.to_string(), "name": [{"family": "Smith"}]}));
         let entry = |number| json!({"resource": {"resourceType": "Observation", "subject": subject(patient), "id": format!("{number:01000}")}});
-        run.json(&json!({"resourceType": "Bundle", "entry": Vec::from_iter((0..256).map(entry))}));
+        run.json(&json!({"resourceType": "Bundle", "entry": (0..256).map(entry).collect::<Vec<_>>()}));
     }
     let allergy = json!({"resourceType": "Condition", "subject": subject(0), "code": {"text": "Smith: penicillin"}});
     assert_eq!(

@@ -399,7 +399,7 @@ fn a_response_without_ids_needs_the_keys_of_the_people_whom_its_request_names() 
 
 #[test]
 fn a_short_name_is_an_echo_only_for_its_request_or_if_that_could_store_it() {
-    for (may_be_stored, later) in [(false, ["Low", "low"]), (true, ["_", "low"])] {
+    for (may_be_stored, later) in [(false, [Some("Low"), Some("low")]), (true, [None, Some("low")])] {
         let mut run = Run::new("id=person; name=name; low=keep");
         let shown = run.json(&json!({"id": 1, "name": "Low"}));
         run.issued.restore(shown["name"].as_str().unwrap()).unwrap();
@@ -411,6 +411,11 @@ fn a_short_name_is_an_echo_only_for_its_request_or_if_that_could_store_it() {
         assert_eq!(hide(), r#"{"low":["_","_"]}"#);
         drop(request);
         assert_eq!(hide(), json!({"low": later}).to_string());
+        let [own, other] = [1, 2].map(|id| run.json(&json!({"id": id, "low": "Low"}))["low"].take());
+        match may_be_stored {
+            true => assert!(own == shown["name"] && other.is_null(), "{own} {other}"),
+            false => assert!(own == "Low" && other == "Low", "{own} {other}"),
+        }
     }
 }
 

@@ -55,9 +55,18 @@ fn only_the_person_s_own_name_makes_a_note_safe() {
 #[test]
 fn results_and_refusals_stay_and_many_ids_do_not_displace_a_record_number() {
     let mut run = Run::new("patient=person; name=name; mrn=id; result=id; note=text");
-    let results = Vec::from_iter((0..300).map(|number| format!("R{number:06}")));
+    let results: Vec<_> = (0..300).map(|number| format!("R{number:06}")).collect();
     let note = "Patient declined. MR-987654: B12 180 200-1100 pg/mL, BP 120 80 2026-03-01";
     let record = json!({"patient": "1", "name": ["Ann", "Patient Declined"], "mrn": "MR-987654", "result": results, "note": note});
     let expected = "Patient declined. _: B12 180 200-1100 pg/mL, BP 120 80 2026-03-01";
     assert_eq!(blank(run.json(&record)["note"].as_str().unwrap()), expected);
+}
+
+#[test]
+fn a_missing_middle_name_does_not_hide_sodium() {
+    let mut run = Run::new("patient=person; middle=name; family=name; note=text");
+    for (patient, middle, family, expected) in [("1", "NA", "Lee", "Na 140"), ("2", "Ann", "NA", "_ 140")] {
+        let record = json!({"patient": patient, "middle": middle, "family": family, "note": "Na 140"});
+        assert_eq!(blank(run.json(&record)["note"].as_str().unwrap()), expected);
+    }
 }
