@@ -156,7 +156,12 @@ pub(crate) async fn read_page(
     position: Option<Position>,
     start: Start,
 ) -> Result<Page, Error> {
-    let status = client.node_status(node).await?;
+    let status = match client.node_status(node).await {
+        Err(error) if error.code == symbolon_client::Code::Frozen => {
+            return report_frozen(node, position, start).ok_or(error);
+        }
+        result => result?,
+    };
     let is_frozen = status.state == "frozen" || status.disputed && status.state != "removed";
     let has_just_frozen = is_frozen && position.as_ref().is_none_or(|position| !position.is_frozen);
     // A restore is dated when the node rejoins, and two dates would pass for two restores.
@@ -219,6 +224,23 @@ pub(crate) async fn read_page(
     }
     reader.report_undone_changes(&status);
     Ok(reader.page)
+}
+
+/// Reports, once, a frozen node that does not know the reader. Without its log, only the beginning is a known position.
+fn report_frozen(node: u16, position: Option<Position>, start: Start) -> Option<Page> {
+    let beginning = matches!(start, Start::Beginning).then(|| Position {
+        restored_ms: Some(0),
+        undone_ms: Some(0),
+        ..Position::default()
+    });
+    let mut position = position.or(beginning).filter(|position| !position.is_frozen)?;
+    position.is_frozen = true;
+    Some(Page {
+        entries: Vec::new(),
+        gaps: vec![Gap::new(node, position.next, GapCause::Frozen)],
+        position,
+        has_more: true,
+    })
 }
 
 struct Reader<'a> {

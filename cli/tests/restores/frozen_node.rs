@@ -95,7 +95,11 @@ async fn recover_from_a_false_leader(is_node_2_leader: bool) {
         "symbolon recover --frozen frozen-1 --since 1s --dry-run",
         "parted before --since",
     );
-    world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "repeated 1 revocation");
+    let messages = world.expect_exit(0, "symbolon recover --frozen frozen-1 --yes 2>&1");
+    assert!(
+        messages.contains("repeated 1 revocation") && !messages.contains("needs a backup"),
+        "{messages}"
+    );
     assert!(!world.can_read(&thief, "prod/key"));
     world.wait_for_warning("symbolon audit gap record 1").await;
     let watcher = world.cluster.operator().await.unwrap();
@@ -152,6 +156,10 @@ async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_eras
     (0..30).for_each(|_| world.put("prod/key", b"value"));
     let events = world.line(siem_export).output().unwrap().stdout;
     assert!(String::from_utf8_lossy(&events).contains(r#""cause":"undone""#));
+    world.expect_exit(
+        0,
+        "symbolon operator new spiffe://acme/operator/late --out late; symbolon operator add late.pub --signatures 1",
+    );
     world.cluster.start(1).unwrap();
     let export = "symbolon audit export --node 1 --to frozen-1";
     world.wait_for_warning(export).await;
@@ -161,6 +169,9 @@ async fn a_frozen_node_with_an_unrecorded_gap_gives_its_lost_suspension_and_eras
     world.expect_output(9, "symbolon audit verify --dir all", "node 1 was frozen");
     world.expect_output(0, siem_export, r#""cause":"frozen""#);
     assert!(!world.expect_exit(0, siem_export).contains(r#""cause":"frozen""#));
+    let late_export = "symbolon --identity late audit export --format ocsf --cursor late-cursor || true";
+    let events = world.expect_exit(0, &format!("{late_export}; {late_export}"));
+    assert_eq!(events.matches(r#""cause":"frozen""#).count(), 1, "{events}");
     world.expect_output(0, "symbolon recover --frozen frozen-1 --yes", "this person was erased");
     assert!(!world.can_read(&world.path("thief"), "prod/key"));
 }

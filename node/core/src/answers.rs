@@ -452,6 +452,11 @@ impl RequestContext<'_> {
             return Err(match self.member.serving_state().stopped_code() {
                 Some(Code::Frozen) => v1::Error {
                     code: Code::Frozen as u32,
+                    message: format!(
+                        "node {} is frozen, and answers only those whom it knew when it froze",
+                        self.member.node
+                    ),
+                    next: "an operator from before must follow docs/operations/frozen-node.md".to_owned(),
                     ..error
                 },
                 _ => error,
