@@ -161,9 +161,15 @@ pub async fn recover(recover: &Recover, settings: &Settings) -> Result<u8, Error
         ));
     } else if let Some(first) = first_lost {
         let time = format_timestamp(first.log_time_ms);
+        let is_serving = |(_, answer): &Answer| answer.as_ref().is_ok_and(|status| status.state == "serving");
+        let advice = match answers.iter().all(is_serving) {
+            true => "",
+            false => {
+                ". A frozen node needs a backup that ends before it; symbolon-node drill shows a backup's last entry"
+            }
+        };
         say(&format!(
-            "the first lost change is log entry {}, from {time}. The frozen node needs a backup that ends before it; \
-             symbolon-node drill shows a backup's last entry",
+            "the first lost change is log entry {}, from {time}{advice}",
             first.log_index
         ));
     }
