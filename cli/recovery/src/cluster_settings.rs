@@ -195,13 +195,15 @@ async fn advise_on_unknown_certificates(client: &Client, changes: &LostChanges, 
     Ok(())
 }
 
+/// Returns whether a suspension from `path`, which is empty for everything, can revoke certificates.
+fn covers_certificates(path: &str) -> bool {
+    path.is_empty() || path.split('/').next() == Some(CERTS_FOLDER)
+}
+
 /// A suspension revokes certificates permanently, even if it is lifted or ends.
 fn advise_on_ended_suspensions(certificates: &[v1::CertificateRecord], changes: &LostChanges, plan: &mut Plan) {
-    for change in changes
-        .lost
-        .iter()
-        .filter(|change| matches!(change.effect(), Effect::AgentSuspended(_)))
-    {
+    let may_revoke = |change: &&Change| matches!(change.effect(), Effect::AgentSuspended(suspension) if covers_certificates(&suspension.path));
+    for change in changes.lost.iter().filter(may_revoke) {
         let is_back = |certificate: &v1::CertificateRecord| {
             certificate.holder_name == change.subject
                 && certificate.revoked_ms == 0
@@ -213,7 +215,7 @@ fn advise_on_ended_suspensions(certificates: &[v1::CertificateRecord], changes: 
         if !is_repeated && certificates.iter().any(is_back) {
             plan.report(
                 change,
-                "the certificates that it revoked are valid again: symbolon cert revoke",
+                "any certificates that it revoked are valid again: symbolon cert revoke",
             );
         }
     }
@@ -385,4 +387,15 @@ async fn plan_certificates(
         );
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suspension_from_a_secret_revokes_no_certificate() {
+        let paths = ["", "certs", "certs/hosts/db.example", "certs-old", "prod/payroll"];
+        assert_eq!(paths.map(covers_certificates), [true, true, true, false, false]);
+    }
 }
