@@ -76,7 +76,9 @@ pub(super) async fn scan_all(
             .unrecorded_gap
             .filter(|gap| gap.overlaps(span.since_ms, span.until_ms))
         {
-            gaps.push(describe_loss(&gap));
+            // The scan has usually found it too.
+            let loss = describe_loss(&gap);
+            gaps.extend((!gaps.contains(&loss)).then_some(loss));
         } else if (!nodes_with_gaps.contains(&node) || status.frozen_with_gap) && status.restored_ms > span.since_ms {
             // Earlier builds report only the time of their last restore, and so does a frozen node.
             let time = format_timestamp(status.restored_ms);

@@ -23,6 +23,9 @@ async fn undoing_a_restore_leaves_a_gap_for_the_time_since() {
     world.expect_exit(0, &world.node_line(3, "restore --replace --from backups/node-3-*.tar"));
     world.cluster.start(3).unwrap();
     world.end_of_gap(1).await;
+    let repeated_lines = "symbolon access --unused --since 1d --to proposal >messages 2>&1 || grep -q 'node 3' messages; \
+                          sort messages | uniq -d";
+    assert_eq!(world.expect_exit(0, repeated_lines), "");
     world.ok(&["audit", "gap", "record", "3"]);
     world.put("prod/key", b"value");
     world.wait_until_logged("write").await;
