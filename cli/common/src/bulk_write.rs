@@ -1,5 +1,7 @@
 //! Writes many secrets: checks them, compares them with the stored values, and writes only those that differ.
 
+use std::time::Instant;
+
 use futures::{StreamExt as _, stream};
 use symbolon_client::limits::BATCH_IN_FLIGHT;
 use symbolon_client::{Client, MetadataChange, Opened, PutOptions, v1};
@@ -117,10 +119,23 @@ impl Change {
     }
 }
 
+/// A reading of the cluster's time. A write that has waited for others must not get a longer life by that.
+#[derive(Clone, Copy)]
+struct ClusterTime {
+    read_ms: u64,
+    read_at: Instant,
+}
+
+impl ClusterTime {
+    fn ms_at(self, instant: Instant) -> u64 {
+        self.read_ms + crate::times::ms(instant.duration_since(self.read_at))
+    }
+}
+
 /// The maximum difference between two expiry times that count as equal. Two clusters record the same time a few seconds
 /// apart, and a large import takes a while.
 const EXPIRY_TOLERANCE_MS: u64 = 60_000;
-/// The number of secrets that are written in one batch. The remaining TTLs are computed again for each batch.
+/// The number of secrets that are written in one batch. The cluster's time is read again for each.
 const WRITE_BATCH_SIZE: usize = 256;
 /// The size of the values that are written at a time. With more, they would time out behind each other on a slow link.
 const WRITE_BYTES_IN_FLIGHT: usize = 4 * VALUE_BYTES_MAX;
@@ -255,7 +270,10 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
             .zip(while_waiting("writing", run_concurrently(checks.collect())).await);
         // The nodes add the lifetime to their own time, which this machine's clock may not show.
         let has_expiry = batch.iter().any(|(item, _)| item.expires_ms != 0);
-        let now = if has_expiry { client.ask_the_time().await } else { 0 };
+        let now = ClusterTime {
+            read_ms: if has_expiry { client.ask_the_time().await } else { 0 },
+            read_at: Instant::now(),
+        };
         let writes: Vec<_> = checked
             .map(|(&planned, stored)| write_item(client, planned, stored, now))
             .collect();
@@ -310,14 +328,14 @@ async fn write_item<'a>(
     client: &Client,
     (item, change): (&'a ImportItem, &Change),
     checked: Result<Option<v1::MetadataReply>, Error>,
-    now_ms: u64,
+    now: ClusterTime,
 ) -> Result<(), (&'a str, Error)> {
     let with_path = |error| (item.path.as_str(), error);
     let checked = checked.map_err(with_path)?;
     if interrupt::is_pending() {
         return Err(with_path(local("the import was interrupted")));
     }
-    if let Some(options) = write_options(item, change, now_ms) {
+    if let Some(options) = write_options(item, change, now.ms_at(Instant::now())) {
         write_value(client, item, options).await.map_err(with_path)?;
     }
     write_metadata(client, item, change, checked.as_ref()).await
@@ -465,4 +483,23 @@ pub fn combine_failures<P: std::fmt::Display>(failures: Vec<(P, Error)>, total: 
         first = first.because(format!("{path}: {} {}", other.code, other.message));
     }
     Some(first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_that_has_waited_gets_only_the_rest_of_its_lifetime() {
+        let item = ImportItem {
+            expires_ms: 60_000,
+            ..ImportItem::new(Path::parse("prod/key").unwrap(), b"value")
+        };
+        let now = ClusterTime {
+            read_ms: 10_000,
+            read_at: Instant::now(),
+        };
+        let later = now.read_at + std::time::Duration::from_secs(20);
+        assert_eq!(item.ttl_ms(now.ms_at(later)), 30_000);
+    }
 }
