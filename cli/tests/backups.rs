@@ -473,14 +473,18 @@ async fn an_outdated_copy_of_a_node_adds_no_backup_to_those_of_the_restored_one(
     world.restore(2);
     world.cluster.start(2).unwrap();
     world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
-    world.expect_exit(0, "find old-disk-2 -exec touch -d '1 hour ago' {} +");
+    world.expect_exit(
+        0,
+        "rm old-disk-2/backed-up-data; find old-disk-2 -exec touch -d '1 hour ago' {} +",
+    );
     world.back_up(2);
     let listing = world.expect_exit(0, "ls backups");
 
     world.put_old_disk_back(2);
     world.expect_output(1, &world.node_line(2, "backup --into backups"), "has newer data");
-    assert_eq!(world.expect_exit(0, "ls backups"), listing);
     world.expect_exit(0, &world.node_line(2, "backup --to outdated.tar"));
+    world.expect_output(1, &world.node_line(2, "backup --into backups"), "has newer data");
+    assert_eq!(world.expect_exit(0, "ls backups"), listing);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -54,7 +54,7 @@ pub(crate) fn backup_into(
     let path_at = |time_ms| dated_path(directory, &prefix, time_ms);
     // A disk that was rolled back does not know of its later backups.
     let last_known = path_at(Event::Backup.time_ms(&config.data));
-    require_newest_data(config, directory, &last_known)?;
+    require_newest_data(config, directory)?;
     // The previous backup may be from the same second.
     if path_at(clocks::wall_ms()).exists() {
         std::thread::sleep(Duration::from_secs(1));
@@ -86,14 +86,16 @@ pub(crate) fn backup_into(
     Ok(summary + &pruning.map_err(|error| BackupCommandError::Pruning(Box::new(error)))?)
 }
 
-/// Fails if another disk has added a backup with newer data since `last_known`. This one is then an outdated copy of the node,
-/// whose backups would pass for the newest.
-fn require_newest_data(config: &Config, directory: &Path, last_known: &Path) -> Result<(), BackupCommandError> {
-    let Some(newest) = newest_in(config, directory)?.filter(|newest| newest.as_path() > last_known) else {
+/// Fails if another disk has added a backup with newer data. This one is then an outdated copy of the node, whose backups
+/// would pass for the newest.
+fn require_newest_data(config: &Config, directory: &Path) -> Result<(), BackupCommandError> {
+    let Some(newest) = newest_in(config, directory)? else {
         return Ok(());
     };
     let is_running = live_copy::is_running(config).map_err(file_error(&config.data))?;
-    let later_times_ms = last_current_ms(&config.data, is_running) + SAME_DATA_WITHIN_MS..=clocks::wall_ms();
+    // A node that stalls is dated by its log, which can be behind its own last backup.
+    let own_data_ms = last_current_ms(&config.data, is_running).max(Event::BackedUpData.time_ms(&config.data));
+    let later_times_ms = own_data_ms + SAME_DATA_WITHIN_MS..=clocks::wall_ms();
     match Manifest::of_tar_file(&newest).is_some_and(|manifest| later_times_ms.contains(&manifest.taken_ms)) {
         true => Err(BackupCommandError::OutdatedCopy { newer: newest }),
         false => Ok(()),
