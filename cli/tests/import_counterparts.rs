@@ -656,6 +656,24 @@ async fn a_copy_that_the_imported_policies_hide_stays_a_conflict() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: make test-restores"]
+async fn the_import_of_a_folder_does_not_expose_a_hidden_copy_of_a_destroyed_value() {
+    let (old, new) = old_and_new().await;
+    old.put("prod/hr/pay", b"value");
+    old.put("prod/shop/key", b"value");
+    new.expect_exit(0, IMPORT);
+    let forbid = r#"forbid(principal, action, resource in Folder::"prod/hr");"#;
+    crate::import_order::apply(&old, "hr", forbid);
+    new.expect_exit(8, IMPORT);
+    crate::import_order::apply(&old, "hr", &forbid.replace("prod/hr", "prod/other"));
+    old.ok(&["destroy", "prod/hr/pay", "--versions", "1", "--yes"]);
+
+    new.expect_output(8, &format!("{IMPORT} prod/shop"), "the copy of prod/hr/pay");
+    new.expect_exit(4, "symbolon get prod/hr/pay");
+    new.expect_exit(0, &format!("{IMPORT}; {IMPORT}; ! symbolon get prod/hr/pay"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: make test-restores"]
 async fn people_whom_the_imported_policies_hide_stay_a_conflict() {
     let (old, new) = old_and_new().await;
     old.add_patient();

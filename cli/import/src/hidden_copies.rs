@@ -12,6 +12,7 @@ use symbolon_wire::path::Path;
 
 use crate::differences::Differences;
 use crate::origin::KnownCopy;
+use crate::restrictions::is_personal;
 use crate::source_cluster::Source;
 
 /// The record of the copies. Each key ends with a space and the copy's path.
@@ -37,8 +38,9 @@ pub(super) fn known_paths(copies: &KnownCopies, accepted: &[String]) -> BTreeSet
 /// Records the copy of a person's key, if it is the first of its rule set. People are too many to record them all.
 pub(super) fn record_person(copies: &mut KnownCopies, key_path: &Path) {
     let prefix = format!("{} ", key_path.split().0);
-    let next = copies.range(prefix.clone()..).next();
-    if !next.is_some_and(|(key, _)| key.starts_with(&prefix)) {
+    let following = copies.range(prefix.clone()..);
+    let mut recorded = following.take_while(|(key, _)| key.starts_with(&prefix));
+    if recorded.all(|(_, copy)| *copy == KnownCopy::LOST) {
         copies.insert(prefix + key_path.as_str(), PATH_ONLY);
     }
 }
@@ -60,9 +62,13 @@ pub(super) fn forget(copies: &mut KnownCopies, accepted: &[String]) {
 
 /// Describes the conflict about a copy at `path` that both clusters hide.
 pub(super) fn describe(path: &str) -> String {
+    let copies = match is_personal(path) {
+        true => "copy of any person of that rule set",
+        false => "copy",
+    };
     format!(
         "you cannot see whether the other cluster has revoked the original of {path}, nor its copy here; allow yourself \
-         list and readMetadata there, and import with --access. If no copy is left, add --accept {path}"
+         list and readMetadata there, and import with --access. If no {copies} is left, add --accept {path}"
     )
 }
 
@@ -113,5 +119,14 @@ mod tests {
         assert_eq!(known_paths(&copies, &[]), expected.clone().into());
         forget(&mut copies, &expected);
         assert_eq!(known_paths(&copies, &[]), [].into());
+    }
+
+    #[test]
+    fn another_person_takes_the_place_of_one_who_was_accepted() {
+        let (mut copies, [first, second]) = (KnownCopies::new(), ["data/a/people/x", "data/a/people/y"]);
+        record_person(&mut copies, &Path::parse(first).unwrap());
+        forget(&mut copies, &[first.to_owned()]);
+        record_person(&mut copies, &Path::parse(second).unwrap());
+        assert_eq!(known_paths(&copies, &[]), [second.to_owned()].into());
     }
 }

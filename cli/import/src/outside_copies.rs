@@ -168,8 +168,13 @@ async fn report_outside(
             moved.push((*path, copy.clone()));
         }
         let (original, copy) = match results {
-            (Err(_), Err(error)) if error.code == Code::Denied && check.known_paths.contains(*path) => {
-                differences.permission_conflict(hidden_copies::describe(path));
+            (original, Err(error)) if error.code == Code::Denied && check.known_paths.contains(*path) => {
+                differences.permission_conflict(match original {
+                    Ok(_) => format!(
+                        "you cannot see the copy of {path} here, which may be outdated; use --access without a folder"
+                    ),
+                    Err(_) => hidden_copies::describe(path),
+                });
                 continue;
             }
             (Err(error), _) | (_, Err(error)) if error.code == Code::NotFound => continue,
