@@ -471,6 +471,7 @@ async fn an_mcp_server_returns_only_stand_ins() {
     }
     assert!(call("save", &format!("SELECT '{smith}'"), text("[]")).contains(r#""isError":false"#));
     assert!(call("add_note", smith, text("[]")).contains(r#""isError":false"#));
+    assert!(call("add_note", smith, text("Saved for Smith")).contains(r#""isError":false"#));
     assert!(call("list_tables", "", text("John Smith.md")).contains(&format!("{smith}.md")));
     for (result, expected) in [
         (

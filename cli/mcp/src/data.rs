@@ -49,7 +49,14 @@ pub(super) struct ToolDataFilter {
     /// The requests that wait for a response, by their ids.
     pending: Mutex<HashMap<String, Treatment>>,
     /// What the arguments of the pending calls have had, by the same ids.
-    origins: Mutex<HashMap<String, Origin>>,
+    calls: Mutex<HashMap<String, Call>>,
+}
+
+/// A call of a tool whose arguments may have had stand-ins.
+struct Call {
+    origin: Origin,
+    /// Whether the tool says that it writes, and has got more than a query.
+    is_write: bool,
 }
 
 /// Returns the form of an id under which no other can be mistaken for it, even if a server changes its type.
@@ -78,7 +85,7 @@ impl ToolDataFilter {
             session,
             runtime: Handle::current(),
             pending: Mutex::default(),
-            origins: Mutex::default(),
+            calls: Mutex::default(),
         }
     }
 
@@ -130,10 +137,11 @@ impl ToolDataFilter {
         owners.map_err(|error| error.message.clone())?;
         let id = member(&message, "id").and_then(|id| serde_json::from_str(id.get()).ok());
         if let Some(key) = id.as_ref().and_then(id_key) {
-            let (pending, mut origins) = (self.pending.lock(), self.origins.lock());
+            let (pending, mut calls) = (self.pending.lock(), self.calls.lock());
             // A call that was denied after this step has no response.
-            origins.retain(|other, _| pending.contains_key(other));
-            origins.entry(key).or_insert(origin);
+            calls.retain(|other, _| pending.contains_key(other));
+            let is_write = declares_writes == Some(true) && !has_only_query(arguments);
+            calls.entry(key).or_insert(Call { origin, is_write });
         }
         let start = arguments.as_ptr().addr() - text.as_ptr().addr();
         Ok([&text[..start], &restored, &text[start + arguments.len()..]]
@@ -165,7 +173,7 @@ impl ToolDataFilter {
             .get("method")
             .is_some_and(|method| method == "notifications/cancelled")
             && let Some(key) = message.pointer("/params/requestId").and_then(id_key)
-            && self.origins.lock().remove(&key).is_some()
+            && self.calls.lock().remove(&key).is_some()
         {
             self.pending.lock().insert(key, Treatment::Drop);
         }
@@ -223,8 +231,11 @@ impl ToolDataFilter {
             return if is_harmless { line } else { Vec::new() };
         }
         let id = message.get("id").cloned().unwrap_or_default();
-        let origin = id_key(&id).and_then(|key| self.origins.lock().remove(&key));
-        let origin = origin.unwrap_or_else(|| Origin::new(&self.issued, true));
+        let call = id_key(&id).and_then(|key| self.calls.lock().remove(&key));
+        let call = call.unwrap_or_else(|| Call {
+            origin: Origin::new(&self.issued, true),
+            is_write: false,
+        });
         match id_key(&id).and_then(|key| self.pending.lock().remove(&key)) {
             None | Some(Treatment::Drop) => Vec::new(),
             Some(Treatment::Pass) => match message.get_mut("result").is_some_and(|result| self.hide_echoes(result)) {
@@ -236,7 +247,7 @@ impl ToolDataFilter {
                 encode_line(&message)
             }
             Some(Treatment::Tokenize) => {
-                let (texts, is_error) = match self.runtime.block_on(self.tokenize_response(&message, &line, &origin)) {
+                let (texts, is_error) = match self.runtime.block_on(self.tokenize_response(&message, &line, &call)) {
                     Ok(texts) => (texts, false),
                     Err(reason) => (vec![reason], true),
                 };
@@ -280,9 +291,7 @@ impl ToolDataFilter {
     }
 
     /// Returns the tokenized texts of a tool's response, or the text of an error.
-    async fn tokenize_response(&self, message: &Value, line: &[u8], origin: &Origin) -> Result<Vec<String>, String> {
-        let withheld =
-            |reason: &dyn std::fmt::Display| format!("the tool was called, but symbolon withheld its result: {reason}");
+    async fn tokenize_response(&self, message: &Value, line: &[u8], call: &Call) -> Result<Vec<String>, String> {
         let Some(result) = message.get("result") else {
             return Err(self
                 .shorten_error(message.pointer("/error/message").and_then(Value::as_str))
@@ -300,6 +309,21 @@ impl ToolDataFilter {
         {
             return Err(self.shorten_error(first_text).await);
         }
+        match self.tokenize_result(result, &texts, line, &call.origin).await {
+            // An agent would repeat a write that has failed.
+            Err(reason) if call.is_write => Ok(vec![reason + ". The tool has reported no error"]),
+            result => result,
+        }
+    }
+
+    /// Returns the tokenized texts of a complete `result` that is no error, or the reason why it is withheld.
+    async fn tokenize_result(
+        &self,
+        result: &Value,
+        texts: &[Option<&str>],
+        line: &[u8],
+        origin: &Origin,
+    ) -> Result<Vec<String>, String> {
         let parse = |text: Option<&str>| {
             let text = text.ok_or_else(|| withheld(&"it is not text"))?;
             let is_container = text.trim_start().starts_with(['{', '[']);
@@ -341,6 +365,10 @@ impl ToolDataFilter {
             Err(error) => format!("the tool failed, and symbolon withheld the reason: {}", error.message),
         }
     }
+}
+
+fn withheld(reason: &dyn std::fmt::Display) -> String {
+    format!("the tool was called, but symbolon withheld its result: {reason}")
 }
 
 /// Returns a server's progress report without its text, which could quote rows.
