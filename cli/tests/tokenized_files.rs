@@ -12,6 +12,17 @@ async fn no_proposal_or_stand_in_makes_an_erasure_reach_the_wrong_person() {
     let add_labs = "symbolon data add research labs.csv --replace --yes";
     world.expect_output(2, add_labs, "whether mrn and id have the same ids");
 
+    write("notes.csv", "id,patient_number,code\n1,500007,K\n");
+    world.expect_output(2, &add_labs.replace("labs", "notes"), "'id' and 'patient_number'");
+    write("zip.json", r#"{"id":7,"name":"Ada","code":"K"}"#);
+    write("zip2.json", r#"{"id":7,"name":"Ada","postal":{"code":"80331"}}"#);
+    let shown = world.expect_exit(
+        0,
+        "symbolon data add zip zip.json --yes; symbolon data add zip zip2.json --replace --yes
+         symbolon data hide zip zip2.json",
+    );
+    assert!(shown.contains(r#""postal":{"code":"TKN-"#), "{shown}");
+
     write(
         "visit.json",
         r#"{"id":7,"name":"Ada","diagnosis":"E11","doctor":{"id":3,"name":"House"}}"#,

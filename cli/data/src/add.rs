@@ -266,7 +266,7 @@ fn choose_rules(add: &Add, sample: &mut Sample, existing: Option<&[u8]>) -> Resu
             printable(other_id)
         ))
         .because("their id would be taken for a person's, so an erasure could remove another person's record")
-        .next("add the person's id to those records; or if it is their id, say so with --rule id=person"));
+        .next("add the person's id to those records, or name it with --rule FIELD=person, even if that is 'id'"));
     }
     if let Some(existing) = existing.filter(|_| add.rules.is_some()) {
         announce_changes(&existing, &rules);

@@ -115,7 +115,8 @@ impl ApiFilter {
                 "the body of a GET request must be JSON",
             ));
         }
-        named_people::in_path(uri.path(), &mut origin.named_people);
+        self.session
+            .with_rules(|rules| named_people::in_path(uri.path(), rules, &mut origin.named_people));
         self.note_people_in_form(uri.query().unwrap_or_default(), uri.path(), &mut origin);
         if follows_link {
             origin.restored_texts.extend(origin.named_people.iter().cloned());
@@ -123,6 +124,7 @@ impl ApiFilter {
         origin.api_path = uri.path().to_owned();
         self.restore_conditions(&mut head.headers, &mut origin)?;
         let body = self.restore_body(head, body, &mut origin)?;
+        origin.subject = origin.api_path.clone();
         if origin.may_write {
             self.session.check_numbers_of_write(&origin).map_err(forbidden)?;
         }
@@ -255,7 +257,11 @@ fn join_query(address: &str, query: &str) -> String {
 
 /// Returns the path and the query of `link`, followed by the request's own `query`. The link must lead to `target`.
 fn follow_link(link: &str, query: &str, target: &Target) -> Result<String, DataRefusal> {
-    let link = link.split('#').next().unwrap_or_default().replace(' ', "%20");
+    // The optional parameters of a template, as in `/patients/7{?projection}`, are the request's own.
+    let link = ["#", "{?", "{&"]
+        .iter()
+        .fold(link, |link, end| link.split(end).next().unwrap_or(link));
+    let link = link.replace(' ', "%20");
     let path = match link.split_once("://").filter(|_| !link.starts_with('/')) {
         Some((scheme, rest)) => {
             let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));

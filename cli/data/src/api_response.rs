@@ -79,6 +79,9 @@ impl ResponseTokenizer {
     /// Returns the refusal for the body. It must not make the program repeat a request that has created something.
     fn refuse_body(&self, error: &Error) -> DataRefusal {
         let mut refusal = refusal_for(error, self.failure_status);
+        if self.origin.has_failed {
+            refusal.status = self.failure_status;
+        }
         if let Some(status) = self.write_status {
             refusal.reason = format!("the API has accepted the request with {status}, but {}", refusal.reason);
             // With 200, it could be a search, whose refusal must not pass for a result.
@@ -166,7 +169,7 @@ impl ResponseFilter for ResponseTokenizer {
         };
         // The program must still learn that its request has failed, and how.
         if head.status.as_u16() >= 400 {
-            self.failure_status = head.status;
+            (self.failure_status, self.origin.has_failed) = (head.status, true);
             // An error is no record, and a guessed id must not get a key.
             self.origin.named_people.clear();
         }

@@ -110,7 +110,7 @@ async fn hide_files(hide: &Hide, session: &Session) -> Result<(), Error> {
     let name_files = hide.names_from.iter().map(|path| (path, Output::Discarded));
     for (path, output) in name_files.chain(hide.files.iter().map(|path| (path, output))) {
         let mut reader = RecordReader::new(None);
-        hide.encoding.iter().for_each(|name| reader.declare_charset(name));
+        hide.encoding.iter().for_each(|name| reader.choose_encoding(name));
         let mut input = Input::open(path)?;
         let is_complete = copy(session, &mut input, &mut reader, output, &mut tally).await?;
         if !is_complete {

@@ -1,7 +1,7 @@
 //! Finds the people whom a request names, because its response can lack their ids.
 
 use symbolon_tokenizer::json::{Scalar, Value};
-use symbolon_tokenizer::proposal::precedes_person;
+use symbolon_tokenizer::proposal::{is_word_for_person, precedes_person};
 use symbolon_tokenizer::{Rules, unescape};
 
 /// The maximum number of people that one request may name.
@@ -17,10 +17,34 @@ const OPERATIONS: [&str; 12] = [
     "all", "bulk", "count", "export", "find", "list", "me", "new", "query", "search", "stats", "summary",
 ];
 
+/// The words that can follow the name of what a path or a tool returns.
+const FILLER_WORDS: [&str; 7] = ["", "by", "id", "json", "details", "info", "record"];
+
+/// Returns whether `subject`, a path or a tool, returns something other than people. `id` is that of the person it names.
+pub(crate) fn returns_things(subject: &str, id: &str) -> bool {
+    let mut words = String::new();
+    for (sign, previous) in subject.chars().zip(" ".chars().chain(subject.chars())) {
+        words.extend((sign.is_uppercase() && previous.is_lowercase()).then_some('_'));
+        words.push(sign);
+    }
+    let segments = words
+        .split('/')
+        .filter(|segment| unescape(segment) != id && !segment.contains(char::is_numeric));
+    let words = segments
+        .flat_map(|segment| segment.split(['_', '-', '.']))
+        .map(str::to_lowercase);
+    // `list_visits_for_patient` returns visits.
+    let last_word = words
+        .take_while(|word| !["by", "for", "of"].contains(&&**word))
+        .filter(|word| !FILLER_WORDS.contains(&&**word) && !OPERATIONS.contains(&&**word))
+        .last();
+    last_word.is_some_and(|word| !is_word_for_person(&word))
+}
+
 /// Adds the ids in a path, as in `/patients/7.json`.
-pub(crate) fn in_path(path: &str, ids: &mut Vec<String>) {
+pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
     let pairs = path.split('/').zip(path.split('/').skip(1));
-    for (_, id) in pairs.filter(|(name, id)| precedes_person(name) && !id.starts_with(['$', '_'])) {
+    for (_, id) in pairs.filter(|(name, id)| rules.cover_people(name) && !id.starts_with(['$', '_'])) {
         // Google's APIs write `/patients/7:export`.
         let id = id
             .rsplit_once(':')
@@ -41,7 +65,7 @@ pub(crate) fn in_path(path: &str, ids: &mut Vec<String>) {
     // OData writes `/Patients(7)`.
     let path = unescape(path);
     let keys = path.split('/').filter_map(|segment| segment.split_once('('));
-    keys.filter(|(name, _)| precedes_person(name))
+    keys.filter(|(name, _)| rules.cover_people(name))
         .for_each(|(_, id)| add(id, ids));
 }
 
@@ -62,12 +86,12 @@ fn names_people(name: &str, subject: &str, rules: &Rules) -> bool {
         let last_segment = last_segment.unwrap_or_default().replace("get", "_");
         let mut words = last_segment.rsplit(['_', '-', '.']);
         return words
-            .find(|word| !["", "by", "id", "json", "details", "info", "record"].contains(word))
-            .is_some_and(precedes_person);
+            .find(|word| !FILLER_WORDS.contains(word))
+            .is_some_and(|word| rules.cover_people(word));
     }
     [name, singular]
         .iter()
-        .any(|name| precedes_person(name) || rules.name_person(name))
+        .any(|name| rules.cover_people(name) || rules.name_person(name))
 }
 
 fn is_syntax(word: &str) -> bool {
@@ -176,10 +200,38 @@ mod tests {
             ("/wards/7?id=7&patient.name=Ada", ""),
         ] {
             let ((path, query), mut ids) = (request.split_once('?').unwrap(), Vec::new());
-            in_path(path, &mut ids);
+            in_path(path, &Rules::default(), &mut ids);
             in_form(query, path, &Rules::default(), &mut ids);
             assert_eq!(ids.join(" "), expected, "{request}");
         }
+    }
+
+    #[test]
+    fn the_last_noun_of_a_path_or_a_tool_says_what_it_returns() {
+        for subject in [
+            "/v1/patients/ab/visits/5",
+            "/visits.json",
+            "getPatientVisits",
+            "list_notes_for_patient",
+        ] {
+            assert!(returns_things(subject, "ab"), "{subject}");
+        }
+        for subject in [
+            "/patients/ab",
+            "/patients/ab/summary",
+            "/patients/ab/children",
+            "getPatientByMrn",
+        ] {
+            assert!(!returns_things(subject, "ab"), "{subject}");
+        }
+    }
+
+    #[test]
+    fn a_user_is_not_the_patient_with_the_same_id() {
+        let (rules, mut ids) = (Rules::parse("fields.patient_id = 'person'").unwrap(), Vec::new());
+        in_path("/users/6/patients/7", &rules, &mut ids);
+        in_form("user_id=8", "/appointments", &rules, &mut ids);
+        assert_eq!(ids, ["7"]);
     }
 
     #[test]

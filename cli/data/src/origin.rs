@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use symbolon_tokenizer::{IssuedStandIns, Lookups, OpenRequest, PersonToken, StandIn, StandInKind};
+use symbolon_tokenizer::{Document, IssuedStandIns, Keys, Lookups, OpenRequest, PersonToken, StandIn, StandInKind};
+
+use crate::named_people::returns_things;
 
 /// The stand-ins that one API or server turns back.
 pub type SharedStandIns = Arc<Mutex<IssuedStandIns>>;
@@ -17,8 +19,12 @@ pub struct Origin {
     pub(crate) path: String,
     /// The path that the API gets.
     pub(crate) api_path: String,
+    /// The same path, or the name of the tool.
+    pub(crate) subject: String,
     /// The ids of the people whom the request names.
     pub(crate) named_people: Vec<String>,
+    /// Whether the response has the status of an error.
+    pub(crate) has_failed: bool,
     /// Whether the request can store its values.
     pub(crate) may_write: bool,
     /// The values that the request has in place of stand-ins.
@@ -33,7 +39,18 @@ impl Origin {
         Lookups {
             request_path: self.path.clone(),
             api_path: self.api_path.clone(),
+            is_error: self.has_failed,
             ..Lookups::default()
+        }
+    }
+
+    /// Relates a document of the response to the people whom the request names.
+    pub(crate) fn attribute(&self, document: &mut Document, keys: &Keys) {
+        document.attribute_to(&self.named_people, keys);
+        if let [id] = &*self.named_people
+            && returns_things(&self.subject, id)
+        {
+            document.assign_events_to(id, keys);
         }
     }
 
@@ -41,7 +58,7 @@ impl Origin {
     pub(crate) fn share_links(&self, stand_ins: &mut [StandIn]) {
         let links = stand_ins
             .iter_mut()
-            .filter(|stand_in| matches!(stand_in.kind, StandInKind::Link));
+            .filter(|stand_in| matches!(stand_in.kind, StandInKind::Link(_)));
         links.for_each(|link| link.owners.extend(&self.owners));
     }
 

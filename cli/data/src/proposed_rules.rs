@@ -23,7 +23,7 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules) -> Resu
     let mut guesses = sample.guesses();
     let lacks_rule = |field: &SampleField| {
         let rule = field.rule(&earlier_rules);
-        rule.is_none_or(|rule| rule.is_plain_person_id() && field.is_id_of_staff())
+        rule.is_none_or(|rule| rule.is_plain_person_id() && field.is_id_of_staff() || field.is_kept_by_accident(rule))
     };
     guesses.retain(|(_, field, _)| lacks_rule(field));
     // If two fields have the same name, the later guess replaces the earlier one.
@@ -38,7 +38,7 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules) -> Resu
             Guess::Kind(kind) => kind,
             Guess::Ambiguous(kinds) => choose_date_format(&name, &kinds)?,
         };
-        let name = if field.is_id_of_staff() {
+        let name = if field.is_id_of_staff() || field.rule(&earlier_rules).is_some() {
             field.qualified_name()
         } else {
             name

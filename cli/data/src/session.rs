@@ -70,6 +70,13 @@ pub struct TokenizedValues {
     pub removed_fields: BTreeSet<String>,
 }
 
+/// Who has written a text that belongs to no record.
+#[derive(Clone, Copy)]
+enum TextSource {
+    Program,
+    Server,
+}
+
 /// Converts the tokenizer's reason for refusing `input`.
 pub(crate) fn refused(input: &str, error: &symbolon_tokenizer::Error) -> Error {
     usage(format!("{input} was refused: {error}"))
@@ -152,6 +159,7 @@ impl Session {
         json: &str,
     ) -> Result<String, symbolon_tokenizer::Error> {
         let restored = self.restore(origin, |issued| issued.restore_json(json))?;
+        subject.clone_into(&mut origin.subject);
         self.with_rules(|rules| named_people::in_json(&restored, subject, rules, &mut origin.named_people));
         Ok(restored)
     }
@@ -335,7 +343,7 @@ impl Session {
         let mut documents = Vec::new();
         while let Some(record) = reader.next_record(&|cell| tokenizer.header_score(cell))? {
             let mut document = tokenizer.plan(record);
-            document.attribute_to(&origin.named_people, tokenizer.keys());
+            origin.attribute(&mut document, tokenizer.keys());
             batch.removed_fields.append(&mut tokenizer.take_removed_fields());
             documents.push(document);
         }
@@ -348,7 +356,7 @@ impl Session {
         let plan = |value: Value| {
             let mut tokenizer = self.tokenizer.lock();
             let mut document = tokenizer.plan(value.into());
-            document.attribute_to(&origin.named_people, tokenizer.keys());
+            origin.attribute(&mut document, tokenizer.keys());
             batch.removed_fields.append(&mut tokenizer.take_removed_fields());
             document
         };
@@ -493,27 +501,37 @@ impl Session {
 
     /// Replaces known names and patterns in a server's text that belongs to no record.
     pub async fn tokenize_text(&self, text: &str, issued: &SharedStandIns) -> Result<String, Error> {
-        self.tokenize_texts("the text", std::slice::from_ref(issued), |replace| replace(text))
-            .await
+        self.tokenize_texts(TextSource::Server, std::slice::from_ref(issued), |replace| {
+            replace(text)
+        })
+        .await
     }
 
     /// Tokenizes a request to a language model. Its values come from the program, so every API may get them back.
     pub(crate) async fn tokenize_prompt(&self, json: &str) -> Result<String, Error> {
         let receivers = self.all_stand_ins.lock().clone();
-        self.tokenize_texts("the prompt", &receivers, |replace| prompt::rewrite(json, replace))
-            .await
+        self.tokenize_texts(TextSource::Program, &receivers, |replace| {
+            prompt::rewrite(json, replace)
+        })
+        .await
     }
 
     /// Tokenizes the texts that `rewrite` passes to its argument, and returns its result. It is called twice, first to
     /// collect the texts for the finder.
     async fn tokenize_texts(
         &self,
-        input: &str,
+        source: TextSource,
         receivers: &[SharedStandIns],
         rewrite: impl Fn(prompt::Replacer<'_>) -> Result<String, symbolon_tokenizer::Error>,
     ) -> Result<String, Error> {
         self.check_open()?;
-        let mut lookups = Lookups::default();
+        let is_from_program = matches!(source, TextSource::Program);
+        let input = if is_from_program { "the prompt" } else { "the text" };
+        let mut lookups = Lookups {
+            is_from_program,
+            has_only_prompts: receivers.is_empty(),
+            ..Lookups::default()
+        };
         if self.options.finder.is_some() {
             let mut texts = Vec::new();
             let collected = rewrite(&mut |text| {

@@ -292,10 +292,15 @@ impl Table {
     /// Returns whether a quoted cell seems to hold whole rows. Databases write tabs and bars without any quoting, so their
     /// quotation marks are ordinary characters.
     pub(crate) fn has_swallowed_rows(&self, cells: &[Cell]) -> bool {
-        let has_rows = |cell: &Cell| {
-            cell.is_quoted && cell.text.contains('\n') && cell.text.matches(self.separator).count() + 1 >= cells.len()
+        let has_rows = |(position, cell): (usize, &Cell)| {
+            let count = |text: &str| text.matches(self.separator).count();
+            let lines = cell.text.split_once('\n').filter(|_| cell.is_quoted);
+            // Its first line would complete this row, and its last one would begin another.
+            lines.is_some_and(|(first, rest)| {
+                position + count(first) + 1 == cells.len() && rest.rsplit('\n').next().map(count) == Some(position)
+            })
         };
-        matches!(self.separator, '\t' | '|') && cells.iter().any(has_rows)
+        matches!(self.separator, '\t' | '|') && cells.iter().enumerate().any(has_rows)
     }
 
     /// Continues below the header `cells`. Returns false unless it has the table's columns, in any order.

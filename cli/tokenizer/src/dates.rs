@@ -1,6 +1,7 @@
 //! Reads dates in many formats, moves them, and writes them back in the same format.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use time::{Date, Month, OffsetDateTime};
 
@@ -23,7 +24,7 @@ const UNAMBIGUOUS_FORMATS: [&str; 9] = [
 
 /// The dates that systems use for "unknown" or "never", although they could be real: the beginnings and the ends of the
 /// time types of Unix, SQL Server, OpenVMS and others.
-const DOUBTFUL_DATES: [(i32, u8, u8); 7] = [
+const DOUBTFUL_DATES: [(i32, u8, u8); 8] = [
     (1858, 11, 17),
     (1901, 1, 1),
     (1901, 12, 13),
@@ -31,7 +32,11 @@ const DOUBTFUL_DATES: [(i32, u8, u8); 7] = [
     (1970, 1, 1),
     (2038, 1, 19),
     (2079, 6, 6),
+    (2155, 12, 31),
 ];
+
+/// The years into which research databases such as MIMIC move real dates.
+const RESEARCH_YEARS: Range<i32> = 2101..2222;
 
 /// How a date is moved. Except for the birthdays of [`KeyVersion::One`], all move back by the person's number of days.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,8 +59,10 @@ enum Placeholder {
 impl Placeholder {
     fn of(date: Date, has_century: bool) -> Self {
         let (year, month, day) = (date.year(), u8::from(date.month()), date.day());
-        let is_round = matches!((month, day), (1, 1) | (12, 30 | 31)) && !(1901..2049).contains(&year);
-        let is_doubtful = DOUBTFUL_DATES.contains(&(year, month, day)) || !(1800..2200).contains(&year);
+        let is_real_year =
+            (1901..2049).contains(&year) || RESEARCH_YEARS.contains(&year) && !matches!(year % 50, 0 | 49);
+        let is_round = matches!((month, day), (1, 1) | (12, 30 | 31)) && !is_real_year;
+        let is_doubtful = DOUBTFUL_DATES.contains(&(year, month, day)) || !(1800..RESEARCH_YEARS.end).contains(&year);
         match has_century {
             true if is_round => Self::Yes,
             // These are short for 9999-12-31 and 1900-01-01.
@@ -119,8 +126,7 @@ impl Shift {
                 .apply_to_partial_date(text, person, version)
                 .ok_or(NoticeKind::WrongForm);
         };
-        // Research databases such as MIMIC move real times into the next century.
-        let moved = match (2101..2199).contains(&date.year()) && keeps_time && is_precise(time) {
+        let moved = match RESEARCH_YEARS.contains(&date.year()) && keeps_time && is_precise(time) {
             true => earlier(date, person),
             false => self.apply((date, format.contains("YYYY")), person, version)?,
         };

@@ -1,5 +1,6 @@
 //! A record between the two passes: each value with its rule, and the person to whom it belongs.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::dates::Shift;
@@ -108,6 +109,35 @@ impl Document {
         self.root = Part::record(first_position..self.people.len(), root);
     }
 
+    /// Treats the records that have a plain `id` and no birthday as those of the person with this `id`, whose visits or drugs
+    /// the request has asked for. Their dates move with that person's, and their notes lose that person's names. They still
+    /// need the keys for their own ids, in case they are people after all.
+    pub fn assign_events_to(&mut self, id: &str, keys: &Keys) {
+        let people_with = |is_wanted: &dyn Fn(&Field) -> bool| -> HashSet<usize> {
+            let fields = self.fields.iter().filter(|field| !field.is_fhir && is_wanted(field));
+            fields.filter_map(|field| field.person).collect()
+        };
+        let is_own_id = |field: &Field| {
+            let person = field.person.and_then(|person| self.people.get(person));
+            let is_other = person.is_some_and(|(_, own_id)| own_id == field.value.canonical() && own_id != id);
+            is_other && matches!(field.kind, Kind::Person(_)) && field.rule.is_plain_person_id()
+        };
+        let events = &people_with(&is_own_id) - &people_with(&|field| field.kind == Kind::Date(Shift::Birthday));
+        if events.is_empty() || !is_person_id(id) {
+            return;
+        }
+        let position = self.people.len();
+        self.people.push((keys.person_token(id), id.to_owned()));
+        for field in &mut self.fields {
+            if matches!(field.kind, Kind::Date(_) | Kind::Text) && field.person.is_some_and(|own| events.contains(&own))
+            {
+                field.second_person = field.person.replace(position);
+            }
+        }
+        let root = std::mem::replace(&mut self.root, Part::Removed);
+        self.root = Part::record([position], root);
+    }
+
     /// Returns the free texts in this document, each with its person.
     pub fn texts(&self) -> impl Iterator<Item = (&str, Option<PersonToken>)> {
         let texts = self.fields.iter().filter(|field| field.kind == Kind::Text);
@@ -124,10 +154,14 @@ pub(crate) struct Field {
     pub(crate) rule: Arc<Rule>,
     pub(crate) kind: Kind,
     pub(crate) person: Option<usize>,
+    /// Another person whose values the text may have.
+    pub(crate) second_person: Option<usize>,
     /// The number of the FHIR resource or the item of a list that has the value.
     pub(crate) resource: u32,
     /// Whether the value has no person, but is in an item that needs the keys of all people inside it.
     pub(crate) is_guarded: bool,
+    /// Whether the value stands beside a list of records, and is removed if anybody's key is missing.
+    pub(crate) needs_everyone: bool,
     pub(crate) is_fhir: bool,
     /// Whether the value is in a FHIR resource that describes no person.
     pub(crate) is_public: bool,
@@ -168,6 +202,21 @@ impl Part {
         match people.is_empty() {
             true => part,
             false => Self::Record(people, Box::new(part)),
+        }
+    }
+
+    /// Adds the first person of each outermost record, and returns whether all those records are in arrays.
+    pub(crate) fn collect_listed_people(&self, is_in_array: bool, listed: &mut Vec<usize>) -> bool {
+        match self {
+            Self::Array { items, .. } => items.iter().all(|item| item.collect_listed_people(true, listed)),
+            Self::Object(members) => members
+                .iter()
+                .all(|(_, part)| part.collect_listed_people(is_in_array, listed)),
+            Self::Record(people, _) => {
+                listed.extend(people.first());
+                is_in_array
+            }
+            _ => true,
         }
     }
 

@@ -20,6 +20,8 @@ pub(crate) struct TextDecoder {
     undecoded: Vec<u8>,
     has_checked_signature: bool,
     pub(crate) has_byte_order_mark: bool,
+    /// Whether the user has said that text which is not Unicode is Windows-1252, however it looks.
+    trusts_windows_1252: bool,
 }
 
 impl TextDecoder {
@@ -28,6 +30,12 @@ impl TextDecoder {
         let encoding = Encoding::for_label_no_replacement(name.as_bytes());
         let encoding = encoding.filter(|encoding| ![UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252].contains(encoding));
         self.decoder = encoding.map(Encoding::new_decoder_without_bom_handling);
+    }
+
+    /// Uses the encoding that the user has named.
+    pub(crate) fn choose(&mut self, name: &str) {
+        self.declare(name);
+        self.trusts_windows_1252 = Encoding::for_label(name.as_bytes()) == Some(WINDOWS_1252);
     }
 
     /// Appends the text in `bytes` to `output`.
@@ -47,7 +55,10 @@ impl TextDecoder {
         let (result, _) = decoder.decode_to_string_without_replacement(&self.undecoded, output, is_last);
         self.undecoded.clear();
         match result {
-            _ if decoder.encoding() == WINDOWS_1252 && is_other_script(&output[old_length..]) => {
+            _ if decoder.encoding() == WINDOWS_1252
+                && !self.trusts_windows_1252
+                && is_other_script(&output[old_length..]) =>
+            {
                 Err(Error::UnknownEncoding)
             }
             DecoderResult::InputEmpty => Ok(()),

@@ -11,6 +11,9 @@ pub enum Error {
     /// The input begins in this encoding, and later violates it.
     #[error("it begins as {0}, but has bytes that are not valid in that encoding; save it as UTF-8")]
     MixedEncodings(&'static str),
+    /// The input is a string, a number or a boolean.
+    #[error("it is a single value, and rules apply only to the fields of objects")]
+    SingleValue,
     /// The input is neither Unicode nor Windows-1252.
     #[error("its encoding is neither Unicode nor Windows-1252; save it as UTF-8, for example with iconv")]
     UnknownEncoding,

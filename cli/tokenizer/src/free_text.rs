@@ -7,9 +7,9 @@ use unicode_normalization::UnicodeNormalization as _;
 
 use crate::document::Field;
 use crate::escapes::unescape;
-use crate::keys::{Person, PersonToken};
+use crate::keys::{KeyVersion, Person, PersonToken};
 use crate::notices::NoticeKind;
-use crate::numbers::digits_of;
+use crate::numbers::{digits_of, without_country_code};
 use crate::patterns::{could_be_measurements, find_labelled_names, find_patterns};
 use crate::rules::Kind;
 use crate::stand_ins::StandInWriter;
@@ -57,6 +57,9 @@ impl StandInWriter<'_> {
             // A code's name can have a word in common with the patient's, as Bell's palsy does.
             let own_values = person.map(|person| known_values.find_for_person(person.token(), text, field.kind));
             let mut findings = own_values.unwrap_or_default();
+            if let Some(second) = field.second_person.and_then(|person| self.people.get(person)?.as_ref()) {
+                findings.extend(known_values.find_for_person(second.token(), text, field.kind));
+            }
             if is_about_anyone {
                 findings.extend(known_values.find_for_anyone(text));
             }
@@ -99,15 +102,34 @@ impl StandInWriter<'_> {
                     Replacement::Field(kind, _) => kind == Kind::Number,
                     Replacement::StandIn(_) | Replacement::PossibleEcho(_) => false,
                 };
-                is_number && self.tokenizer.shown_numbers.get(&digits_of(value)).is_some()
+                is_number && self.is_shown_number(value)
             };
             // A search that has reached the limit must still exceed it.
             if findings.len() <= REPLACEMENTS_MAX {
+                findings.retain(|finding| {
+                    !(self.lookups.is_from_program && matches!(finding.replacement, Replacement::PossibleEcho(_)))
+                });
                 findings.retain(|finding| !is_stand_in(finding) && !self.is_kept_number(text, finding.range.clone()));
+            }
+            // The number may be a stand-in of another process, which would take new digits for real, but refuses a token.
+            if self.lookups.has_only_prompts && self.tokenizer.keys.version() == KeyVersion::Two {
+                for finding in &mut findings {
+                    if let Replacement::Field(kind @ Kind::Number, _) = &mut finding.replacement {
+                        *kind = Kind::Id;
+                    }
+                }
             }
             findings
         });
         self.replace_findings(text, findings).map_err(|_| Error::TextTooLong)
+    }
+
+    /// Returns whether `number` is a stand-in of this run, which may have got a country code.
+    fn is_shown_number(&self, number: &str) -> bool {
+        let is_shown = |digits: &str| self.tokenizer.shown_numbers.get(digits).is_some();
+        let digits = digits_of(number);
+        let is_national = |digits: &str| is_shown(digits) || is_shown(&format!("0{digits}"));
+        is_shown(&digits) || number.starts_with('+') && without_country_code(&digits).any(is_national)
     }
 
     /// Returns whether `range` is a short integer in a kept member, as in `"cost": 10020`. It can equal a person's id.

@@ -31,6 +31,10 @@ impl Scalar {
         text.strip_suffix(".0").filter(is_integer).unwrap_or(text)
     }
 
+    pub(crate) fn is_boolean(&self) -> bool {
+        matches!(self, Self::Literal(text) if text == "true" || text == "false")
+    }
+
     /// Returns `text` as a number if this value is one and `text` can be one, and otherwise as a string.
     pub(crate) fn with_same_type(&self, text: String) -> Self {
         match matches!(self, Self::Literal(_)) && is_number(&text) {

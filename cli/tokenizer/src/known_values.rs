@@ -1,10 +1,13 @@
 //! Remembers the values in people's records, in order to find them in free text.
 
 use std::collections::HashSet;
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, LazyLock};
+
+use regex::Regex;
 
 use crate::keys::{Person, PersonToken};
-use crate::name_matches::{split_at_fields, without_overlaps};
+use crate::name_matches::{split_at_fields, without_middle_names, without_overlaps};
 use crate::numbers::digits_of;
 use crate::person_ids::is_person_id;
 use crate::recent::Recent;
@@ -124,9 +127,9 @@ impl KnownPerson {
                 .filter(|(class, _)| matches!(class, ValueClass::Name | ValueClass::Display))
         };
         let whole_parts = names()
-            .flat_map(|(_, name)| name.split([' ', ',']))
+            .flat_map(|(_, name)| without_dose(name).split([' ', ',']))
             .filter(|part| !TITLES.contains(&part.trim_end_matches('.')));
-        for part in whole_parts.chain(self.names().flat_map(words)) {
+        for part in whole_parts.chain(self.names().map(without_dose).flat_map(words)) {
             if parts.len() < NAME_WORDS_MAX && !is_initial(part) && !parts.contains(&part) {
                 parts.push(part);
             }
@@ -145,6 +148,31 @@ impl KnownPerson {
             }
         }
         values
+    }
+}
+
+/// Returns a folded `name` up to its dose, so that `500` and `mg` are not names.
+fn without_dose(name: &str) -> &str {
+    static DOSE: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r"(?-u) [0-9][0-9.,/-]* ?(?:(?:mc?g|g|ml|iu|units?|meq)\b|%)"));
+    &name[..DOSE.find(name).map_or(name.len(), |dose| dose.start())]
+}
+
+/// Returns the other ways in which notes write a number: without its punctuation, its padding or its country code.
+fn other_forms(class: ValueClass, number: &str) -> Vec<String> {
+    let is_number = match class {
+        ValueClass::Number => true,
+        ValueClass::Alias | ValueClass::Id(..) => !number.contains(char::is_alphabetic),
+        _ => false,
+    };
+    let digits = if is_number { digits_of(number) } else { String::new() };
+    match digits.len() == number.len() {
+        true if number.starts_with('0') => vec![digits.trim_start_matches('0').to_owned()],
+        false if digits.len() >= BARE_DIGITS_MIN => {
+            let national = digits.get(1..).filter(|_| number.starts_with("+1")).map(str::to_owned);
+            national.into_iter().chain([digits]).collect()
+        }
+        _ => Vec::new(),
     }
 }
 
@@ -209,9 +237,8 @@ impl KnownValues {
             if matches!(class, ValueClass::Name | ValueClass::Display) && value.contains(['ä', 'ö', 'ü']) {
                 is_new |= known.add(class, &value.replace('ä', "ae").replace('ö', "oe").replace('ü', "ue"));
             }
-            if class == ValueClass::Number && value.contains(|sign: char| !sign.is_ascii_digit()) {
-                let digits = digits_of(value);
-                is_new |= digits.len() >= BARE_DIGITS_MIN && known.add(class, &digits);
+            for form in other_forms(class, value) {
+                is_new |= known.add(class, &form);
             }
             if is_new && self.searcher.is_some() {
                 self.changed_people.insert(token);
@@ -281,7 +308,7 @@ impl KnownValues {
         for (class, value) in &known.values {
             let is_name = |word: &&str| !TITLES.contains(word) && !["no", "not", "none"].contains(word);
             if matches!(class, ValueClass::Name | ValueClass::Display) {
-                words(value)
+                words(without_dose(value))
                     .filter(is_name)
                     .for_each(|word| find(word, *class, &mut names));
             }
@@ -373,6 +400,21 @@ impl KnownValues {
                 .into_iter()
                 .map(move |part| Finding::new(part, replacement.clone()))
         };
-        without_overlaps(text, findings).into_iter().flat_map(split).collect()
+        let mut findings: Vec<Finding> = without_overlaps(text, findings).into_iter().flat_map(split).collect();
+        let longer_names = self.find_with_middle_names(text, &findings);
+        findings.extend(longer_names);
+        findings
+    }
+
+    /// Finds the full names that have an unknown middle name, outside the sorted `findings`.
+    fn find_with_middle_names(&self, text: &str, findings: &[Finding]) -> Vec<Finding> {
+        let to_finding = |(range, name): (Range<usize>, String)| {
+            let replacement = self.searcher.as_ref()?.get(&fold(&name))?;
+            let next = findings.get(findings.partition_point(|finding| finding.range.end <= range.start));
+            let is_free = next.is_none_or(|next| next.range.start >= range.end);
+            is_free.then(|| Finding::new(range, replacement.clone()))
+        };
+        let names = without_middle_names(text).filter_map(to_finding);
+        names.take(REPLACEMENTS_MAX + 1).collect()
     }
 }

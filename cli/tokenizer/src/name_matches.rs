@@ -9,11 +9,28 @@ use regex::Regex;
 
 use crate::text::{Finding, Replacement};
 
-/// What lies between two neighbouring fields: the label of a part of a name, or the syntax of JSON, XML, HL7 or a table.
+/// What lies between two neighbouring fields: the label of a part of a name, the syntax of JSON, XML, HL7 or a table, or
+/// the markup around a word.
 pub(crate) const FIELD_BOUNDARY: &str = concat!(
     r"(?-u:[\s[:punct:]]{1,16})(?i-u:(?:first|middle|last|given|family|sur)[_ ]?(?:name| value)?)(?-u:[\s[:punct:]0-9]{1,24})",
     r#"|["']\]?\s*,\s*["'](?:\w+["']\s*:\s*\[?\s*["'])?|</[\w:]+>\s*<[\w:]+>|\s*[|;^]\s*"#,
+    r"|(?:\*{1,2}|</[a-z]{1,6}>),? (?:\*{1,2}|<[a-z]{1,6}>)?|,? (?:\*{1,2}|<[a-z]{1,6}>)|<br ?/?>",
 );
+
+/// Returns the range of each three capitalized words in a row, with the first and the last of them. The second one may be a
+/// middle name.
+pub(crate) fn without_middle_names(text: &str) -> impl Iterator<Item = (Range<usize>, String)> {
+    static WORD: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"\p{Lu}[\p{L}\p{M}]+"));
+    let mut previous_words: [Option<Range<usize>>; 2] = [None, None];
+    WORD.find_iter(text).filter_map(move |last| {
+        let is_adjacent = |word: &Range<usize>| &text[word.end..last.start()] == " ";
+        let [first, middle] = std::mem::take(&mut previous_words);
+        let middle = middle.filter(is_adjacent);
+        previous_words = [middle.clone(), Some(last.range())];
+        let first = middle.and(first)?;
+        Some((first.start..last.end(), format!("{} {}", &text[first], last.as_str())))
+    })
+}
 
 /// Returns findings that cover all `matches`, and do not overlap. A name whose words are closer together wins, and another
 /// one keeps only the words that remain.

@@ -62,6 +62,12 @@ pub(crate) fn digits_of(text: &str) -> String {
     text.chars().filter(char::is_ascii_digit).collect()
 }
 
+/// Returns what the `digits` of an international phone number may be without its country code.
+pub(crate) fn without_country_code(digits: &str) -> impl Iterator<Item = &str> {
+    let remainders = (1..=3).filter_map(|length| digits.get(length..));
+    remainders.filter(|rest| rest.len() >= 9 && !rest.starts_with('0'))
+}
+
 /// Returns the runs of digits in a part of `text`.
 pub(crate) fn digit_groups(text: &str, part: Range<usize>) -> Vec<Range<usize>> {
     let mut groups: Vec<Range<usize>> = Vec::new();

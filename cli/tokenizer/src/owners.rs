@@ -27,6 +27,13 @@ pub(crate) struct Owners {
     pub(crate) has_record_ids: bool,
 }
 
+/// The person in a member such as `patient`, of an object that has an `id` of its own.
+pub(crate) struct NestedSubject {
+    id: String,
+    /// Whether the member is called `patient`. One called `client` could also be in an employee's own record.
+    is_patient: bool,
+}
+
 impl Planner<'_> {
     pub(crate) fn add_person(&mut self, id: &str) -> usize {
         if self.people.last().is_none_or(|(_, last_id)| last_id != id) {
@@ -42,10 +49,15 @@ impl Planner<'_> {
         &mut self,
         members: impl Iterator<Item = Member<'v, 'r>>,
         is_owned: bool,
+        nested_subject: Option<NestedSubject>,
     ) -> Option<Owners> {
         let (mut named, mut own_ids, mut inner_ids, mut describes_person) = (Vec::new(), Vec::new(), Vec::new(), false);
+        let (mut has_id, mut has_name, mut has_alias) = (false, false, false);
         for (name, rule, value) in members {
             let Some(rule) = rule else { continue };
+            has_id |= nested_subject.is_some() && is_named_id(name);
+            has_name |= rule.kind == Kind::Name && !rule.is_name_of_other;
+            has_alias |= matches!(rule.kind, Kind::Name | Kind::Alias);
             // Earlier releases took every object with a name for a person, and its tokens depend on that.
             describes_person |= rule.kind == Kind::Date(Shift::Birthday)
                 || rule.kind == Kind::Name && self.keys.version() == KeyVersion::One;
@@ -65,6 +77,25 @@ impl Planner<'_> {
                 true => own_ids.push((id, rule)),
                 false if is_plain && !precedes_person(name) => inner_ids.push((id, rule)),
                 false => named.push((id, rule)),
+            }
+        }
+        let has_only_plain_id = has_id && named.is_empty() && own_ids.iter().all(|(_, rule)| rule.is_plain_person_id());
+        if let Some(subject) = nested_subject.filter(|_| has_only_plain_id && !describes_person) {
+            let is_certain = subject.is_patient && !has_name;
+            let applies = match self.keys.version() {
+                // The tokens of these sets must not change.
+                KeyVersion::One => is_certain && !has_alias && !own_ids.is_empty(),
+                KeyVersion::Two => subject.is_patient || !has_name,
+            };
+            if applies {
+                // The object may be a person after all, whose erasure must apply too.
+                let own_ids = own_ids.iter().map(|(id, _)| *id);
+                let doubtful_ids = own_ids.filter(|id| !is_certain && !is_owned && is_person_id(id));
+                let ids = [&*subject.id].into_iter().chain(doubtful_ids);
+                return Some(Owners {
+                    people: ids.map(|id| self.add_person(id)).collect(),
+                    has_record_ids: is_certain && self.keys.version() == KeyVersion::Two,
+                });
             }
         }
         let mut owners = Owners {
@@ -96,6 +127,49 @@ impl Planner<'_> {
         Some(owners)
     }
 
+    /// Returns the person to whom a visit belongs, as in `{"id": 12, "patient": {"id": 7}}`, or in JSON:API's form of that.
+    pub(crate) fn find_nested_subject(&mut self, members: &[(String, Value)]) -> Option<NestedSubject> {
+        members.iter().find_map(|(name, value)| {
+            let Value::Object(fields) = value else { return None };
+            self.path.push(name);
+            let subject = match name.as_str() {
+                "relationships" if !self.has_personal_attributes(members) => self.find_nested_subject(fields),
+                name if is_subject_of_record(name) => self.own_person_id(fields).map(|id| NestedSubject {
+                    id,
+                    is_patient: name.eq_ignore_ascii_case("patient"),
+                }),
+                _ => None,
+            };
+            self.path.pop();
+            subject
+        })
+    }
+
+    /// Returns whether an object of JSON:API has a name, an address or a birthday.
+    fn has_personal_attributes(&self, members: &[(String, Value)]) -> bool {
+        let is_personal = |(name, _): &(String, Value)| {
+            let rule = self.rules.for_column(&format!("attributes.{name}"));
+            rule.is_some_and(|rule| matches!(rule.kind, Kind::Name | Kind::Alias | Kind::Date(Shift::Birthday)))
+        };
+        members.iter().any(|member| {
+            matches!(member, (name, Value::Object(attributes)) if name == "attributes" && attributes.iter().any(is_personal))
+        })
+    }
+
+    fn own_person_id(&mut self, members: &[(String, Value)]) -> Option<String> {
+        members.iter().find_map(|(name, value)| {
+            self.path.push(name);
+            let names_person = || self.rules.for_path(&self.path).is_some_and(|rule| rule.names_person());
+            let id = match value {
+                Value::Scalar(id) if is_named_id(name) && names_person() => Some(id.canonical().to_owned()),
+                Value::Object(fields) if name == "data" => self.own_person_id(fields),
+                _ => None,
+            };
+            self.path.pop();
+            id.filter(|id| is_person_id(id))
+        })
+    }
+
     /// Returns the stored person of the member that has a name such as `patient`.
     pub(crate) fn find_neighbour<'v>(&mut self, members: &'v [(String, Value)]) -> Option<usize> {
         let is_person = |(name, value): &&(String, Value)| value.is_object() && is_subject_of_record(name);
@@ -112,7 +186,10 @@ impl Planner<'_> {
         };
         let fields: Vec<Member<'_, '_>> = fields.iter().map(with_rule).collect();
         self.path.pop();
-        self.find_owners(fields.into_iter(), false)?.people.first().copied()
+        self.find_owners(fields.into_iter(), false, None)?
+            .people
+            .first()
+            .copied()
     }
 
     /// Plans a whole document, or an item of an array.
@@ -160,11 +237,20 @@ impl Planner<'_> {
             people
         };
         if !people.is_empty() {
-            self.fields
-                .iter_mut()
-                .skip(first_field)
-                .for_each(|field| field.is_guarded = true);
-            return Part::record(people.iter().copied(), part);
+            let own_fields = || fields.unwrap_or_default().iter().filter(identifies);
+            // The name and the id of a ward must not make its list depend on each of its patients.
+            let mut listed = Vec::new();
+            let token_of = |person: &usize| self.people.get(*person).map(|(token, _)| *token);
+            let is_list = part.collect_listed_people(false, &mut listed)
+                && listed
+                    .iter()
+                    .any(|person| token_of(person) != listed.first().and_then(token_of))
+                && own_fields().all(|field| matches!(field.kind, Kind::Name | Kind::Id | Kind::IntegerId));
+            for field in self.fields.iter_mut().skip(first_field) {
+                field.needs_everyone |= is_list && identifies(&&*field);
+                field.is_guarded = true;
+            }
+            return Part::record(people.iter().copied().filter(|_| !is_list), part);
         }
         let rule = Arc::clone(&field.rule);
         self.fields.truncate(first_field);
@@ -179,7 +265,7 @@ impl Planner<'_> {
         };
         match value {
             Value::Scalar(scalar) => {
-                let kind = personal_kind(names).filter(|_| !scalar.canonical().is_empty());
+                let kind = personal_kind(names).filter(|_| !matches!(scalar.canonical(), "" | "NA"));
                 self.removed_values
                     .extend(kind.map(|kind| (position, kind, scalar.canonical().to_owned())));
             }

@@ -23,7 +23,7 @@ const NUMBER_FORMS: [(&str, Check); 11] = [
     (r"\B\+[1-9](?:[ ().-]{0,2}\d){7,14}", is_international_phone),
     // North American phone numbers. A single point would be a decimal one.
     (
-        r"(?:\(\d{3}\) ?\d{3}[ .-]|\b\d{3}\.\d{3}\.|\b\d{3}-\d{3}[ -]|\b\d{3} \d{3}-|\b[2-9]\d\d \d{3} )\d{4}",
+        r"(?:\(\d{3}\)[ -]?\d{3}[ .-]|\b[2-9]\d\d/[2-9]\d\d-|\b\d{3}\.\d{3}\.|\b\d{3}-\d{3}[ -]|\b\d{3} \d{3}-|\b[2-9]\d\d \d{3} )\d{4}(?:x\d{2,5})?",
         |_| true,
     ),
     // Social security numbers.
@@ -61,13 +61,15 @@ pub(crate) fn find_patterns(text: &str) -> Vec<Finding> {
             .find_at(text, position)
             .filter(|_| findings.len() <= REPLACEMENTS_MAX)
         {
+            // An extension stays.
+            let length = number.as_str().find('x').unwrap_or(number.len());
             // Other digits would pass for real amounts.
             let is_doubtful = could_be_measurements(number.as_str()) && !follows_label(&text[..number.start()]);
             let is_replaced = is_identifier(number.as_str())
                 && !is_part_of_other_value(text, number.range())
                 && !(is_doubtful && starts_with_short_unit(&text[number.end()..]));
             let kind = if is_doubtful { Kind::Id } else { Kind::Number };
-            findings.extend(is_replaced.then(|| finding(number.range(), kind)));
+            findings.extend(is_replaced.then(|| finding(number.start()..number.start() + length, kind)));
             // Another number can begin inside one that was rejected.
             position = if is_replaced { number.end() } else { number.start() + 1 };
         }
@@ -78,9 +80,11 @@ pub(crate) fn find_patterns(text: &str) -> Vec<Finding> {
 /// Finds the values of members such as `"last_name": "White"`, which are names whether they are known or not.
 pub(crate) fn find_labelled_names(text: &str) -> impl Iterator<Item = Range<usize>> {
     static MEMBER: LazyLock<Regex> = LazyLock::new(|| {
-        let name = r"(?i:(?:first|middle|last|given|family|maiden|sur)_?name)";
+        let name = r"(?i:(?:first|middle|last|given|family|maiden|sur)[-_ ]?name)";
+        // A word in lower case could be the type in a schema, unless it leads to a name, as in `de la Cruz`.
+        let start = r"(?:\p{Ll}{1,4}[ '-]){0,2}(?:\p{Lu}'?[\p{L}\p{M}’.-]|\p{Lo})";
         crate::compile(&format!(
-            r#"{name}(?:"\s*:\s*"(\p{{Lu}}[^"\\\n]{{1,60}})"|'\s*:\s*'(\p{{Lu}}[^'\\\n]{{1,60}})')"#
+            r#"{name}["']\s*:\s*(?:"({start}[^"\\\n]{{0,60}})"|'({start}[^'\\\n]{{0,60}})')"#
         ))
     });
     let values = MEMBER

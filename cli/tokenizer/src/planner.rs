@@ -132,6 +132,7 @@ impl<'a> Planner<'a> {
         let Some(owners) = self.find_owners(
             members.map(|((name, rule), value)| (&**name, rule.as_ref(), value)),
             false,
+            None,
         ) else {
             return self.finish(Part::LeftOut, layout);
         };
@@ -205,6 +206,8 @@ impl<'a> Planner<'a> {
         }
         let kind = match place.is_record_id && rule.names_person() {
             _ if is_null_marker(value.canonical(), rule.kind) => Kind::Keep,
+            // A page has the flags `first` and `last`.
+            _ if rule.kind == Kind::Name && value.is_boolean() => Kind::Keep,
             true => rule.kind.for_record_id(),
             false => place.fhir.adjust(rule.kind, &mut value, place.person.is_some()),
         };
@@ -236,8 +239,10 @@ impl<'a> Planner<'a> {
             rule: Arc::clone(rule),
             kind,
             person: place.person,
+            second_person: None,
             resource: self.resource_count,
             is_guarded: false,
+            needs_everyone: false,
             is_fhir: place.is_fhir,
             is_public: place.fhir.is_public(),
             names_thing: place.fhir.names_thing,
@@ -321,10 +326,15 @@ impl<'a> Planner<'a> {
             .collect();
         let is_owned =
             subject_id.is_some() || place.person.is_some() && (place.is_fhir || !is_word_for_person(place.name));
+        let nested_subject = match place.is_fhir {
+            true => None,
+            false => self.find_nested_subject(&members),
+        };
         let with_rules = members.iter().zip(&rules);
         let Some(mut owners) = self.find_owners(
             with_rules.map(|((name, value), (rule, _))| (&**name, *rule, value)),
             is_owned,
+            nested_subject,
         ) else {
             return Part::LeftOut;
         };

@@ -151,7 +151,12 @@ impl Walker<'_, '_> {
         let mut children = names_and_values(object)?;
         while let Some((name, value)) = children.next().zip(children.next()) {
             self.walk(name, Context::Embedded, depth)?;
-            if value.get().trim_matches('"').bytes().all(|byte| byte.is_ascii_digit()) {
+            if value
+                .get()
+                .trim_matches('"')
+                .bytes()
+                .all(|byte| byte.is_ascii_digit() || byte == b'.')
+            {
                 let member = format!("{}:{}", name.get(), value.get());
                 if (self.replace)(&member)? == member {
                     continue;

@@ -26,16 +26,22 @@ const STAFF: [&str; 3] = ["doctor", "physician", "nurse"];
 /// Words that are common in the headings of columns, and rare in people's names.
 const HEADING_WORDS: &str = "age at by date day department doctor group id level month no nr of rate reason result room \
                              score time value ward year";
+/// The beginnings that do not change what kind of personal value a field has.
+const PERSONAL_PREFIXES: &str = "patient pat pt bene member customer client preferred legal";
+/// The members of a person's record that have somebody else, with an id from another range.
+const OTHER_ROLES: [&str; 3] = ["author", "user", "contact"];
+/// The ends of words that only seem to name an id when they are written in capitals.
+const WORDS_WITH_ID: [&str; 7] = ["OID", "PAID", "CAID", "COVID", "VALID", "FLUID", "ACID"];
 /// Field names, and their kinds. The first entry that matches decides, and `*` matches anything.
 const KINDS_BY_NAME: [(&str, &str); 8] = [
     (
         "birthday",
-        "dob dateofbirth birthdate birthday born geburtsdatum geburtstag",
+        "dob dateofbirth birthdate birthdatetime birthday born geburtsdatum geburtstag",
     ),
     (
         "keep",
         "object type status gender sex code diagnosis icd icd10 amount currency count total totalsize totalcount done \
-         hasmore page perpage pagesize limit offset country state unit quantity weight gewicht height active livemode \
+         hasmore page perpage pagesize pagenumber totalpages totalelements limit offset country state unit quantity weight gewicht height active livemode \
          paid category priority",
     ),
     (
@@ -49,7 +55,7 @@ const KINDS_BY_NAME: [(&str, &str); 8] = [
     ),
     (
         "alias",
-        "*address *street streetaddress line1 line2 addressline1 addressline2 city zip zipcode postcode postalcode \
+        "*address *street streetaddress line1 line2 addressline1 addressline2 addline1 addline2 address1 address2 city zip zipcode postcode postalcode \
          birthplace strasse straße ort plz",
     ),
     (
@@ -77,6 +83,8 @@ pub struct Sample {
     foreign_key: Option<(usize, String)>,
     /// The number of objects with an id that enclose the current value.
     record_depth: usize,
+    /// The number of those that have a birthday too.
+    person_depth: usize,
     /// Whether the sample has a FHIR resource.
     pub is_fhir: bool,
 }
@@ -90,6 +98,8 @@ pub struct SampleField {
     is_column: bool,
     /// Whether the field says whose record it is.
     is_person: bool,
+    /// Whether the field is in one of the [`OTHER_ROLES`].
+    has_other_role: bool,
     has_json_numbers: bool,
     values: Vec<String>,
     /// For each value, the names and birthdays beside it in its first record.
@@ -117,7 +127,12 @@ pub fn header_score(cell: &str) -> usize {
     let is_name = cell.contains(char::is_alphabetic) && !cell.contains([',', ';', '\t', '|', '@']);
     let name = normalize(cell);
     let is_known = kind_by_name(&name).is_some() || names_person(&name) || name == "id";
-    usize::from(is_name) * if is_known { KNOWN_COLUMN_SCORE } else { 1 }
+    match is_name {
+        // `12 Main Street` is a value.
+        true if is_known && !(cell.starts_with(char::is_numeric) && name.ends_with("street")) => KNOWN_COLUMN_SCORE,
+        true if cell.contains('_') => KNOWN_COLUMN_SCORE / 2,
+        _ => usize::from(is_name),
+    }
 }
 
 /// Returns whether `name` is written like the name of a field, and not like that of a person. `has_capitals` says whether
@@ -154,12 +169,25 @@ pub(crate) fn personal_kind([name, parent]: [&str; 2]) -> Option<Kind> {
         ("text", "name") => "name",
         // A drug has a name too.
         ("name" | "first" | "last" | "middle" | "family", parent) if !matches!(parent, "" | "name") => return None,
+        ("mrn", _) => "id",
         (name, _) => kind_by_name(name)?,
     };
     Kind::named(kind).filter(|kind| !matches!(kind, Kind::Keep | Kind::Link | Kind::Text))
 }
 
 fn kind_by_name(name: &str) -> Option<&'static str> {
+    kind_by_whole_name(name).or_else(|| {
+        let mut rests = PERSONAL_PREFIXES
+            .split(' ')
+            .filter_map(|prefix| name.strip_prefix(prefix));
+        rests.find_map(|rest| match rest {
+            "mrn" => Some("id"),
+            rest => kind_by_whole_name(rest).filter(|kind| !["keep", "link", "text"].contains(kind)),
+        })
+    })
+}
+
+fn kind_by_whole_name(name: &str) -> Option<&'static str> {
     let matches = |pattern: &str| {
         pattern
             .strip_prefix('*')
@@ -184,7 +212,7 @@ pub(crate) fn is_subject_of_record(name: &str) -> bool {
 }
 
 /// Returns whether an object under this name is a person.
-pub(crate) fn is_word_for_person(name: &str) -> bool {
+pub fn is_word_for_person(name: &str) -> bool {
     precedes_person(name) || is_word_for_related_person(&normalize(name))
 }
 
@@ -192,6 +220,22 @@ pub(crate) fn is_word_for_person(name: &str) -> bool {
 pub(crate) fn is_word_for_related_person(name: &str) -> bool {
     let singular = name.trim_end_matches('s');
     RELATED_PEOPLE.split(' ').any(|word| singular.ends_with(word))
+}
+
+fn is_other_role(name: &str) -> bool {
+    OTHER_ROLES.contains(&normalize(name).trim_end_matches('s'))
+}
+
+/// Returns whether a field of this name refers to a record in another table.
+fn is_foreign_key(name: &str) -> bool {
+    let letters = normalize(name);
+    let mut stems = ["number", "num", "key", "uuid", "mrn"]
+        .iter()
+        .filter_map(|end| letters.strip_suffix(end));
+    let is_id = name.to_lowercase().ends_with("_id")
+        || name.ends_with("Id")
+        || name.ends_with("ID") && name.contains(char::is_lowercase);
+    !is_named_id(name) && is_id || stems.any(|stem| stem == "medicalrecord" || is_subject_of_record(stem))
 }
 
 fn is_word_for_staff(name: &str) -> bool {
@@ -207,7 +251,7 @@ pub fn may_have_other_ids(first: &str, second: &str) -> bool {
 }
 
 /// Returns the word for people with which the name of a person field begins.
-fn kind_of_people(name: &str) -> Option<&'static str> {
+pub(crate) fn kind_of_people(name: &str) -> Option<&'static str> {
     let name = normalize(name);
     let word = PEOPLE.split(' ').rfind(|word| name.starts_with(word))?;
     Some(match word {
@@ -264,7 +308,12 @@ impl Sample {
                 let is_record = members
                     .iter()
                     .any(|(name, _)| is_named_id(name) || names_person(&normalize(name)));
+                let is_birthday = |name: &str| kind_by_name(&normalize(name)) == Some("birthday");
+                let has_other_role = self.person_depth > 0 && path.last().is_some_and(|name| is_other_role(name));
+                let is_person =
+                    is_record && !has_other_role && !is_column && members.iter().any(|(name, _)| is_birthday(name));
                 self.record_depth += usize::from(is_record);
+                self.person_depth += usize::from(is_person);
                 for (name, member) in members {
                     // The names in a map may be values, which must not become rules.
                     let is_container = matches!(member, Value::Object(_) | Value::Array(_));
@@ -279,7 +328,10 @@ impl Sample {
                     path.pop();
                 }
                 self.record_depth -= usize::from(is_record);
-                self.add_candidates(members, path, own_type.is_some() || is_thing);
+                self.person_depth -= usize::from(is_person);
+                if !has_other_role {
+                    self.add_candidates(members, path, own_type.is_some() || is_thing);
+                }
                 path.truncate(depth);
             }
         }
@@ -305,6 +357,7 @@ impl Sample {
                 parents: parents.to_vec(),
                 is_column,
                 is_person: names_person(&normalize(name)),
+                has_other_role: self.person_depth > 0 && parents.last().is_some_and(|name| is_other_role(name)),
                 has_json_numbers: false,
                 values: Vec::new(),
                 people: HashMap::new(),
@@ -351,9 +404,7 @@ impl Sample {
         }
         if candidates.is_empty() && !is_thing && self.foreign_key.is_none() {
             let own_id = scalars.iter().find(|(_, name, _)| name == "id");
-            let is_other_id =
-                |name: &&String| !is_named_id(name) && (name.to_lowercase().ends_with("_id") || name.ends_with("Id"));
-            let other_id = members.iter().map(|(name, _)| name).find(is_other_id);
+            let other_id = members.iter().map(|(name, _)| name).find(|name| is_foreign_key(name));
             self.foreign_key = own_id
                 .zip(other_id)
                 .map(|((position, ..), name)| (*position, name.clone()));
@@ -513,9 +564,18 @@ impl SampleField {
         self.is_person
     }
 
-    /// Returns whether the field is the id of a doctor or a nurse inside a record.
+    /// Returns whether the field is the id of somebody such as a doctor or an author inside a record.
     pub fn is_id_of_staff(&self) -> bool {
-        !self.is_person && is_named_id(&self.name) && self.parents.last().is_some_and(|name| is_word_for_staff(name))
+        let is_staff = self.has_other_role || self.parents.last().is_some_and(|name| is_word_for_staff(name));
+        !self.is_person && is_named_id(&self.name) && is_staff
+    }
+
+    /// Returns whether `rule` keeps this personal field only because of its last word, as `code` does for `postal.code`.
+    pub fn is_kept_by_accident(&self, rule: &Rule) -> bool {
+        let kind_of = |name: &str| kind_by_name(&normalize(name));
+        rule.keeps_values()
+            && kind_of(&rule.field) == Some("keep")
+            && kind_of(&self.qualified_name()).is_some_and(|kind| kind != "keep")
     }
 
     /// Notes that a record has `id` in this field, and these names and birthdays.
@@ -544,6 +604,7 @@ impl SampleField {
         let is_number = |value: &str| {
             !value.contains(char::is_alphabetic) && (5..20).contains(&value.bytes().filter(u8::is_ascii_digit).count())
         };
+        let is_decimal = |value: &str| value.contains('.') && crate::json::is_number(value);
         let last_word_is = |words: &[&str]| {
             let separated = self
                 .name
@@ -553,6 +614,7 @@ impl SampleField {
             words
                 .iter()
                 .any(|word| last.eq_ignore_ascii_case(word) || last.ends_with(word))
+                && !WORDS_WITH_ID.iter().any(|end| last.ends_with(end))
         };
         // The `code` in `postal.code` is not kept like a diagnosis.
         let with_parent = self
@@ -562,6 +624,16 @@ impl SampleField {
         let kind = match kind_by_name(&name).map(|kind| with_parent.filter(|_| kind == "keep").unwrap_or(kind)) {
             Some("birthday") => {
                 return guess_date("birthday", &name, &self.values).unwrap_or(Guess::Kind("birthday".to_owned()));
+            }
+            // A page has links and a number under names that a person's fields have too.
+            Some("name") if self.mostly(|value| value.starts_with('/') || value.contains("://")) => "link",
+            Some("number") if name == "number" && self.parents.is_empty() && self.values == ["0"] => {
+                return Guess::Unknown;
+            }
+            // Other digits would pass for a real result.
+            Some("number") if name.ends_with("asnumber") || self.mostly(is_decimal) => return Guess::Unknown,
+            Some("id") if name == "encounter" && self.mostly(|value| !value.contains(char::is_numeric)) => {
+                return Guess::Unknown;
             }
             Some("number") if self.has_values() && !self.mostly(is_number) => "id",
             Some(kind) => kind,

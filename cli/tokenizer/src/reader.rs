@@ -77,6 +77,11 @@ impl RecordReader {
         self.decoder.declare(name);
     }
 
+    /// Reads the input in the encoding that the user has named, unless it is Unicode.
+    pub fn choose_encoding(&mut self, name: &str) {
+        self.decoder.choose(name);
+    }
+
     /// Returns the format, once it is known.
     pub fn format(&self) -> Option<Format> {
         self.format
@@ -192,6 +197,9 @@ impl RecordReader {
             return Ok(None);
         }
         if !text.starts_with(['{', '[']) {
+            if self.position == 0 && Value::parse(text).is_ok() {
+                return Err(Error::SingleValue);
+            }
             return Err(Error::InvalidJson(self.line_count + 1));
         }
         let Some(length) = self

@@ -15,7 +15,7 @@ use crate::dates::is_date;
 use crate::echoes::RestoredValue;
 use crate::json::{EditedJson, Node, names_and_values, parse_raw};
 use crate::keys::{PersonToken, find_tokens, in_original_case, similar_aliases};
-use crate::numbers::{digit_groups, digits_of, with_digits};
+use crate::numbers::{digit_groups, digits_of, with_digits, without_country_code};
 use crate::patterns::is_part_of_other_value;
 use crate::recent::Recent;
 use crate::text::{continues_word, fold, splice};
@@ -50,7 +50,8 @@ enum Form {
     Token,
     /// Like a token, but the value is not personal data.
     PublicId,
-    Link,
+    /// The value is a link that leads to this address.
+    Link(String),
     /// The value's digits replace those of the stand-in. Neither has leading zeros.
     Digits,
     /// The number is another API's stand-in.
@@ -107,7 +108,7 @@ impl IssuedStandIns {
             let (shown, value, form) = match kind {
                 StandInKind::Number => (significant_digits(&shown), significant_digits(&value), Form::Digits),
                 StandInKind::PublicId => (shown, value, Form::PublicId),
-                StandInKind::Link => (shown, value, Form::Link),
+                StandInKind::Link(address) => (shown, value, Form::Link(address)),
                 StandInKind::Personal(_) | StandInKind::Token => (shown, value, Form::Token),
             };
             let weight = 1 + value.len() / 256;
@@ -164,21 +165,26 @@ impl IssuedStandIns {
         std::mem::take(&mut self.owners)
     }
 
-    /// Returns the link for which `token` stands.
+    /// Returns the address of the link for which `token` stands.
     pub fn link(&mut self, token: &str) -> Option<&str> {
-        let original = self
-            .originals
-            .get(token)
-            .filter(|original| original.form == Form::Link)?;
+        Some(self.link_and_address(token)?.1)
+    }
+
+    /// Returns that link as it was written, and its address.
+    fn link_and_address(&mut self, token: &str) -> Option<(&str, &str)> {
+        let original = self.originals.get(token)?;
+        let Form::Link(address) = &original.form else {
+            return None;
+        };
         self.owners.extend(&original.owners);
-        Some(&original.value)
+        Some((&original.value, address))
     }
 
     /// Turns back the stand-ins in one argument, such as a query parameter or an SQL statement.
     pub fn restore(&mut self, argument: &str) -> Result<String, Error> {
         let is_address = argument.starts_with(['/', 'h']) && !argument.contains(' ');
         let last_token = argument.rsplit(['/', '=']).next().filter(|_| is_address);
-        if let Some(link) = last_token.and_then(|token| self.link(token)).map(str::to_owned) {
+        if let Some(link) = last_token.and_then(|token| Some(self.link_and_address(token)?.0.to_owned())) {
             self.restored.push(RestoredValue {
                 value: link.clone(),
                 stand_in: argument.to_owned(),
@@ -266,7 +272,15 @@ impl IssuedStandIns {
         part: Range<usize>,
         replacements: &mut Vec<(Range<usize>, String, &'a Original)>,
     ) -> Result<(), Error> {
-        let groups = digit_groups(text, part);
+        let mut groups = digit_groups(text, part);
+        for group in &mut groups {
+            let digits = &text[group.clone()];
+            let is_phone = text[..group.start].ends_with('+') || digits.len() == 11 && digits.starts_with('1');
+            let is_known = |digits: &&str| self.originals.get(*digits).is_some();
+            if is_phone && !is_known(&digits) {
+                group.start = group.end - without_country_code(digits).find(is_known).unwrap_or(digits).len();
+            }
+        }
         let mut rest = groups.as_slice();
         while let Some((_, later)) = rest.split_first() {
             let Some((count, range, original)) = self.longest_number(text, rest) else {
@@ -328,7 +342,7 @@ impl IssuedStandIns {
         if let Some(token) = path.split('/').find(|segment| {
             self.originals
                 .get(*segment)
-                .is_some_and(|original| original.form == Form::Link)
+                .is_some_and(|original| matches!(original.form, Form::Link(_)))
         }) {
             return Err(Error::ExtendedLink(token.to_owned()));
         }

@@ -10,6 +10,7 @@ use crate::dates::{Shift, is_valid_format};
 use crate::fhir::{Definition, released_rules};
 use crate::json::is_identifier;
 use crate::name_owners::is_name_of_other;
+use crate::proposal::{kind_of_people, precedes_person};
 
 /// What becomes of a field's values. The manual describes each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -335,6 +336,19 @@ impl Rules {
     /// Returns whether a parameter or a column of this name says whose record it is.
     pub fn name_person(&self, name: &str) -> bool {
         self.for_column(name).is_some_and(|rule| rule.names_person())
+    }
+
+    /// Returns whether a parameter, or the segment of a path, with this name is followed by the id of one of these rules'
+    /// people. A user is not, if the person fields are all those of patients.
+    pub fn cover_people(&self, name: &str) -> bool {
+        const STAFF: [&str; 4] = ["user", "employee", "emp", "contact"];
+        let kinds = || {
+            let rules = self.iter().filter(|rule| rule.names_person());
+            rules.map(|rule| kind_of_people(&rule.field))
+        };
+        let is_other =
+            |kind: &str| kinds().next().is_some() && kinds().all(|own| own == Some("patient")) && STAFF.contains(&kind);
+        precedes_person(name) && !kind_of_people(name).is_some_and(is_other)
     }
 
     /// Returns whether the rules name the types whose objects are people, and this is not one of them.

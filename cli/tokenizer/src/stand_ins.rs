@@ -35,6 +35,8 @@ pub(crate) struct StandInWriter<'a> {
     pub(crate) stand_ins: &'a mut Vec<StandIn>,
     pub(crate) fields: &'a [Field],
     pub(crate) people: &'a [Option<Arc<Person>>],
+    /// Whether the key of any of these people is missing.
+    pub(crate) lacks_key: bool,
     /// The people of the innermost record that encloses the current part.
     pub(crate) owners: Vec<PersonToken>,
     /// The number of values that were replaced inside texts.
@@ -96,7 +98,12 @@ impl<'a> StandInWriter<'a> {
                 false => self.render(part)?,
             };
             rendered.extend(match (name, value, part) {
-                (MemberName::Plain(name), Some(value), _) => self.hide_echoes(name).ok().map(|name| (name, value)),
+                (MemberName::Plain(name), Some(value), _) => {
+                    let name = self.hide_echoes(name);
+                    name.map_err(|kind| self.note_removal(kind, "(unnamed)"))
+                        .ok()
+                        .map(|name| (name, value))
+                }
                 (MemberName::Personal(name), Some(value), _) => {
                     Some((self.identifier(name, StandInKind::Token), value))
                 }
@@ -117,6 +124,10 @@ impl<'a> StandInWriter<'a> {
 
     fn render_field(&mut self, position: usize) -> Option<Value> {
         let field = self.fields.get(position)?;
+        if field.needs_everyone && self.lacks_key {
+            self.tokenizer.notices.add_removed(&field.rule.field);
+            return None;
+        }
         let count_before = self.stand_ins.len();
         let result = match self.first_date_within(position) {
             Some(other) => {
@@ -148,11 +159,13 @@ impl<'a> StandInWriter<'a> {
                 None => {}
             }
         }
-        let notice = |kind| {
-            self.tokenizer.notices.add(kind, &field.rule.field);
-            self.tokenizer.notices.add_removed(&field.rule.field);
-        };
-        result.map(Value::Scalar).map_err(notice).ok()
+        let result = result.map_err(|kind| self.note_removal(kind, &field.rule.field));
+        result.ok().map(Value::Scalar)
+    }
+
+    fn note_removal(&mut self, reason: NoticeKind, field: &str) {
+        self.tokenizer.notices.add(reason, field);
+        self.tokenizer.notices.add_removed(field);
     }
 
     /// If the field at `position` is the year or the month in which something began, returns the record's first date in
@@ -309,9 +322,10 @@ impl<'a> StandInWriter<'a> {
 
     /// Returns a link with a token in place of its path and its query. Clients check that a link begins with their base
     /// URL, so it keeps the segments that the program has sent itself.
-    pub(crate) fn link(&mut self, link: &str) -> String {
-        let link = &*resolve(link, &self.lookups.api_path);
-        let token = self.identifier(link, StandInKind::Link);
+    pub(crate) fn link(&mut self, written: &str) -> String {
+        let link = &*resolve(written, &self.lookups.api_path);
+        let token = self.tokenizer.keys.identifier(link);
+        let token = self.give_out(token, written, StandInKind::Link(link.to_owned()));
         let address = link.split(['?', '#']).next().unwrap_or_default();
         let (origin, path) = match address.split_once("://") {
             Some((scheme @ ("http" | "https"), rest)) => {

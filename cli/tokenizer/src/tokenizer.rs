@@ -33,6 +33,12 @@ pub struct Lookups {
     pub request_path: String,
     /// The path that the API has received, to which its links can be relative.
     pub api_path: String,
+    /// Whether the text is the program's own, and so repeats no value that was turned back.
+    pub is_from_program: bool,
+    /// Whether the run has no API or server with these rules, so that its tools get their stand-ins elsewhere.
+    pub has_only_prompts: bool,
+    /// Whether the document is an error, in which a field such as `name` has a message.
+    pub is_error: bool,
 }
 
 /// The result of tokenizing a document.
@@ -67,8 +73,8 @@ pub enum StandInKind {
     PublicId,
     /// A number.
     Number,
-    /// The token in a link.
-    Link,
+    /// The token in a link, with the address to which the link leads.
+    Link(String),
 }
 
 /// How many values of a field of dates or numbers had the right form.
@@ -196,12 +202,13 @@ impl Tokenizer {
         let people: Vec<Option<Arc<Person>>> = document.people.iter().map(find_person).collect();
         // A note can precede the name, so all values are remembered first.
         if self.serves_prompts || self.rules.have_free_text() {
-            self.remember_values(&document.fields, &people);
+            self.remember_values(&document.fields, &people, lookups.is_error);
             self.remember_removed_values(&document.removed_values, &people);
         }
         let mut writer = StandInWriter {
             fields: &document.fields,
             people: &people,
+            lacks_key: people.iter().any(Option::is_none),
             ..self.writer(lookups, stand_ins)
         };
         let rendered = writer.render(&document.root);
@@ -251,12 +258,13 @@ impl Tokenizer {
             stand_ins,
             fields: &[],
             people: &[],
+            lacks_key: false,
             owners: Vec::new(),
             replacement_count: 0,
         }
     }
 
-    fn remember_values(&mut self, fields: &[Field], people: &[Option<Arc<Person>>]) {
+    fn remember_values(&mut self, fields: &[Field], people: &[Option<Arc<Person>>], is_error: bool) {
         let is_same_owner = |first: &Field, second: &Field| {
             first.person == second.person && (first.person.is_some() || first.resource == second.resource)
         };
@@ -265,8 +273,15 @@ impl Tokenizer {
             let person = first.person.and_then(|person| people.get(person)?.as_ref());
             let (mut values, mut resource_ids) = (Vec::new(), Vec::new());
             for field in fields {
+                let is_message = is_error
+                    && field
+                        .value
+                        .as_str()
+                        .rsplit_once(' ')
+                        .is_some_and(|(_, last_word)| last_word.starts_with(char::is_lowercase));
                 let value = self
                     .class_of(field, person)
+                    .filter(|_| !is_message)
                     .map(|class| (class, field.value.canonical()));
                 match field.is_fhir && field.is_about_other && field.rule.field == "id" && person.is_some() {
                     true => resource_ids.extend(value),
@@ -311,9 +326,13 @@ impl Tokenizer {
         let value = field.value.canonical();
         // In FHIR, ids such as `medication` and displays such as `Self` are ordinary words.
         let is_word = || field.is_fhir && !value.contains([' ', '@']) && value.matches(char::is_numeric).count() < 3;
+        let is_surname = || {
+            let name = field.rule.field.to_ascii_lowercase();
+            ["last", "family", "surname"].iter().any(|word| name.contains(word))
+        };
         Some(match field.kind {
-            // Na is a surname too.
-            Kind::Name if value == "NA" && field.rule.field.to_ascii_lowercase().contains("middle") => return None,
+            // R writes NA for a missing value, but Na is a surname too.
+            Kind::Name if value == "NA" && !is_surname() => return None,
             Kind::Name if field.is_about_other && person.is_some() => ValueClass::Display,
             Kind::Name => ValueClass::Name,
             Kind::Alias if field.referenced_patient.as_deref().is_some_and(is_own_id) => ValueClass::Display,

@@ -40,6 +40,11 @@ impl<T> ValueSearcher<T> {
         })
     }
 
+    /// Returns the replacement for a value.
+    pub(crate) fn get(&self, value: &str) -> Option<&T> {
+        self.replacements.get(value)
+    }
+
     /// Makes the new values searchable.
     pub(crate) fn prepare(&mut self) -> Result<(), Error> {
         if self.new_values.is_empty() {

@@ -303,3 +303,18 @@ fn many_resources_do_not_displace_the_names_of_their_patients() {
     );
     assert!(!run.tokenizer.has_lost_texts());
 }
+
+#[test]
+fn a_rule_for_a_column_shows_no_identifier_or_name() {
+    let mut rules = Rules::parse(FHIR_RULES).unwrap();
+    for (field, kind) in [("VALUE", "keep"), ("text", "text"), ("telecom.value", "keep")] {
+        rules.set(Rule::new(field, kind).unwrap());
+    }
+    let patient = json!({"resourceType": "Patient", "id": "1", "name": [{"family": "Doe"}],
+        "identifier": [{"value": "MR-1"}], "telecom": [{"value": "555"}], "contact": [{"name": {"text": "Ann Roe"}}]});
+    let shown = Run::with_keys(rules, false, KeyVersion::Two).json(&patient).to_string();
+    assert!(
+        !shown.contains("MR-1") && !shown.contains("Roe") && shown.contains(r#""555""#),
+        "{shown}"
+    );
+}

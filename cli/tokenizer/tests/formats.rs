@@ -316,3 +316,25 @@ fn decimal_commas_and_unusual_json_survive_a_reveal() {
         assert_eq!(file.reveal(&values).unwrap().bytes, expected.as_bytes());
     }
 }
+
+#[test]
+fn a_quoted_cell_may_have_tabs_and_lines_that_are_no_rows() {
+    let table = "ward\tid\n\"a\n\tb\tc\"\t\n";
+    assert_eq!(hide_text(table).unwrap(), table);
+}
+
+#[test]
+fn the_user_can_confirm_that_unusual_text_is_windows_1252() {
+    let (table, mut reader) = (
+        b"id,ward\n1,patient\xbfs wife\xbfs\n",
+        symbolon_tokenizer::RecordReader::new(None),
+    );
+    assert_eq!(hide(table, None), Err(Error::UnknownEncoding));
+    reader.choose_encoding("latin1");
+    assert_eq!(reader.push(table, true), Ok(()));
+}
+
+#[test]
+fn a_single_value_is_refused_as_such() {
+    assert_eq!(hide(b"true", Some(Format::Json)), Err(Error::SingleValue));
+}

@@ -70,3 +70,17 @@ fn a_missing_middle_name_does_not_hide_sodium() {
         assert_eq!(blank(run.json(&record)["note"].as_str().unwrap()), expected);
     }
 }
+
+#[test]
+fn a_note_loses_removed_and_padded_ids_and_phone_numbers_in_any_usual_form() {
+    let mut run = Run::new("patient=person; name=name; nickname=name; account=id; phone=alias; note=text");
+    let note = "4471923 Smitty 600123 6175550101, (212)-555-0101, 212/555-0101, 212-555-0101x22; Na 128";
+    let record = json!({"patient": "1", "name": "Ann", "nickname": "NA", "patient_mrn": "4471923",
+        "preferred_name": "Smitty", "account": "000600123", "phone": "+16175550101", "note": note});
+    let shown = blank(run.json(&record)["note"].as_str().unwrap());
+    assert!(
+        shown.starts_with("_ _ _ _, (") && shown.ends_with("x22; Na 128"),
+        "{shown}"
+    );
+    assert!(!shown.contains("555-0101"), "{shown}");
+}

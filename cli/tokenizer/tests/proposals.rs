@@ -102,3 +102,38 @@ fn digits_and_short_years_become_dates_only_if_that_is_certain() {
         "diagnosis.code=keep; postal.code=alias"
     );
 }
+
+#[test]
+fn results_flags_and_pages_are_not_taken_for_personal_values() {
+    for (sample, expected) in [
+        (
+            "person_id,value_as_number\n1,120.4375\n",
+            "person_id=person; value_as_number=?",
+        ),
+        (
+            "PAT_ID,COVID,encounter\n1,Negative,Emergency\n",
+            "PAT_ID=person; COVID=?; encounter=?",
+        ),
+        (
+            r#"{"first":true,"last":false,"number":0}"#,
+            "first=name; last=name; number=?",
+        ),
+        (r#"{"links":{"first":"/patients?page=1"}}"#, "first=link"),
+    ] {
+        assert_eq!(propose(sample), expected);
+    }
+}
+
+#[test]
+fn a_prefix_hides_no_personal_column_and_an_author_is_no_patient() {
+    assert_eq!(
+        propose(
+            "PAT_ID,PAT_NAME,PAT_STATUS,ADD_LINE_1,PAT_DOB\nZ100,\"Smith, John\",Active,12 Main Street,1980-05-15\n"
+        ),
+        "PAT_ID=person; PAT_NAME=name; PAT_STATUS=?; ADD_LINE_1=alias; PAT_DOB=birthday"
+    );
+    assert_eq!(
+        propose(r#"{"id":"a","dob":"1980-05-15","author":{"id":"b","name":"Wu"}}"#),
+        "id=person; dob=birthday; author.id=id; name=name"
+    );
+}

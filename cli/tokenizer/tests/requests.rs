@@ -1,7 +1,7 @@
 //! What a run does with requests and prompts that refer to earlier responses.
 
 use serde_json::json;
-use symbolon_tokenizer::{Error, Outcome, json::Value, prompt};
+use symbolon_tokenizer::{Error, KeyVersion, Outcome, json::Value, prompt};
 
 use crate::{Run, blank, rules};
 
@@ -54,4 +54,164 @@ fn a_link_turns_back_as_a_whole() {
     assert_eq!(run.issued.restore(shown).unwrap(), link);
     let path = format!("/{}/notes", shown.rsplit('/').next().unwrap());
     assert!(matches!(run.issued.restore_path(&path), Err(Error::ExtendedLink(_))));
+}
+
+#[test]
+fn the_visits_of_a_named_person_move_with_their_dates_and_lose_their_name() {
+    let mut run = Run::new("id=person; name=name; dob=birthday; day=date; note=text");
+    let patient = run.json(&json!({"id": 7, "name": "John Smith", "day": "2026-03-01"}));
+    let other = run.json(&json!({"id": 8, "name": "Ann Lee", "day": "2026-03-01"}));
+    assert_ne!(patient["day"], other["day"]);
+    let response = json!([
+        {"id": 8, "day": "2026-03-01", "name": "Bo", "note": "Smith came with Bo"},
+        {"id": 9, "dob": "1980-05-15", "day": "2026-03-01"},
+    ]);
+    let mut document = run.tokenizer.plan(Value::parse(&response.to_string()).unwrap().into());
+    document.assign_events_to("7", run.tokenizer.keys());
+    let Outcome::Shown(shown) = run.tokenizer.tokenize(&document, &run.lookups, &mut Vec::new()) else {
+        panic!("the visits were left out");
+    };
+    let shown: serde_json::Value = serde_json::from_str(&shown.to_json()).unwrap();
+    assert_eq!(shown[0]["day"], patient["day"]);
+    assert_eq!(blank(shown[0]["note"].as_str().unwrap()), "_ came with _");
+    assert_eq!(shown[1], run.json(&response[1]));
+}
+
+#[test]
+fn a_prompt_loses_a_full_name_with_a_middle_name_or_markup_in_it() {
+    let mut run = Run::new("id=person; name=name");
+    run.json(&json!([{"id": 1, "name": "John Smith"}, {"id": 2, "name": "John Jones"}]));
+    for (prompt, expected) in [
+        ("Is John Michael Smith due?", "Is _ due?"),
+        ("John called Smith", "John called Smith"),
+        ("**John** Smith and <b>Jones</b>, John", "**_** _ and <b>_</b>, _"),
+        ("John<br/>Smith", "_<br/>_"),
+    ] {
+        assert_eq!(blank(&run.prompt(prompt)), expected);
+    }
+}
+
+#[test]
+fn a_short_name_that_was_written_stays_a_word_in_the_program_s_prompts() {
+    let mut run = Run::new("id=person; name=name");
+    let shown = run.json(&json!({"id": 1, "name": "Low"}));
+    run.issued.restore(shown["name"].as_str().unwrap()).unwrap();
+    drop(run.tokenizer.expect_echoes(run.issued.take_restored(), true).unwrap());
+    assert_eq!(blank(&run.prompt("Low sodium")), "_ sodium");
+    run.lookups.is_from_program = true;
+    assert_eq!(run.prompt("Low sodium"), "Low sodium");
+}
+
+#[test]
+fn a_visit_belongs_to_the_patient_inside_it() {
+    for version in [KeyVersion::One, KeyVersion::Two] {
+        let mut run = Run::with_keys(rules("id=person; name=name; day=date; note=text"), false, version);
+        let patient = run.json(&json!({"id": 7, "name": "John Smith", "day": "2026-03-01"}));
+        run.json(&json!({"id": 8, "name": "Ann Lee"}));
+        for (name, subject) in [
+            ("patient", json!({"id": 7})),
+            ("relationships", json!({"patient": {"data": {"id": "7"}}})),
+        ] {
+            let visit = run.json(&json!({"id": 8, name: subject, "day": "2026-03-01", "note": "Mr Smith"}));
+            assert_eq!(visit["day"], patient["day"]);
+            assert_eq!(blank(visit["note"].as_str().unwrap()), "Mr _");
+        }
+    }
+}
+
+#[test]
+fn an_erased_person_takes_only_the_names_and_ids_beside_their_list_with_them() {
+    let mut run = Run::with_rules(rules("patient_id=person keep; name=name; total=keep"), true);
+    run.release("8");
+    let page = json!({"name": "Cardiology", "total": 2, "rows": [{"patient_id": 7}, {"patient_id": 8}]});
+    assert_eq!(run.json(&page), json!({"total": 2, "rows": [{"patient_id": 8}]}));
+    assert_eq!(run.hide(r#"{"name":"Ada","total":1,"rows":[{"patient_id":7}]}"#), "");
+    run.release("7");
+    assert!(run.json(&page)["name"].is_string());
+}
+
+#[test]
+fn neither_a_drug_nor_an_error_makes_ordinary_words_a_name() {
+    let mut run = Run::new("id=person; name=name; note=text");
+    let note = "Metformin 500 mg, and aspirin 100 mg";
+    let shown = run.json(&json!({"id": 1, "name": "Ann", "drugs": [{"name": "Metformin 500 mg"}], "note": note}));
+    assert_eq!(blank(shown["note"].as_str().unwrap()), "_, and aspirin 100 mg");
+    run.lookups.is_error = true;
+    run.json(&json!({"name": ["This field may not be blank."]}));
+    run.json(&json!({"name": "John Smith"}));
+    assert_eq!(blank(&run.prompt("John Smith")), "_");
+    let prompt = "Aspirin 500 mg may not be given";
+    assert_eq!(run.prompt(prompt), prompt);
+}
+
+#[test]
+fn a_phone_number_turns_back_after_a_country_code() {
+    let mut run = Run::new("id=person; phone=number");
+    for (phone, code, real) in [
+        ("617-555-0101", "+1", "+16175550101"),
+        ("020 7946 0958", "+44", "+442079460958"),
+    ] {
+        let shown = run.json(&json!({"id": 1, "phone": phone}))["phone"].take();
+        let number = code.to_owned() + shown.as_str().unwrap().replace([' ', '-'], "").trim_start_matches('0');
+        assert_eq!(run.issued.restore(&number).unwrap(), real);
+        assert_eq!(run.prompt(&number), number);
+    }
+}
+
+#[test]
+fn a_relative_link_is_followed_from_its_base_and_turns_back_as_it_was_written() {
+    let mut run = Run::new("next=link");
+    run.lookups.api_path = "/api/patients".to_owned();
+    let shown = run.json(&json!({"next": "eyJpZCI6MTB9"}))["next"].take();
+    let shown = shown.as_str().unwrap();
+    assert_eq!(run.issued.restore(shown).unwrap(), "eyJpZCI6MTB9");
+    assert_eq!(
+        run.issued.link(shown.trim_start_matches('/')),
+        Some("/api/eyJpZCI6MTB9")
+    );
+}
+
+#[test]
+fn a_prompt_keeps_a_kept_float_and_loses_any_labelled_name() {
+    let mut run = Run::new("id=person; cost=keep");
+    run.json(&json!({"id": 10020}));
+    for (text, expected) in [
+        (r#"{"cost":10020.0}"#, r#"{"cost":10020.0}"#),
+        (r#"{'last_name': "O'Brien"}"#, r#"{'last_name': "_"}"#),
+        (
+            r#"{"last-name":"de la Cruz","surname":"王"}"#,
+            r#"{"last-name":"_","surname":"_"}"#,
+        ),
+        ("[{'middle_name': 'J'}, {'x': 5}]", "[{'middle_name': 'J'}, {'x': 5}]"),
+        (r#"{"last_name":"string"}"#, r#"{"last_name":"string"}"#),
+    ] {
+        let request = json!({"input": text}).to_string();
+        let rewritten = prompt::rewrite(&request, &mut |text| Ok(run.prompt(text))).unwrap();
+        assert_eq!(blank(&rewritten), json!({"input": expected}).to_string());
+    }
+}
+
+#[test]
+fn a_run_without_an_api_gives_a_model_no_digits_that_a_tool_would_take_for_real() {
+    let mut run = Run::with_keys(rules("id=person"), false, KeyVersion::Two);
+    run.lookups.has_only_prompts = true;
+    assert_eq!(blank(&run.prompt("SSN 771-53-6827")), "SSN _");
+}
+
+#[test]
+fn neither_a_nested_patient_nor_a_doctor_brings_an_erased_person_back() {
+    let rules = rules("id=person; patient_id=person; name=name; code=keep");
+    let mut run = Run::with_keys(rules, true, KeyVersion::Two);
+    run.release("7");
+    for record in [
+        json!({"id": 3, "name": "Bo", "patient": {"id": 7}}),
+        json!({"id": 3, "attributes": {"name": "Bo"}, "relationships": {"patient": {"data": {"id": 7}}}}),
+        json!({"name": "Bo", "code": "E11", "visits": [{"patient_id": 3, "doctor": {"id": 7}}]}),
+    ] {
+        assert_eq!(run.hide(&record.to_string()), "", "{record}");
+    }
+    assert_eq!(
+        run.json(&json!({"id": 3, "code": "E11", "patient": {"id": 7}}))["code"],
+        "E11"
+    );
 }

@@ -1,6 +1,6 @@
 //! The types of FHIR R4 with a rule for each element, as `scripts/fhir_definitions.py` has derived them from the standard.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, LazyLock};
 
 use crate::dates::Shift;
@@ -65,6 +65,21 @@ impl Definition {
 impl Element {
     pub(crate) fn is_primitive(&self) -> bool {
         self.target.starts_with(char::is_lowercase)
+    }
+
+    /// Returns whether `rule` would show this personal element, although its name can also mean a harmless one.
+    pub(crate) fn is_exposed_by_accident(&self, rule: &Rule) -> bool {
+        static HARMLESS_NAMES: LazyLock<HashSet<&str>> = LazyLock::new(|| {
+            let kinds = Definition::built_in_kinds();
+            let harmless = kinds.filter(|(_, kind)| matches!(kind, Kind::Keep | Kind::Label | Kind::Term | Kind::Text));
+            harmless.map(|(name, _)| name).collect()
+        });
+        matches!(rule.kind, Kind::Keep | Kind::Text)
+            && self.rule.as_ref().is_some_and(|built_in| {
+                matches!(built_in.kind, Kind::Id | Kind::Name | Kind::Alias)
+                    && rule.field.eq_ignore_ascii_case(&built_in.field)
+                    && HARMLESS_NAMES.contains(&*built_in.field)
+            })
     }
 }
 

@@ -220,9 +220,9 @@ impl<'a> Planner<'a> {
         place.is_about_other |= element.target == "Patient.contact";
         place.is_essential |= element.is_modifier;
         if self.rules.is_fhir {
-            // That rule is for tables. It would make a person of every resource.
+            // Such rules are for tables. They would make a person of every resource, or show every identifier's `value`.
             return own_rule
-                .filter(|rule| !rule.is_plain_person_id())
+                .filter(|rule| !rule.is_plain_person_id() && !element.is_exposed_by_accident(rule))
                 .or(element.rule.as_ref());
         }
         // The set shows what its rules name. Those of earlier releases know only names, so the type corrects them.
