@@ -669,7 +669,9 @@ async fn the_import_of_a_folder_does_not_expose_a_hidden_copy_of_a_destroyed_val
 
     new.expect_output(8, &format!("{IMPORT} prod/shop"), "the copy of prod/hr/pay");
     new.expect_exit(4, "symbolon get prod/hr/pay");
-    new.expect_exit(0, &format!("{IMPORT}; {IMPORT}; ! symbolon get prod/hr/pay"));
+    let forbid = forbid.replace("action,", r#"action == Action::"read","#);
+    crate::import_order::apply(&new, "hr", &forbid);
+    new.expect_output(8, IMPORT, "1 revocation repeated");
 }
 
 #[tokio::test(flavor = "multi_thread")]

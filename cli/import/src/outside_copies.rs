@@ -171,7 +171,8 @@ async fn report_outside(
             (original, Err(error)) if error.code == Code::Denied && check.known_paths.contains(*path) => {
                 differences.permission_conflict(match original {
                     Ok(_) => format!(
-                        "you cannot see the copy of {path} here, which may be outdated; use --access without a folder"
+                        "you cannot see the copy of {path} here, which may be outdated; allow yourself readMetadata here, \
+                         and use --access without a folder"
                     ),
                     Err(_) => hidden_copies::describe(path),
                 });
