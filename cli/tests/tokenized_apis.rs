@@ -488,6 +488,10 @@ async fn an_mcp_server_returns_only_stand_ins() {
         (text("[{'avg': 3}]"), "(unnamed)"),
         (text("| Smith |"), "withheld its result"),
         (
+            json!({"content": [{"text": "Found Smith"}], "structuredContent": {"result": [{"id": 1, "name": "John Smith"}]}}),
+            smith,
+        ),
+        (
             json!({"content": [{"text": "Found Smith"}], "structuredContent": {"id": 1, "name": "John Smith"}}),
             smith,
         ),

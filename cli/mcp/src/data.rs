@@ -106,9 +106,11 @@ impl ToolDataFilter {
         let text = std::str::from_utf8(line).map_err(|error| error.to_string())?;
         let message: Members<'_> = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let arguments = message.object("params").and_then(|params| member(&params, "arguments"));
-        let Some(arguments) = arguments.map(RawValue::get).filter(|_| !self.is_plain(tool)) else {
+        if self.is_plain(tool) {
             return Ok(line.to_vec());
-        };
+        }
+        let written_arguments = arguments.map(RawValue::get);
+        let arguments = written_arguments.unwrap_or("{}");
         let mut origin = Origin::new(
             &self.issued,
             declares_writes != Some(false) && !has_only_query(arguments),
@@ -142,6 +144,9 @@ impl ToolDataFilter {
             calls.retain(|other, _| pending.contains_key(other));
             let is_write = declares_writes == Some(true) && !has_only_query(arguments);
             calls.entry(key).or_insert(Call { origin, is_write });
+        }
+        if written_arguments.is_none() {
+            return Ok(line.to_vec());
         }
         let start = arguments.as_ptr().addr() - text.as_ptr().addr();
         Ok([&text[..start], &restored, &text[start + arguments.len()..]]
@@ -336,7 +341,7 @@ impl ToolDataFilter {
         let mut values: Result<Vec<_>, String> = texts.iter().copied().map(parse).collect();
         // Some SDKs call any value `result`. A rule for a laboratory's results must not let prose pass.
         let wrapped = result.pointer("/structuredContent/result");
-        let is_prose = wrapped.is_some_and(|value| value.to_string().contains('"'));
+        let is_prose = wrapped.is_some_and(has_text_outside_objects);
         if texts.is_empty() || values.is_err() && !texts.contains(&None) && !is_prose {
             // The raw text keeps the digits of long numbers.
             let message = serde_json::from_slice::<Members<'_>>(line).ok();
@@ -365,6 +370,13 @@ impl ToolDataFilter {
             Err(error) => format!("the tool failed, and symbolon withheld the reason: {}", error.message),
         }
     }
+}
+
+fn has_text_outside_objects(value: &Value) -> bool {
+    value.is_string()
+        || value
+            .as_array()
+            .is_some_and(|items| items.iter().any(has_text_outside_objects))
 }
 
 fn withheld(reason: &dyn std::fmt::Display) -> String {

@@ -14,7 +14,18 @@ fn is_query(text: &str) -> bool {
         .map_or(&*text, |(_, rest)| rest)
         .split(|sign: char| !sign.is_alphanumeric() && sign != '_');
     let mut words = words.filter(|word| !word.is_empty());
-    matches!(words.next(), Some("select" | "with")) && !words.any(|word| ["update", "into", "delete"].contains(&word))
+    // A sentence can begin with "With" too.
+    let has_subquery = || {
+        text.split('(').any(|part| {
+            part.split_whitespace()
+                .last()
+                .is_some_and(|word| word.ends_with("as") || word == "materialized")
+        }) && text.contains("select")
+    };
+    words
+        .next()
+        .is_some_and(|word| word == "select" || word == "with" && has_subquery())
+        && !words.any(|word| ["update", "into", "delete"].contains(&word))
 }
 
 fn parse(arguments: &str) -> Option<Map<String, Value>> {
@@ -23,7 +34,9 @@ fn parse(arguments: &str) -> Option<Map<String, Value>> {
 
 /// Returns whether a tool's `arguments` are nothing but a query.
 pub(super) fn has_only_query(arguments: &str) -> bool {
-    parse(arguments).is_some_and(|arguments| arguments.values().all(|value| value.as_str().is_some_and(is_query)))
+    parse(arguments).is_some_and(|arguments| {
+        !arguments.is_empty() && arguments.values().all(|value| value.as_str().is_some_and(is_query))
+    })
 }
 
 /// Returns whether all stand-ins in a tool's `arguments` are in a query.
@@ -54,6 +67,7 @@ mod tests {
             "SELECT 1; UPDATE p SET a = 1",
             "WITH a AS (INSERT INTO p VALUES (1)) SELECT 1",
             "selected",
+            "With Ann (his wife), as planned",
         ] {
             assert!(!is_query(text), "{text}");
         }
