@@ -18,7 +18,7 @@ use symbolon_wire::Code;
 
 use crate::RuleSet;
 use crate::people::{People, create_key};
-use crate::related_ids::{Relation, find_spellings, has_values, with_stored_spellings};
+use crate::related_ids::{Relation, find_spellings, has_own_values, has_values, with_stored_spellings};
 use crate::rule_set::bare_id;
 
 /// How far before the last read the audit logs are searched for it. It allows for the nodes' clocks.
@@ -57,7 +57,7 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
     let people = People::new(client.clone(), rule_set.clone(), purpose.clone());
     let (mut has_names, mut companions) = (false, BTreeSet::new());
     for spelling in &spellings {
-        has_names |= has_values(client, rule_set, *spelling).await?;
+        has_names |= has_own_values(client, rule_set, *spelling).await?;
         companions.extend(Relation::SharedRecord.find(client, rule_set, *spelling).await?);
     }
     if !has_names {
@@ -92,14 +92,14 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
         })?;
     }
     let key_path = rule_set.person_path(person);
-    match people.read(person).await {
-        Err(error) if error.code == Code::NotFound => {}
-        Err(error) => return Err(error.because("the key was destroyed, but that could not be checked")),
-        Ok(_) => {
-            return Err(Error::new(
-                Code::NodeAtFault,
-                format!("the nodes still release {key_path}"),
-            ));
+    for spelling in &spellings {
+        match people.read(*spelling).await {
+            Err(error) if error.code == Code::NotFound => {}
+            Err(error) => return Err(error.because("the key was destroyed, but that could not be checked")),
+            Ok(_) => {
+                let path = rule_set.person_path(*spelling);
+                return Err(Error::new(Code::NodeAtFault, format!("the nodes still release {path}")));
+            }
         }
     }
     say(&format!(
@@ -112,7 +112,13 @@ pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Resul
         ));
     }
     if let Some(path) = &erase.proof {
-        let proofs = while_waiting("waiting for the proof", prove_refusals(client, &key_path, &purpose)).await?;
+        let mut proofs = while_waiting("waiting for the proof", prove_refusals(client, &key_path, &purpose)).await?;
+        // The names may be under the key of another spelling.
+        for spelling in spellings.iter().skip(1) {
+            let path = rule_set.person_path(*spelling);
+            let others = while_waiting("waiting for the proof", prove_refusals(client, &path, &purpose)).await?;
+            proofs.proofs.extend(others.proofs);
+        }
         let json = serde_json::to_vec_pretty(&proofs).map_err(|error| local(error.to_string()))?;
         new_file(path, &json, Readers::Owner)?;
         say(&format!(
@@ -354,7 +360,7 @@ async fn prove_refusals(client: &Client, path: &str, purpose: &str) -> Result<Pr
         }
     }
     if roster.nodes.len() - proofs.len() >= usize::from(roster.threshold) {
-        return Err(failure.next("run the command again"));
+        return Err(failure.next("run the command again when symbolon status shows that all nodes serve"));
     }
     Ok(ProofFile {
         format: PROOF_FORMAT.to_owned(),

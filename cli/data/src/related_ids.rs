@@ -198,6 +198,14 @@ async fn spellings_of_id(
     Ok(people)
 }
 
+/// Returns whether a run has stored more for `person` than that they share a record. Its names are under the other id.
+pub(crate) async fn has_own_values(client: &Client, rule_set: &RuleSet, person: PersonToken) -> Result<bool, Error> {
+    let paths = client.secrets_below(&rule_set.values_folder(person)).await?;
+    Ok(paths
+        .iter()
+        .any(|path| !path.split().1.starts_with(Relation::SharedRecord.prefix())))
+}
+
 /// Returns whether a run has stored anything for `person`.
 pub(crate) async fn has_values(client: &Client, rule_set: &RuleSet, person: PersonToken) -> Result<bool, Error> {
     Ok(!client.secrets_below(&rule_set.values_folder(person)).await?.is_empty())
