@@ -40,6 +40,8 @@ KINDS_BY_PATH = {
     r"\w+\.birthDate": "birthday",
     r"HumanName\.(text|family|given)": "name",
     r"Address\.(city|district|postalCode)|HumanName\.(prefix|suffix)|Location\.position": "none",
+    # Anybody can look these up, and tell from their stand-ins how far the patient's dates are moved.
+    r"Immunization\.(expirationDate|education\.publicationDate)": "none",
     r"(Endpoint|Subscription\.channel)\.header|VerificationResult\..*Certificate": "none",
     r"Address\.(text|line)|ContactPoint\.value|Reference\.display|Annotation\.authorString|\w+\.publisher": "alias",
     r"(Account|AuditEvent\.\w+|CareTeam|ContactDetail|Contract|Contributor|FamilyMemberHistory|Group)\.name": "alias",

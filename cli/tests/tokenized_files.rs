@@ -52,10 +52,17 @@ async fn names_come_from_another_table_and_each_reveal_shows_its_own_policy() {
     let notes = world.expect_exit(0, &format!("{hide} notes.csv --names-from names.csv"));
     assert!(notes.contains("has pneumonia") && !notes.contains("Wozniak"), "{notes}");
 
+    fs::write(world.path("unicode.csv"), "id,name,dob\n4,Michał Woźniak,never\n").unwrap();
+    let notes = world.expect_exit(0, &format!("{hide} notes.csv --names-from unicode.csv"));
+    assert!(notes.contains("has pneumonia") && !notes.contains("Wozniak"), "{notes}");
+    let unidentified = format!(r#"echo '[{{"id":4}},{{"name":"Ada"}}]' | {hide} - --fail-if-denied"#);
+    world.expect_output(4, &unidentified, "cannot be identified");
+
     let permit = r#"@id("break-glass") permit(principal is Agent, action == Action::"read", resource in Folder::"data/research/values");"#;
     crate::import_order::apply(&world, "break-glass", permit);
     let reveal = format!("{hide} names.csv | symbolon --identity bot data reveal research -");
     world.expect_output(0, &reveal, "Michał Woźniak");
+    world.expect_exit(0, &format!("{reveal} --encoding windows-1250 | cmp - names.csv"));
     let key = "data/research/people/$(symbolon list data/research/people --field name | head -1 | sed 's,.*/,,')";
     world.expect_exit(
         0,

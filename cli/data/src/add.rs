@@ -16,7 +16,7 @@ use symbolon_tokenizer::{FHIR_RULES, Lookups, RecordReader, Rule, Rules, Tokeniz
 use symbolon_wire::Code;
 use tokio::task::yield_now;
 
-use crate::input::Input;
+use crate::input::{Input, parse_encoding};
 use crate::proposed_rules::add_proposed_rules;
 use crate::rule_set::{StoredKeys, parse_rules};
 use crate::session::refused;
@@ -35,6 +35,9 @@ pub struct Add {
     /// JSON, NDJSON or CSV files from which to propose rules
     #[arg(value_name = "SAMPLE", required_unless_present_any = ["like", "rules", "replace"])]
     samples: Vec<PathBuf>,
+    /// Encoding of samples that are neither Unicode nor Windows-1252, such as windows-1250
+    #[arg(long, value_parser = parse_encoding, value_name = "NAME")]
+    encoding: Option<String>,
     /// Start with built-in rules
     #[arg(long, value_enum, value_name = "STANDARD")]
     like: Option<Standard>,
@@ -96,7 +99,7 @@ pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), 
     let mut sample = Sample::default();
     let mut sample_files = Vec::new();
     for path in &add.samples {
-        sample_files.push(read_sample(path, &mut sample).await?);
+        sample_files.push(read_sample(path, add.encoding.as_deref(), &mut sample).await?);
     }
     let rules = choose_rules(add, &mut sample, existing.as_ref().map(|secret| secret.value.expose()))?;
     let (mut keys, is_new) = match rule_set.read_keys(client, &purpose).await {
@@ -184,10 +187,13 @@ async fn check_api_keys(add: &Add, client: &Client) -> Result<(), Error> {
 }
 
 /// Adds the first records of a file to `sample`, and returns the bytes that were read.
-async fn read_sample(path: &Path, sample: &mut Sample) -> Result<SampleFile, Error> {
+async fn read_sample(path: &Path, encoding: Option<&str>, sample: &mut Sample) -> Result<SampleFile, Error> {
     let mut input = Input::open(path)?;
-    let mut reader = RecordReader::new(None);
-    let (mut file, mut record_count) = (SampleFile::default(), 0);
+    let mut file = SampleFile {
+        encoding: encoding.map(str::to_owned),
+        ..SampleFile::default()
+    };
+    let (mut reader, mut record_count) = (file.new_reader(), 0);
     while !file.is_complete && record_count < SAMPLE_RECORDS {
         let chunk = input.next_chunk().await?;
         file.is_complete = chunk.is_empty();
@@ -209,6 +215,15 @@ async fn read_sample(path: &Path, sample: &mut Sample) -> Result<SampleFile, Err
 struct SampleFile {
     bytes: Vec<u8>,
     is_complete: bool,
+    encoding: Option<String>,
+}
+
+impl SampleFile {
+    fn new_reader(&self) -> RecordReader {
+        let mut reader = RecordReader::new(None);
+        self.encoding.iter().for_each(|name| reader.choose_encoding(name));
+        reader
+    }
 }
 
 fn choose_rules(add: &Add, sample: &mut Sample, existing: Option<&[u8]>) -> Result<Rules, Error> {
@@ -356,7 +371,7 @@ async fn add_examples(
     file: &SampleFile,
     examples: &mut Sample,
 ) -> Result<(), symbolon_tokenizer::Error> {
-    let mut reader = RecordReader::new(None);
+    let mut reader = file.new_reader();
     reader.push(&file.bytes, file.is_complete)?;
     let mut output = String::new();
     while let Some(record) = reader.next_record(&header_score)? {

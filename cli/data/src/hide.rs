@@ -12,11 +12,11 @@ use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
 use symbolon_client::renewal::Schedule;
-use symbolon_tokenizer::{FormCounts, Format, RecordReader, is_encoding};
+use symbolon_tokenizer::{FormCounts, Format, RecordReader};
 use symbolon_wire::Code;
 
 use crate::Origin;
-use crate::input::Input;
+use crate::input::{Input, parse_encoding};
 use crate::session::{Batch, refused};
 use crate::{Finder, RuleSet, Session, SessionOptions};
 
@@ -49,11 +49,6 @@ pub struct Hide {
     /// Reason for the access, recorded in the audit log
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     purpose: String,
-}
-
-fn parse_encoding(name: &str) -> Result<String, &'static str> {
-    let name = is_encoding(name).then(|| name.to_owned());
-    name.ok_or("use a name such as windows-1250, iso-8859-2, gbk or shift_jis")
 }
 
 /// What becomes of a file's tokenized records.
@@ -119,6 +114,9 @@ async fn hide_files(hide: &Hide, session: &Session) -> Result<(), Error> {
         reader
             .notes()
             .for_each(|note| say(&format!("note: {}: {note}", input.name)));
+        if output == Output::Discarded {
+            session.take_wrong_forms();
+        }
         // A failed export must not pass for an empty table.
         if reader.format().is_none() {
             return Err(usage(format!("{} is empty", input.name)));
@@ -138,7 +136,7 @@ async fn hide_files(hide: &Hide, session: &Session) -> Result<(), Error> {
             .next("split the files into groups of 10,000 patients, each with its Patient resources"));
     }
     let mut unusable = Vec::new();
-    for (field, FormCounts { fitting, wrong }) in session.fields_with_wrong_forms() {
+    for (field, FormCounts { fitting, wrong }) in session.take_wrong_forms() {
         match fitting {
             0 => unusable.push(field),
             _ => say(&format!(

@@ -61,3 +61,9 @@ impl<'a> Input<'a> {
         chunk.map_err(|error| file(self.path, &error))
     }
 }
+
+/// Parses the value of `--encoding`.
+pub(crate) fn parse_encoding(name: &str) -> Result<String, &'static str> {
+    let name = symbolon_tokenizer::is_encoding(name).then(|| name.to_owned());
+    name.ok_or("use a name such as windows-1250, iso-8859-2, gbk or shift_jis")
+}

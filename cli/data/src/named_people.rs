@@ -2,15 +2,34 @@
 
 use symbolon_tokenizer::json::{Scalar, Value};
 use symbolon_tokenizer::proposal::{is_word_for_person, precedes_person};
-use symbolon_tokenizer::{Rules, unescape};
+use symbolon_tokenizer::{Evidence, ImpliedOwner, Rules, unescape};
 
 /// The maximum number of people that one request may name.
 pub(crate) const PEOPLE_MAX: usize = 1_000;
 
 /// The words that frameworks put around the name of a field by which they filter.
-const SYNTAX_WORDS: [&str; 15] = [
-    "", "filter", "filters", "_filter", "where", "q", "or", "and", "eq", "_eq", "equals", "in", "_in", "exact",
+const SYNTAX_WORDS: [&str; 21] = [
+    "",
+    "filter",
+    "filters",
+    "_filter",
+    "where",
+    "q",
+    "or",
+    "and",
+    "eq",
+    "_eq",
+    "equals",
+    "in",
+    "_in",
+    "exact",
     "Patient",
+    "sysparm_query",
+    "params",
+    "query",
+    "term",
+    "terms",
+    "value",
 ];
 /// The words that follow `/patients/` in a path without being an id.
 const OPERATIONS: [&str; 12] = [
@@ -20,8 +39,8 @@ const OPERATIONS: [&str; 12] = [
 /// The words that can follow the name of what a path or a tool returns.
 const FILLER_WORDS: [&str; 7] = ["", "by", "id", "json", "details", "info", "record"];
 
-/// Returns whether `subject`, a path or a tool, returns something other than people. `id` is that of the person it names.
-pub(crate) fn returns_things(subject: &str, id: &str) -> bool {
+/// Returns the person with this `id` as the owner of the results, unless `subject`, a path or a tool, returns people.
+pub(crate) fn requested_owner(subject: &str, id: &str) -> Option<ImpliedOwner> {
     let mut words = String::new();
     for (sign, previous) in subject.chars().zip(" ".chars().chain(subject.chars())) {
         words.extend((sign.is_uppercase() && previous.is_lowercase()).then_some('_'));
@@ -38,12 +57,28 @@ pub(crate) fn returns_things(subject: &str, id: &str) -> bool {
         .take_while(|word| !["by", "for", "of"].contains(&&**word))
         .filter(|word| !FILLER_WORDS.contains(&&**word) && !OPERATIONS.contains(&&**word))
         .last();
-    last_word.is_some_and(|word| !is_word_for_person(&word))
+    let word = last_word.filter(|word| !is_word_for_person(word))?;
+    let evidence = Evidence::of_name(&word);
+    Some(ImpliedOwner {
+        id: id.to_owned(),
+        evidence,
+    })
 }
 
 /// Adds the ids in a path, as in `/patients/7.json`.
 pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
-    let pairs = path.split('/').zip(path.split('/').skip(1));
+    // These say the same as `/patients/7`: `/patients/by-id/7` and `/visits/by-patient/7`.
+    let segments = || {
+        path.split('/')
+            .filter(|segment| !["id", "by-id", "by_id", "byId"].contains(segment))
+    };
+    let names = segments().map(|name| {
+        ["by", "for"]
+            .iter()
+            .find_map(|word| name.strip_prefix(word))
+            .unwrap_or(name)
+    });
+    let pairs = names.zip(segments().skip(1));
     for (_, id) in pairs.filter(|(name, id)| rules.cover_people(name) && !id.starts_with(['$', '_'])) {
         // Google's APIs write `/patients/7:export`.
         let id = id
@@ -66,7 +101,7 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
     let path = unescape(path);
     let keys = path.split('/').filter_map(|segment| segment.split_once('('));
     keys.filter(|(name, _)| rules.cover_people(name))
-        .for_each(|(_, id)| add(id, ids));
+        .for_each(|(_, key)| add(key.rsplit('=').next().unwrap_or(key), ids));
 }
 
 /// Returns whether a parameter with this name has people's ids. `subject` is the request's path or its tool's name, on
@@ -107,7 +142,7 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
             .filter(|part| !is_syntax(part) && part.parse::<u32>().is_err())
             .collect();
         match parts.as_slice() {
-            [name] | [name, "id" | "_id"] if is_person(name) => {
+            [name] | [name, "id" | "_id" | "pk"] if is_person(name) => {
                 let list = ["eq.", "in.", "eq:", "in:"]
                     .iter()
                     .find_map(|operator| values.strip_prefix(operator));
@@ -116,7 +151,7 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
             // A filter such as `patient_id eq 7`, `patient_id in (7,8)` or `{"patient_id": 7}`.
             [] => {
                 let filter = values.replace(".eq.", " ").replace(".in.", " ");
-                let words = filter.split(|sign: char| " ()[]{}=:,'\"".contains(sign));
+                let words = filter.split(|sign: char| " ()[]{}=:,|^'\"".contains(sign));
                 let mut count_since_name = None;
                 for word in words.filter(|word| !is_syntax(word)) {
                     let is_id = |count: &usize| *count == 0 || word.starts_with(|sign: char| sign.is_ascii_digit());
@@ -195,6 +230,14 @@ mod tests {
                 "/visits?$filter=PatientId+in+(7,8)+and+ward+eq+3&or=(patient_id.eq.9)",
                 "7 8 9",
             ),
+            (
+                "/visits/by-patient/6/patients/by-id/7/Patients(Id=8)?patient__pk=9",
+                "6 7 8 9",
+            ),
+            (
+                "/visits?sysparm_query=patient_id=7^active=true&filter=patient_id||$eq||8",
+                "7 8",
+            ),
             ("/patients/count?", ""),
             ("/patients/7:export/patients/ldap:ada?", "7 ldap:ada"),
             ("/wards/7?id=7&patient.name=Ada", ""),
@@ -214,7 +257,10 @@ mod tests {
             "getPatientVisits",
             "list_notes_for_patient",
         ] {
-            assert!(returns_things(subject, "ab"), "{subject}");
+            assert!(
+                requested_owner(subject, "ab").unwrap().evidence == Evidence::Things,
+                "{subject}"
+            );
         }
         for subject in [
             "/patients/ab",
@@ -222,7 +268,7 @@ mod tests {
             "/patients/ab/children",
             "getPatientByMrn",
         ] {
-            assert!(!returns_things(subject, "ab"), "{subject}");
+            assert!(requested_owner(subject, "ab").is_none(), "{subject}");
         }
     }
 
@@ -240,6 +286,8 @@ mod tests {
             ("get_patient", r#"{"id": 7}"#, 1),
             ("getPatient", r#"{"where": {"id": {"in": [7, 8]}}}"#, 2),
             ("get_visits", r#"{"Patient": 7}"#, 1),
+            ("get_patient", r#"{"params": {"id": 7}}"#, 1),
+            ("/_search", r#"{"query": {"term": {"patient_id": {"value": 7}}}}"#, 1),
             ("get_patient_visit", r#"{"id": 7}"#, 0),
             ("get_ward", r#"{"patient": {"id": 7}}"#, 1),
         ] {

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use symbolon_tokenizer::{Document, IssuedStandIns, Keys, Lookups, OpenRequest, PersonToken, StandIn, StandInKind};
+use symbolon_tokenizer::{
+    Document, IssuedStandIns, Lookups, OpenRequest, PersonToken, Record, StandIn, StandInKind, Tokenizer,
+};
 
-use crate::named_people::returns_things;
+use crate::named_people::requested_owner;
 
 /// The stand-ins that one API or server turns back.
 pub type SharedStandIns = Arc<Mutex<IssuedStandIns>>;
@@ -44,14 +46,15 @@ impl Origin {
         }
     }
 
-    /// Relates a document of the response to the people whom the request names.
-    pub(crate) fn attribute(&self, document: &mut Document, keys: &Keys) {
-        document.attribute_to(&self.named_people, keys);
-        if let [id] = &*self.named_people
-            && returns_things(&self.subject, id)
-        {
-            document.assign_events_to(id, keys);
-        }
+    /// Plans a record of the response, and relates it to the people whom the request names.
+    pub(crate) fn plan(&self, record: Record, tokenizer: &mut Tokenizer) -> Document {
+        let owner = match &*self.named_people {
+            [id] => requested_owner(&self.subject, id),
+            _ => None,
+        };
+        let mut document = tokenizer.plan_response(record, owner.as_ref());
+        document.attribute_to(&self.named_people, tokenizer.keys());
+        document
     }
 
     /// Gives the links in a response the owners of the request, because the link to the next page repeats its values.

@@ -19,7 +19,12 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules) -> Resu
         sample.answer(&question, person.as_deref());
     }
     let earlier_rules = rules.clone();
-    let has_kind = |kind: &str| earlier_rules.iter().any(|rule| rule.spelling == kind);
+    let has_rule = |kind: &str| earlier_rules.iter().any(|rule| rule.spelling == kind);
+    // Such a rule makes integers of the ids of visits too.
+    let has_integer_ids = earlier_rules
+        .iter()
+        .any(|rule| rule.is_plain_person_id() && rule.spelling == "person integer");
+    let has_kind = |kind: &str| has_rule(kind) || kind == "id integer" && has_integer_ids && !has_rule("id");
     let mut guesses = sample.guesses();
     let lacks_rule = |field: &SampleField| {
         let rule = field.rule(&earlier_rules);

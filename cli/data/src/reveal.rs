@@ -14,7 +14,7 @@ use symbolon_tokenizer::{PersonToken, RECORD_BYTES_MAX, RevealedFile, TokenizedF
 use symbolon_wire::Code;
 
 use crate::RuleSet;
-use crate::input::Input;
+use crate::input::{Input, parse_encoding};
 use crate::people::{CONCURRENT_PEOPLE, People, Values};
 use crate::session::refused;
 
@@ -25,6 +25,9 @@ pub struct Reveal {
     name: RuleSet,
     /// Text file with data tokens, or - for standard input
     file: PathBuf,
+    /// Encoding of a file that is neither Unicode nor Windows-1252, such as windows-1250
+    #[arg(long, value_parser = parse_encoding, value_name = "NAME")]
+    encoding: Option<String>,
     /// Reason for the access, recorded in the audit log
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     purpose: String,
@@ -35,7 +38,7 @@ pub struct Reveal {
 
 /// Runs `symbolon data reveal`. It prints the text even if some people cannot be revealed, and then fails.
 pub async fn reveal(reveal: &Reveal, client: &Client) -> Result<(), Error> {
-    let mut file = read_file(Input::open(&reveal.file)?).await?;
+    let mut file = read_file(Input::open(&reveal.file)?, reveal.encoding.as_deref()).await?;
     let extension = reveal.file.extension().map(|extension| extension.to_ascii_lowercase());
     file.is_table = match extension.as_ref().and_then(|extension| extension.to_str()) {
         Some("csv" | "tsv") => Some(true),
@@ -110,7 +113,7 @@ pub async fn reveal(reveal: &Reveal, client: &Client) -> Result<(), Error> {
     }
 }
 
-async fn read_file(mut input: Input<'_>) -> Result<TokenizedFile, Error> {
+async fn read_file(mut input: Input<'_>, encoding: Option<&str>) -> Result<TokenizedFile, Error> {
     let mut bytes = Vec::new();
     loop {
         let chunk = input.next_chunk().await?;
@@ -124,7 +127,8 @@ async fn read_file(mut input: Input<'_>) -> Result<TokenizedFile, Error> {
             );
         }
     }
-    TokenizedFile::decode(&bytes).map_err(|_| {
-        usage(format!("{} is not text", input.name)).next("export it as plain text, CSV or JSON, in UTF-8")
+    TokenizedFile::decode_with(&bytes, encoding).map_err(|_| {
+        usage(format!("{} is not text", input.name))
+            .next("export it as plain text, CSV or JSON, in UTF-8, or add --encoding")
     })
 }

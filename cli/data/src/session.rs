@@ -305,11 +305,13 @@ impl Session {
         }
     }
 
-    /// Returns the fields of dates or numbers in which some values had the wrong form.
-    pub(crate) fn fields_with_wrong_forms(&self) -> Vec<(String, FormCounts)> {
-        let tokenizer = self.tokenizer.lock();
+    /// Returns the fields of dates or numbers in which some values have had the wrong form since the last call.
+    pub(crate) fn take_wrong_forms(&self) -> Vec<(String, FormCounts)> {
+        let mut tokenizer = self.tokenizer.lock();
         let fields = tokenizer.fields_with_wrong_forms();
-        fields.map(|(field, counts)| (printable(field), counts)).collect()
+        let fields = fields.map(|(field, counts)| (printable(field), counts)).collect();
+        tokenizer.reset_form_counts();
+        fields
     }
 
     /// Tokenizes the records that have arrived in `reader`. `input` names them in errors.
@@ -342,8 +344,7 @@ impl Session {
         let mut tokenizer = self.tokenizer.lock();
         let mut documents = Vec::new();
         while let Some(record) = reader.next_record(&|cell| tokenizer.header_score(cell))? {
-            let mut document = tokenizer.plan(record);
-            origin.attribute(&mut document, tokenizer.keys());
+            let document = origin.plan(record, &mut tokenizer);
             batch.removed_fields.append(&mut tokenizer.take_removed_fields());
             documents.push(document);
         }
@@ -355,8 +356,7 @@ impl Session {
         let mut batch = Batch::default();
         let plan = |value: Value| {
             let mut tokenizer = self.tokenizer.lock();
-            let mut document = tokenizer.plan(value.into());
-            origin.attribute(&mut document, tokenizer.keys());
+            let document = origin.plan(value.into(), &mut tokenizer);
             batch.removed_fields.append(&mut tokenizer.take_removed_fields());
             document
         };
@@ -423,14 +423,11 @@ impl Session {
         let (outcomes, stand_ins): (Vec<Outcome>, Vec<Vec<StandIn>>) = documents.iter().map(tokenize).unzip();
         self.give_out(stand_ins, origin.issued.as_slice(), IssuedStandIns::remember)
             .await?;
-        let left_out = documents
-            .iter()
-            .zip(&outcomes)
-            .filter(|(_, outcome)| matches!(outcome, Outcome::LeftOut));
-        let omission = left_out.filter_map(|(document, _)| document.omission()).next();
-        batch
-            .refusals
-            .extend(omission.filter(|_| batch.refusals.is_empty()).map(explain_omission));
+        let omission = documents.iter().find_map(Document::omission);
+        if let Some(omission) = omission.filter(|_| batch.refusals.iter().all(|refusal| refusal.code == Code::NotFound))
+        {
+            batch.refusals.insert(0, explain_omission(omission));
+        }
         Ok(outcomes)
     }
 

@@ -171,7 +171,19 @@ impl TableStart {
                 let is_certain = known_count >= 2
                     && (2 * known_count > row.cells.len() || has_only_field_names())
                     && matches!(parse_row(&text[start..], separator, is_last), Ok(Some(next)) if next.cells.len() == row.cells.len());
-                if rank > best_rank {
+                // The words in a record can be the names of fields, as `patient` and `email` are.
+                let has_number = |row: &Row| {
+                    row.cells
+                        .iter()
+                        .any(|cell| cell.text.len() > 4 && cell.text.parse::<f64>().is_ok())
+                };
+                let follows_header = best.as_ref().is_some_and(|(_, _, header): &(char, usize, Row)| {
+                    header.cells.len() == row.cells.len()
+                        && best_rank.0 >= KNOWN_COLUMN_SCORE
+                        && has_number(&row)
+                        && !has_number(header)
+                });
+                if rank > best_rank && !follows_header {
                     (best, best_rank) = (Some((separator, row_start, row)), rank);
                 }
                 if is_certain {

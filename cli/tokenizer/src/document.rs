@@ -1,12 +1,12 @@
 //! A record between the two passes: each value with its rule, and the person to whom it belongs.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::dates::Shift;
 use crate::fhir::Mask;
 use crate::json::{Scalar, Value};
 use crate::keys::{Keys, PersonToken};
+use crate::known_values::ValueClass;
 use crate::notices::NoticeKind;
 use crate::person_ids::{is_person_id, upper_case_spelling, usual_spelling};
 use crate::rules::{Kind, Rule, normalize};
@@ -42,8 +42,8 @@ pub struct Document {
     pub(crate) fields: Vec<Field>,
     pub(crate) shared_records: Vec<[PersonToken; 2]>,
     pub(crate) omission: Option<NoticeKind>,
-    /// The personal values that are removed, each with its person and the kind that its name suggests.
-    pub(crate) removed_values: Vec<(usize, Kind, String)>,
+    /// The personal values that are removed, each with its person and the class that its name suggests.
+    pub(crate) removed_values: Vec<(usize, ValueClass, String)>,
 }
 
 impl Document {
@@ -109,35 +109,6 @@ impl Document {
         self.root = Part::record(first_position..self.people.len(), root);
     }
 
-    /// Treats the records that have a plain `id` and no birthday as those of the person with this `id`, whose visits or drugs
-    /// the request has asked for. Their dates move with that person's, and their notes lose that person's names. They still
-    /// need the keys for their own ids, in case they are people after all.
-    pub fn assign_events_to(&mut self, id: &str, keys: &Keys) {
-        let people_with = |is_wanted: &dyn Fn(&Field) -> bool| -> HashSet<usize> {
-            let fields = self.fields.iter().filter(|field| !field.is_fhir && is_wanted(field));
-            fields.filter_map(|field| field.person).collect()
-        };
-        let is_own_id = |field: &Field| {
-            let person = field.person.and_then(|person| self.people.get(person));
-            let is_other = person.is_some_and(|(_, own_id)| own_id == field.value.canonical() && own_id != id);
-            is_other && matches!(field.kind, Kind::Person(_)) && field.rule.is_plain_person_id()
-        };
-        let events = &people_with(&is_own_id) - &people_with(&|field| field.kind == Kind::Date(Shift::Birthday));
-        if events.is_empty() || !is_person_id(id) {
-            return;
-        }
-        let position = self.people.len();
-        self.people.push((keys.person_token(id), id.to_owned()));
-        for field in &mut self.fields {
-            if matches!(field.kind, Kind::Date(_) | Kind::Text) && field.person.is_some_and(|own| events.contains(&own))
-            {
-                field.second_person = field.person.replace(position);
-            }
-        }
-        let root = std::mem::replace(&mut self.root, Part::Removed);
-        self.root = Part::record([position], root);
-    }
-
     /// Returns the free texts in this document, each with its person.
     pub fn texts(&self) -> impl Iterator<Item = (&str, Option<PersonToken>)> {
         let texts = self.fields.iter().filter(|field| field.kind == Kind::Text);
@@ -154,7 +125,7 @@ pub(crate) struct Field {
     pub(crate) rule: Arc<Rule>,
     pub(crate) kind: Kind,
     pub(crate) person: Option<usize>,
-    /// Another person whose values the text may have.
+    /// Another person whose record this may be.
     pub(crate) second_person: Option<usize>,
     /// The number of the FHIR resource or the item of a list that has the value.
     pub(crate) resource: u32,

@@ -51,6 +51,12 @@ pub struct OpenRequest {
     _values: Arc<ValueSearcher<Arc<str>>>,
 }
 
+/// Returns whether a text is unlikely to have this folded value by chance.
+fn is_distinctive(value: &str) -> bool {
+    let digit_count = value.bytes().filter(u8::is_ascii_digit).count();
+    value.len() >= DISTINCTIVE_BYTES_MIN && (value.contains([' ', '@']) || digit_count >= 7)
+}
+
 /// The stand-in for a value, and for a short value its exact spelling.
 type LastingEcho = (Arc<str>, Option<String>);
 
@@ -85,9 +91,7 @@ impl Echoes {
                 continue;
             }
             values.insert(&folded, Arc::clone(&stand_in));
-            let digit_count = folded.bytes().filter(u8::is_ascii_digit).count();
-            let is_distinctive =
-                folded.len() >= DISTINCTIVE_BYTES_MIN && (folded.contains([' ', '@']) || digit_count >= 7);
+            let is_distinctive = is_distinctive(&folded);
             if may_be_stored || is_distinctive {
                 self.newer
                     .insert(&folded, (stand_in, (!is_distinctive).then_some(value)));
@@ -122,7 +126,8 @@ impl Echoes {
             }
             let range = folded.original(range)?;
             let replacement = match spelling {
-                None => Replacement::StandIn(Arc::clone(stand_in)),
+                None if is_distinctive(&fold(&text[range.clone()])) => Replacement::StandIn(Arc::clone(stand_in)),
+                None => Replacement::ShortEcho(Arc::clone(stand_in)),
                 Some(spelling) if text[range.clone()] == *spelling => Replacement::PossibleEcho(Arc::clone(stand_in)),
                 Some(_) => return None,
             };

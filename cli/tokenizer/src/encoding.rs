@@ -6,6 +6,7 @@ use crate::Error;
 
 /// The number of bytes that are needed to recognize a byte order mark or UTF-16.
 const SIGNATURE_BYTES: usize = 4;
+const GZIP_SIGNATURE: &[u8] = b"\x1f\x8b\x08";
 
 /// Returns whether a stream can be declared to have the encoding with this name.
 pub fn is_encoding(name: &str) -> bool {
@@ -20,8 +21,8 @@ pub(crate) struct TextDecoder {
     undecoded: Vec<u8>,
     has_checked_signature: bool,
     pub(crate) has_byte_order_mark: bool,
-    /// Whether the user has said that text which is not Unicode is Windows-1252, however it looks.
-    trusts_windows_1252: bool,
+    /// The encoding that the user has named for text that is not Unicode.
+    chosen: Option<&'static Encoding>,
 }
 
 impl TextDecoder {
@@ -32,15 +33,20 @@ impl TextDecoder {
         self.decoder = encoding.map(Encoding::new_decoder_without_bom_handling);
     }
 
-    /// Uses the encoding that the user has named.
+    /// Uses the encoding that the user has named, unless the text is Unicode.
     pub(crate) fn choose(&mut self, name: &str) {
-        self.declare(name);
-        self.trusts_windows_1252 = Encoding::for_label(name.as_bytes()) == Some(WINDOWS_1252);
+        match Encoding::for_label_no_replacement(name.as_bytes()) {
+            Some(encoding) if encoding.is_ascii_compatible() => self.chosen = Some(encoding),
+            _ => self.declare(name),
+        }
     }
 
     /// Appends the text in `bytes` to `output`.
     pub(crate) fn push(&mut self, bytes: &[u8], is_last: bool, output: &mut String) -> Result<(), Error> {
         self.undecoded.extend_from_slice(bytes);
+        if !self.has_checked_signature && self.undecoded.starts_with(GZIP_SIGNATURE) {
+            return Err(Error::UnknownFormat("compressed with gzip"));
+        }
         if self.decoder.is_none() {
             self.decoder = self
                 .detect(is_last, output)
@@ -56,7 +62,7 @@ impl TextDecoder {
         self.undecoded.clear();
         match result {
             _ if decoder.encoding() == WINDOWS_1252
-                && !self.trusts_windows_1252
+                && self.chosen.is_none()
                 && is_other_script(&output[old_length..]) =>
             {
                 Err(Error::UnknownEncoding)
@@ -89,13 +95,24 @@ impl TextDecoder {
         self.undecoded = rest.to_vec();
         match std::str::from_utf8(&self.undecoded) {
             Ok("") => None,
-            Err(error) if error.valid_up_to() == 0 => (error.error_len().is_some() || is_last).then_some(WINDOWS_1252),
+            Err(error) if error.valid_up_to() == 0 => {
+                (error.error_len().is_some() || is_last).then_some(self.chosen.unwrap_or(WINDOWS_1252))
+            }
+            // Some characters of other encodings are valid UTF-8 by chance.
+            Err(error) if error.error_len().is_some() => self.chosen.or(Some(UTF_8)),
+            // In UTF-8, East Asian characters have three bytes.
+            Ok(text) if text.chars().all(|sign| sign.len_utf8() < 3) => self
+                .chosen
+                .filter(|encoding| !encoding.is_single_byte())
+                .or(Some(UTF_8)),
             _ => Some(UTF_8),
         }
     }
 
     fn encoding(&self) -> &'static Encoding {
-        self.decoder.as_ref().map_or(UTF_8, Decoder::encoding)
+        self.decoder
+            .as_ref()
+            .map_or(self.chosen.unwrap_or(UTF_8), Decoder::encoding)
     }
 
     /// Returns whether the encoding was only guessed, because the text is not Unicode.
@@ -105,7 +122,7 @@ impl TextDecoder {
 
     /// Returns whether the encoding of the input has all characters of `text`.
     pub(crate) fn can_encode(&self, text: &str) -> bool {
-        !self.is_windows_1252() || !WINDOWS_1252.encode(text).2
+        !self.encoding().encode(text).2
     }
 
     /// Converts `text` into the encoding of the input.

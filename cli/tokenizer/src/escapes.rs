@@ -1,4 +1,4 @@
-//! Decodes the escapes with which JSON, Python, URLs and HTML hide a value from a search, wherever they are in a text.
+//! Decodes the escapes with which JSON, Python, URLs, HTML and terminals hide a value from a search, wherever they are in a text.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -7,6 +7,8 @@ use std::ops::Range;
 const LAYERS_MAX: usize = 4;
 /// The length in bytes of the longest HTML entity that is decoded.
 const ENTITY_BYTES_MAX: usize = 10;
+/// The spaces and the hyphen with which editors keep the groups of a number on one line.
+const NON_BREAKING: [char; 3] = ['\u{a0}', '\u{202f}', '\u{2011}'];
 
 /// A text without its escapes, with the way back to the original.
 pub(crate) struct UnescapedText {
@@ -41,13 +43,25 @@ impl UnescapedText {
     }
 
     fn decode_layer(original: &str) -> Option<Self> {
-        original.bytes().find(|byte| b"\\%&".contains(byte))?;
+        let may_have_escape = |byte| b"\\%&\x1b".contains(&byte);
+        if !original.bytes().any(may_have_escape) && (original.is_ascii() || !original.contains(NON_BREAKING)) {
+            return None;
+        }
         let mut text = String::with_capacity(original.len());
         let mut offsets = Vec::with_capacity(original.len() + 1);
         let mut rest = original;
         while let Some(first) = rest.chars().next() {
             let offset = (original.len() - rest.len()) as u32;
+            if let Some(after) = skip_colour(rest) {
+                rest = after;
+                continue;
+            }
             let escape = match first {
+                sign if NON_BREAKING.contains(&sign)
+                    && text.ends_with(|last: char| last.is_ascii_digit() || last == ')') =>
+                {
+                    Some((if sign == '\u{2011}' { '-' } else { ' ' }, &rest[sign.len_utf8()..]))
+                }
                 // A run of backslashes is decoded as a whole, so it is examined only once.
                 '\\' if !original[..offset as usize].ends_with('\\') => take_backslash_escape(rest),
                 '%' => take_encoded_bytes(rest, |text| text.strip_prefix('%')),
@@ -67,6 +81,14 @@ impl UnescapedText {
     pub(crate) fn original(&self, range: Range<usize>) -> Option<Range<usize>> {
         Some(*self.offsets.get(range.start)? as usize..*self.offsets.get(range.end)? as usize)
     }
+}
+
+/// Skips the code with which a terminal changes the colour, or clears the rest of the line.
+fn skip_colour(text: &str) -> Option<&str> {
+    let parameters = text.strip_prefix("\x1b[")?;
+    parameters
+        .trim_start_matches(|sign: char| sign.is_ascii_digit() || sign == ';')
+        .strip_prefix(['m', 'K'])
 }
 
 fn take_hex(text: &str, digit_count: usize) -> Option<(u32, &str)> {

@@ -10,7 +10,7 @@ use crate::escapes::unescape;
 use crate::keys::{KeyVersion, Person, PersonToken};
 use crate::notices::NoticeKind;
 use crate::numbers::{digits_of, without_country_code};
-use crate::patterns::{could_be_measurements, find_labelled_names, find_patterns};
+use crate::patterns::{could_be_amount, could_be_measurements, find_labelled_names, find_patterns};
 use crate::rules::Kind;
 use crate::stand_ins::StandInWriter;
 use crate::text::{Finding, Replacement, disjoint, find_through_escapes, splice};
@@ -18,14 +18,16 @@ use crate::tokenizer::StandInKind;
 use crate::{Error, REPLACEMENTS_MAX, TEXT_BYTES_MAX};
 
 /// The most digits with which a kept value equals an id by chance.
-const KEPT_DIGITS_MAX: usize = 8;
+pub(crate) const KEPT_DIGITS_MAX: usize = 8;
 
 impl StandInWriter<'_> {
     /// Replaces the known values, the patterns and the finder's names in a field of a record.
     pub(crate) fn free_text(&mut self, field: &Field, person: Option<&Arc<Person>>) -> Result<String, NoticeKind> {
         let original = within_limit(field.value.as_str())?;
         let has_finder = !self.lookups.names.is_empty() && self.lookups.names.contains_key(&*unescape(original));
-        let has_name = person.is_some_and(|person| self.tokenizer.known_values.has_name(person.token()));
+        let second_person = field.second_person.and_then(|person| self.people.get(person)?.as_ref());
+        let is_named = |person: &Arc<Person>| self.tokenizer.known_values.has_name(person.token());
+        let has_name = person.is_some_and(is_named) && second_person.is_none_or(is_named);
         match field.kind {
             _ if has_name || has_finder => {}
             Kind::Text => return Err(NoticeKind::NoName),
@@ -57,7 +59,7 @@ impl StandInWriter<'_> {
             // A code's name can have a word in common with the patient's, as Bell's palsy does.
             let own_values = person.map(|person| known_values.find_for_person(person.token(), text, field.kind));
             let mut findings = own_values.unwrap_or_default();
-            if let Some(second) = field.second_person.and_then(|person| self.people.get(person)?.as_ref()) {
+            if let Some(second) = second_person {
                 findings.extend(known_values.find_for_person(second.token(), text, field.kind));
             }
             if is_about_anyone {
@@ -100,14 +102,18 @@ impl StandInWriter<'_> {
                 let is_number = match finding.replacement {
                     Replacement::Field(Kind::Id, None) => could_be_measurements(value),
                     Replacement::Field(kind, _) => kind == Kind::Number,
-                    Replacement::StandIn(_) | Replacement::PossibleEcho(_) => false,
+                    _ => false,
                 };
                 is_number && self.is_shown_number(value)
             };
             // A search that has reached the limit must still exceed it.
             if findings.len() <= REPLACEMENTS_MAX {
                 findings.retain(|finding| {
-                    !(self.lookups.is_from_program && matches!(finding.replacement, Replacement::PossibleEcho(_)))
+                    !(self.lookups.is_from_program
+                        && matches!(
+                            finding.replacement,
+                            Replacement::ShortEcho(_) | Replacement::PossibleEcho(_)
+                        ))
                 });
                 findings.retain(|finding| !is_stand_in(finding) && !self.is_kept_number(text, finding.range.clone()));
             }
@@ -174,8 +180,10 @@ impl StandInWriter<'_> {
 
     /// Returns whether `finding` is a short value of somebody else than the people of the current record.
     fn may_be_coincidence(&self, finding: &Finding) -> bool {
-        let Replacement::PossibleEcho(stand_in) = &finding.replacement else {
-            return false;
+        let stand_in = match &finding.replacement {
+            Replacement::ShortEcho(stand_in) if !self.owners.is_empty() => stand_in,
+            Replacement::PossibleEcho(stand_in) => stand_in,
+            _ => return false,
         };
         let is_own = |owner: &PersonToken| stand_in.starts_with(&owner.to_string()) || **stand_in == owner.integer();
         !self.fields.is_empty() && !self.owners.iter().any(is_own)
@@ -199,8 +207,17 @@ impl StandInWriter<'_> {
                 written.into()
             };
             let stand_in = match finding.replacement {
+                // Other digits would pass for a real amount.
+                Replacement::Field(Kind::Number, _)
+                    if self.tokenizer.keys.version() == KeyVersion::Two
+                        && could_be_amount(text, finding.range.clone()) =>
+                {
+                    None
+                }
                 Replacement::Field(kind, person) => self.token_or_number(kind, &value, person.as_ref()),
-                Replacement::StandIn(stand_in) | Replacement::PossibleEcho(stand_in) => Some(stand_in.to_string()),
+                Replacement::StandIn(stand_in)
+                | Replacement::ShortEcho(stand_in)
+                | Replacement::PossibleEcho(stand_in) => Some(stand_in.to_string()),
             };
             let mut stand_in = stand_in.unwrap_or_else(|| self.identifier(&value, StandInKind::Token));
             // The suffix of a number must not become a part of its token.

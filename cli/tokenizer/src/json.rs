@@ -108,6 +108,13 @@ impl Value {
         Self::Scalar(Scalar::Text(text.into()))
     }
 
+    pub(crate) fn as_scalar(&self) -> Option<&Scalar> {
+        match self {
+            Self::Scalar(scalar) => Some(scalar),
+            _ => None,
+        }
+    }
+
     pub(crate) fn as_text(&self) -> Option<&str> {
         match self {
             Self::Scalar(Scalar::Text(text)) => Some(text),

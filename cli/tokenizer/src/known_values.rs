@@ -27,6 +27,8 @@ const VALUE_BYTES_MAX: usize = 1024;
 const VALUE_CHARS_MIN: usize = 5;
 /// The number of a person's name words from which full names are formed.
 const NAME_WORDS_MAX: usize = 8;
+/// The most words that a `display` has if it is only a name, and not a description.
+const DISPLAY_WORDS_MAX: usize = 6;
 
 /// The fewest digits with which a number is also found without its punctuation.
 const BARE_DIGITS_MIN: usize = 9;
@@ -54,10 +56,27 @@ pub(crate) enum ValueClass {
     /// The `display` of a FHIR reference to the person, or a name that is removed. It may be only a part of their name.
     Display,
     Alias,
+    /// The name of a town, which can be an ordinary word, as Normal and Mobile are.
+    Town,
     /// An identifier, with the kind of its field and a checksum of that field's name.
     Id(Kind, u16),
     Number,
     Birthday,
+}
+
+impl ValueClass {
+    /// Returns the class for an address in a field of this name.
+    pub(crate) fn of_alias(field: &str) -> Self {
+        let ends_with = |word: &&str| {
+            field
+                .get(field.len().saturating_sub(word.len())..)
+                .is_some_and(|end| end.eq_ignore_ascii_case(word))
+        };
+        match ["city", "town", "birthplace"].iter().any(ends_with) {
+            true => Self::Town,
+            false => Self::Alias,
+        }
+    }
 }
 
 struct KnownPerson {
@@ -117,14 +136,15 @@ impl KnownPerson {
             }
             // It may be another person's stand-in.
             ValueClass::Birthday => false,
+            ValueClass::Town => !value.chars().all(|sign| sign.is_ascii_alphabetic()),
             ValueClass::Alias | ValueClass::Id(..) | ValueClass::Number => true,
         };
         let mut values: Vec<_> = self.values.iter().filter(is_distinctive).cloned().collect();
         let mut parts: Vec<&str> = Vec::new();
         let names = || {
-            self.values
-                .iter()
-                .filter(|(class, _)| matches!(class, ValueClass::Name | ValueClass::Display))
+            self.values.iter().filter(|(class, name)| {
+                *class == ValueClass::Name || *class == ValueClass::Display && words(name).count() <= DISPLAY_WORDS_MAX
+            })
         };
         let whole_parts = names()
             .flat_map(|(_, name)| without_dose(name).split([' ', ',']))

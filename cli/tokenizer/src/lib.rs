@@ -50,6 +50,7 @@ pub use escapes::unescape;
 pub use fhir::{FHIR_RULES, RELEASED_FHIR_RULES};
 pub use keys::{KeyVersion, Keys, Person, PersonToken, find_tokens};
 pub use notices::{Notice, NoticeKind};
+pub use owners::{Evidence, ImpliedOwner};
 pub use person_ids::usual_spelling;
 pub use reader::{Format, Record, RecordReader};
 pub use restore::IssuedStandIns;

@@ -12,8 +12,9 @@ use crate::text::{Finding, Replacement};
 /// What lies between two neighbouring fields: the label of a part of a name, the syntax of JSON, XML, HL7 or a table, or
 /// the markup around a word.
 pub(crate) const FIELD_BOUNDARY: &str = concat!(
+    r"</[\w:]+>\s*<[\w:]+>|",
     r"(?-u:[\s[:punct:]]{1,16})(?i-u:(?:first|middle|last|given|family|sur)[_ ]?(?:name| value)?)(?-u:[\s[:punct:]0-9]{1,24})",
-    r#"|["']\]?\s*,\s*["'](?:\w+["']\s*:\s*\[?\s*["'])?|</[\w:]+>\s*<[\w:]+>|\s*[|;^]\s*"#,
+    r#"|["']\]?\s*,\s*["'](?:\w+["']\s*:\s*\[?\s*["'])?|\s*[|;^]\s*"#,
     r"|(?:\*{1,2}|</[a-z]{1,6}>),? (?:\*{1,2}|<[a-z]{1,6}>)?|,? (?:\*{1,2}|<[a-z]{1,6}>)|<br ?/?>",
 );
 

@@ -4,16 +4,29 @@ use std::sync::Arc;
 
 use crate::dates::Shift;
 use crate::document::{Field, Part};
-use crate::json::Value;
+use crate::json::{Scalar, Value};
 use crate::keys::KeyVersion;
+use crate::known_values::ValueClass;
 use crate::notices::NoticeKind;
 use crate::person_ids::{is_person_id, is_rounded};
 use crate::planner::{Place, Planner, type_name};
-use crate::proposal::{is_subject_of_record, personal_kind, precedes_person};
+use crate::proposal::{is_subject_of_record, is_word_for_person, personal_kind, precedes_person};
 use crate::rules::{Kind, Rule, normalize};
 
 /// The words in the names of the ids that belong to a response, and not to a record.
-const RESPONSE_ID_WORDS: [&str; 7] = ["request", "trace", "correlation", "cursor", "page", "next", "query"];
+const RESPONSE_ID_WORDS: [&str; 11] = [
+    "request",
+    "trace",
+    "correlation",
+    "cursor",
+    "page",
+    "next",
+    "query",
+    "scroll",
+    "continuation",
+    "after",
+    "marker",
+];
 
 /// The name, the rule and the value of a member or a cell.
 type Member<'v, 'r> = (&'v str, Option<&'r Arc<Rule>>, &'v Value);
@@ -25,17 +38,52 @@ pub(crate) struct Owners {
     pub(crate) people: Vec<usize>,
     /// Whether the fields called `id` yield to another person field.
     pub(crate) has_record_ids: bool,
+    /// Whether the object is a thing, whose `name` is not its person's.
+    pub(crate) is_thing: bool,
+    /// The person whose record this may be instead. Its notes must lose their values too.
+    pub(crate) second: Option<usize>,
 }
 
-/// The person in a member such as `patient`, of an object that has an `id` of its own.
-pub(crate) struct NestedSubject {
-    id: String,
-    /// Whether the member is called `patient`. One called `client` could also be in an employee's own record.
-    is_patient: bool,
+/// The person to whom an object with an `id` of its own probably belongs.
+#[derive(Clone)]
+pub struct ImpliedOwner {
+    /// The person's id.
+    pub id: String,
+    /// What suggests them.
+    pub evidence: Evidence,
+}
+
+/// The reason why an object is taken for a part of somebody's record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Evidence {
+    /// The request or the object's parent has this person's visits or drugs, or other things that are not people.
+    Things,
+    /// The person is in the object's member `patient`.
+    NestedPatient,
+    /// The person is in a member such as `client`, or the object has an unknown name. The object could be a person.
+    Weak,
+}
+
+impl Evidence {
+    /// Returns how certain it is that the objects under this name are not people.
+    pub fn of_name(name: &str) -> Self {
+        const THINGS: &str = "admission allergy allergies appointment claim condition diagnosis diagnoses document drug \
+                              encounter immunization invoice lab med medication note observation order prescription \
+                              procedure result visit vital";
+        let name = normalize(name);
+        match THINGS
+            .split(' ')
+            .any(|thing| name == thing || name.strip_suffix('s') == Some(thing))
+        {
+            true => Self::Things,
+            false => Self::Weak,
+        }
+    }
 }
 
 impl Planner<'_> {
     pub(crate) fn add_person(&mut self, id: &str) -> usize {
+        let id = self.keys.linked_id(id).unwrap_or(id);
         if self.people.last().is_none_or(|(_, last_id)| last_id != id) {
             self.people.push((self.keys.person_token(id), id.to_owned()));
         }
@@ -49,13 +97,17 @@ impl Planner<'_> {
         &mut self,
         members: impl Iterator<Item = Member<'v, 'r>>,
         is_owned: bool,
-        nested_subject: Option<NestedSubject>,
+        implied_owner: Option<ImpliedOwner>,
     ) -> Option<Owners> {
         let (mut named, mut own_ids, mut inner_ids, mut describes_person) = (Vec::new(), Vec::new(), Vec::new(), false);
         let (mut has_id, mut has_name, mut has_alias) = (false, false, false);
+        let mut unruled_patient = None;
         for (name, rule, value) in members {
+            if rule.is_none_or(|rule| matches!(rule.kind, Kind::Keep | Kind::Remove)) && is_patient_key(name) {
+                unruled_patient = value.as_scalar().map(Scalar::canonical).filter(|id| is_person_id(id));
+            }
             let Some(rule) = rule else { continue };
-            has_id |= nested_subject.is_some() && is_named_id(name);
+            has_id |= is_named_id(name);
             has_name |= rule.kind == Kind::Name && !rule.is_name_of_other;
             has_alias |= matches!(rule.kind, Kind::Name | Kind::Alias);
             // Earlier releases took every object with a name for a person, and its tokens depend on that.
@@ -80,12 +132,25 @@ impl Planner<'_> {
             }
         }
         let has_only_plain_id = has_id && named.is_empty() && own_ids.iter().all(|(_, rule)| rule.is_plain_person_id());
-        if let Some(subject) = nested_subject.filter(|_| has_only_plain_id && !describes_person) {
-            let is_certain = subject.is_patient && !has_name;
+        // An erasure must not depend on the rule for `patient_id`.
+        let unruled_patient = unruled_patient
+            .filter(|_| !is_owned && self.keys.stores_people() && named.is_empty() && !has_name && !describes_person);
+        let unruled_owner = unruled_patient.map(|id| ImpliedOwner {
+            id: id.to_owned(),
+            evidence: Evidence::Weak,
+        });
+        let implied_owner = implied_owner
+            .filter(|owner| {
+                has_only_plain_id && !describes_person && !(has_name && own_ids.iter().any(|(id, _)| *id == owner.id))
+            })
+            .or(unruled_owner);
+        if let Some(subject) = &implied_owner {
+            let is_thing = subject.evidence == Evidence::Things;
+            let is_certain = is_thing || subject.evidence == Evidence::NestedPatient && !has_name;
             let applies = match self.keys.version() {
                 // The tokens of these sets must not change.
                 KeyVersion::One => is_certain && !has_alias && !own_ids.is_empty(),
-                KeyVersion::Two => subject.is_patient || !has_name,
+                KeyVersion::Two => subject.evidence != Evidence::Weak || !has_name,
             };
             if applies {
                 // The object may be a person after all, whose erasure must apply too.
@@ -95,18 +160,26 @@ impl Planner<'_> {
                 return Some(Owners {
                     people: ids.map(|id| self.add_person(id)).collect(),
                     has_record_ids: is_certain && self.keys.version() == KeyVersion::Two,
+                    is_thing,
+                    second: None,
                 });
             }
         }
         let mut owners = Owners {
             people: Vec::new(),
             has_record_ids: !named.is_empty(),
+            is_thing: false,
+            second: None,
         };
         if named.is_empty() {
             named = if own_ids.is_empty() { inner_ids } else { own_ids };
             named.retain(|(_, rule)| !is_owned || describes_person || !is_named_id(&rule.field));
         }
         named.retain(|(id, _)| is_person_id(id));
+        let implied_id = implied_owner.map(|owner| owner.id);
+        if named.is_empty() && unruled_patient.is_some() && self.keys.version() == KeyVersion::One && !has_alias {
+            owners.people.extend(implied_id.as_ref().map(|id| self.add_person(id)));
+        }
         let Some(((first_id, _), others)) = named.split_first() else {
             return Some(owners);
         };
@@ -124,19 +197,33 @@ impl Planner<'_> {
                 owners.people.push(self.add_person(id));
             }
         }
+        owners.second = implied_id.map(|id| self.add_person(&id));
+        owners.people.extend(owners.second);
         Some(owners)
     }
 
     /// Returns the person to whom a visit belongs, as in `{"id": 12, "patient": {"id": 7}}`, or in JSON:API's form of that.
-    pub(crate) fn find_nested_subject(&mut self, members: &[(String, Value)]) -> Option<NestedSubject> {
+    pub(crate) fn find_nested_subject(&mut self, members: &[(String, Value)]) -> Option<ImpliedOwner> {
         members.iter().find_map(|(name, value)| {
             let Value::Object(fields) = value else { return None };
             self.path.push(name);
             let subject = match name.as_str() {
-                "relationships" if !self.has_personal_attributes(members) => self.find_nested_subject(fields),
-                name if is_subject_of_record(name) => self.own_person_id(fields).map(|id| NestedSubject {
+                "relationships" => self.find_nested_subject(fields),
+                name if is_subject_of_record(name) => self.person_id_among(fields, true).map(|id| ImpliedOwner {
                     id,
-                    is_patient: name.eq_ignore_ascii_case("patient"),
+                    evidence: if name.eq_ignore_ascii_case("patient") {
+                        Evidence::NestedPatient
+                    } else {
+                        Evidence::Weak
+                    },
+                }),
+                // The envelope of an event has an id of its own.
+                "data" | "payload" => self.person_id_among(fields, false).map(|id| ImpliedOwner {
+                    id,
+                    evidence: match members.iter().any(|(name, _)| name.starts_with("event")) {
+                        true => Evidence::NestedPatient,
+                        false => Evidence::Weak,
+                    },
                 }),
                 _ => None,
             };
@@ -145,24 +232,65 @@ impl Planner<'_> {
         })
     }
 
-    /// Returns whether an object of JSON:API has a name, an address or a birthday.
-    fn has_personal_attributes(&self, members: &[(String, Value)]) -> bool {
-        let is_personal = |(name, _): &(String, Value)| {
-            let rule = self.rules.for_column(&format!("attributes.{name}"));
-            rule.is_some_and(|rule| matches!(rule.kind, Kind::Name | Kind::Alias | Kind::Date(Shift::Birthday)))
-        };
-        members.iter().any(|member| {
-            matches!(member, (name, Value::Object(attributes)) if name == "attributes" && attributes.iter().any(is_personal))
-        })
+    /// Corrects the `owner` of an object for the personal values deeper inside it, as in the `attributes` of JSON:API.
+    pub(crate) fn check_owner(&mut self, mut owner: ImpliedOwner, members: &[(String, Value)]) -> Option<ImpliedOwner> {
+        let mut kinds = Vec::new();
+        for (name, value) in members
+            .iter()
+            .filter(|(_, value)| value.is_object() || value.is_array())
+        {
+            self.collect_personal_kinds(name, value, &mut kinds);
+            if name == "attributes" && kinds.contains(&Kind::Name) || kinds.contains(&Kind::Date(Shift::Birthday)) {
+                return None;
+            }
+        }
+        // The tokens of these sets must not change.
+        if self.keys.version() == KeyVersion::One && !kinds.is_empty() {
+            owner.evidence = Evidence::Weak;
+        }
+        Some(owner)
     }
 
-    fn own_person_id(&mut self, members: &[(String, Value)]) -> Option<String> {
+    /// Adds the kinds of names, addresses and birthdays that a member has outside the people in it.
+    fn collect_personal_kinds(&mut self, name: &str, value: &Value, kinds: &mut Vec<Kind>) {
+        if let Value::Array(items) = value {
+            return items
+                .iter()
+                .for_each(|item| self.collect_personal_kinds(name, item, kinds));
+        }
+        self.path.push(name);
+        match value {
+            Value::Object(_)
+                if is_word_for_person(name) && value.member("id").is_some() || is_subject_of_record(name) => {}
+            Value::Object(members) => members
+                .iter()
+                .for_each(|(name, value)| self.collect_personal_kinds(name, value, kinds)),
+            _ => {
+                let kind = self.rules.for_path(&self.path).map(|rule| rule.kind);
+                let is_personal = |kind: &Kind| matches!(kind, Kind::Name | Kind::Alias | Kind::Date(Shift::Birthday));
+                kinds.extend(kind.filter(|kind| is_personal(kind) && !kinds.contains(kind)));
+            }
+        }
+        self.path.pop();
+    }
+
+    /// Makes the notes from `first_field` on lose the values of the `second` person too.
+    pub(crate) fn add_second_person(&mut self, first_field: usize, second: Option<usize>) {
+        let fields = self.fields.iter_mut().skip(first_field);
+        fields
+            .take_while(|_| second.is_some())
+            .for_each(|field| field.second_person = field.second_person.or(second));
+    }
+
+    fn person_id_among(&mut self, members: &[(String, Value)], accepts_plain_id: bool) -> Option<String> {
         members.iter().find_map(|(name, value)| {
             self.path.push(name);
             let names_person = || self.rules.for_path(&self.path).is_some_and(|rule| rule.names_person());
             let id = match value {
-                Value::Scalar(id) if is_named_id(name) && names_person() => Some(id.canonical().to_owned()),
-                Value::Object(fields) if name == "data" => self.own_person_id(fields),
+                Value::Scalar(id) if (accepts_plain_id || !is_named_id(name)) && names_person() => {
+                    Some(id.canonical().to_owned())
+                }
+                Value::Object(fields) if name == "data" => self.person_id_among(fields, accepts_plain_id),
                 _ => None,
             };
             self.path.pop();
@@ -266,8 +394,14 @@ impl Planner<'_> {
         match value {
             Value::Scalar(scalar) => {
                 let kind = personal_kind(names).filter(|_| !matches!(scalar.canonical(), "" | "NA"));
+                let class = kind.map(|kind| match kind {
+                    Kind::Name => ValueClass::Display,
+                    Kind::Number => ValueClass::Number,
+                    Kind::Date(_) => ValueClass::Birthday,
+                    _ => ValueClass::of_alias(name),
+                });
                 self.removed_values
-                    .extend(kind.map(|kind| (position, kind, scalar.canonical().to_owned())));
+                    .extend(class.map(|class| (position, class, scalar.canonical().to_owned())));
             }
             Value::Array(items) => items
                 .iter()
@@ -280,6 +414,11 @@ impl Planner<'_> {
             Value::Null | Value::Unreadable => {}
         }
     }
+}
+
+fn is_patient_key(name: &str) -> bool {
+    name.get(..3).is_some_and(|start| start.eq_ignore_ascii_case("pat"))
+        && ["patientid", "patid"].contains(&&*normalize(name))
 }
 
 /// Returns whether `name` is `id`, with any punctuation.

@@ -139,6 +139,22 @@ pub(crate) fn could_be_measurements(number: &str) -> bool {
         && digits_of(number).len() < 13
 }
 
+/// Returns whether `range` is a short integer inside a sentence, and no label says that it is an id.
+pub(crate) fn could_be_amount(text: &str, range: Range<usize>) -> bool {
+    const LABELS: [&str; 9] = ["mrn", "id", "patient", "no", "nr", "number", "zip", "account", "record"];
+    let (before, number) = (&text[..range.start], &text[range]);
+    let label = before[before.ceil_char_boundary(before.len().saturating_sub(20))..]
+        .trim_end_matches([' ', ':', '.', '#', '=', '"', '\'']);
+    let label = label
+        .rsplit(|sign: char| !sign.is_alphabetic())
+        .next()
+        .unwrap_or_default();
+    number.len() <= crate::free_text::KEPT_DIGITS_MAX
+        && number.len() < text.len()
+        && number.bytes().all(|byte| byte.is_ascii_digit())
+        && !LABELS.iter().any(|known| label.eq_ignore_ascii_case(known))
+}
+
 /// Returns whether `text` begins with a unit that could also be an abbreviation.
 fn starts_with_short_unit(text: &str) -> bool {
     let word = text

@@ -46,6 +46,8 @@ pub(crate) fn is_person_id(text: &str) -> bool {
 /// Returns whether `text` says that a field of this kind has no value. As a token, it would join unrelated rows.
 pub(crate) fn is_null_marker(text: &str, kind: Kind) -> bool {
     match kind {
+        Kind::Date(_) if ["infinity", "-infinity"].contains(&text) => true,
+        Kind::Alias if text == "NULL" => true,
         Kind::Id | Kind::IntegerId | Kind::Number | Kind::Date(_) => {
             ["\\N", "NULL", "null", "NA", "N/A", "NaN"].contains(&text)
         }

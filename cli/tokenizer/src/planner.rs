@@ -8,9 +8,10 @@ use crate::document::{Document, Field, Layout, MemberName, Part};
 use crate::fhir::{Definition, FhirPlace, Reference, new_patient_in};
 use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::{Keys, PersonToken};
+use crate::known_values::ValueClass;
 use crate::name_owners::is_nested_name_of_other;
 use crate::notices::{NoticeKind, Notices};
-use crate::owners::is_named_id;
+use crate::owners::{Evidence, ImpliedOwner, is_named_id};
 use crate::person_ids::{id_in_link, is_null_marker, is_person_id};
 use crate::proposal::{is_word_for_person, looks_like_field_name};
 use crate::rules::{FieldPath, Kind, Rule, Rules};
@@ -37,7 +38,7 @@ pub(crate) struct Planner<'a> {
     omission: Option<NoticeKind>,
     /// The person for each time that an id has appeared.
     pub(crate) appearances: Vec<usize>,
-    pub(crate) removed_values: Vec<(usize, Kind, String)>,
+    pub(crate) removed_values: Vec<(usize, ValueClass, String)>,
     /// The number of FHIR resources and of other items of lists that have begun.
     pub(crate) resource_count: u32,
     /// The number of values that have a rule of the rule set itself.
@@ -46,6 +47,8 @@ pub(crate) struct Planner<'a> {
     pub(crate) bundled_patients: HashMap<String, String>,
     /// The name of a modifier that the current FHIR resource cannot keep.
     pub(crate) lost_modifier: Option<String>,
+    /// The person whose things the request has asked for, or who stands beside the current member.
+    pub(crate) outer_owner: Option<ImpliedOwner>,
     /// The stored people whose ids have appeared outside any record. The enclosing object needs their keys.
     mentioned_people: Vec<usize>,
 }
@@ -96,6 +99,7 @@ impl<'a> Planner<'a> {
             ruled_count: 0,
             bundled_patients: HashMap::new(),
             lost_modifier: None,
+            outer_owner: None,
             mentioned_people: Vec::new(),
         }
     }
@@ -132,7 +136,7 @@ impl<'a> Planner<'a> {
         let Some(owners) = self.find_owners(
             members.map(|((name, rule), value)| (&**name, rule.as_ref(), value)),
             false,
-            None,
+            self.outer_owner.clone(),
         ) else {
             return self.finish(Part::LeftOut, layout);
         };
@@ -152,10 +156,12 @@ impl<'a> Planner<'a> {
                 rule: rule.as_ref(),
                 person: owners.people.first().copied(),
                 is_record_id: owners.has_record_ids && is_named_id(name),
+                fhir: FhirPlace::about_other(owners.is_thing && name.eq_ignore_ascii_case("name")),
                 ..Place::default()
             };
             parts.push(self.plan(value, place));
         }
+        self.add_second_person(0, owners.second);
         let row = self.guard_unowned_fields(Part::record(owners.people, Part::Row(parts)), (0, 0), None, false);
         self.finish(row, layout)
     }
@@ -238,7 +244,7 @@ impl<'a> Planner<'a> {
             value,
             rule: Arc::clone(rule),
             kind,
-            person: place.person,
+            person: place.person.filter(|_| !place.fhir.is_published_date(place.name)),
             second_person: None,
             resource: self.resource_count,
             is_guarded: false,
@@ -314,7 +320,7 @@ impl<'a> Planner<'a> {
         let names_thing = reference
             .and_then(Reference::parse)
             .is_some_and(|reference| reference.leads_to_thing())
-            || ["medicationReference", "itemReference", "productReference"].contains(&place.name);
+            || ["medicationReference", "itemReference", "productReference", "specimen"].contains(&place.name);
         let confirmed_member = definition.and_then(|_| FhirPlace::confirmed_member(&object));
         let Value::Object(mut members) = object else {
             return Part::Removed;
@@ -330,11 +336,19 @@ impl<'a> Planner<'a> {
             true => None,
             false => self.find_nested_subject(&members),
         };
+        let outer_owner = self
+            .outer_owner
+            .as_ref()
+            .filter(|_| !place.is_fhir && place.person.is_none() && !is_word_for_person(place.name));
+        let implied_owner = nested_subject.as_ref().or(outer_owner).cloned();
+        let implied_owner = implied_owner.filter(|_| members.iter().any(|(name, _)| is_named_id(name)));
+        let implied_owner = implied_owner.and_then(|owner| self.check_owner(owner, &members));
+        let first_field = self.fields.len();
         let with_rules = members.iter().zip(&rules);
         let Some(mut owners) = self.find_owners(
             with_rules.map(|((name, value), (rule, _))| (&**name, *rule, value)),
             is_owned,
-            nested_subject,
+            implied_owner,
         ) else {
             return Part::LeftOut;
         };
@@ -352,6 +366,7 @@ impl<'a> Planner<'a> {
         parts.reserve_exact(members.len());
         for ((name, value), (rule, mut fhir)) in members.into_iter().zip(rules) {
             fhir.has_inferred_person &= !has_own_id;
+            fhir.is_about_other |= owners.is_thing && name.eq_ignore_ascii_case("name");
             if !place.is_fhir
                 && owners.people.is_empty()
                 && let Some(rule) = rule.filter(|rule| rule.kind == Kind::Name)
@@ -377,12 +392,24 @@ impl<'a> Planner<'a> {
                 self.note_removed_value(&value, [&name, parent], member_place.person);
             }
             let (field_count, is_empty) = (self.fields.len(), value.is_empty());
+            // The visits beside a patient are theirs.
+            let subject = nested_subject
+                .as_ref()
+                .filter(|_| member_place.person.is_none() && (value.is_object() || value.is_array()));
+            let owner = subject.map(|subject| ImpliedOwner {
+                id: subject.id.clone(),
+                evidence: Evidence::of_name(&name),
+            });
+            let earlier_owner = owner.map(|owner| self.outer_owner.replace(owner));
             self.path.push(&name);
             let part = match definition {
                 Some(_) => self.plan_element(value, member_place),
                 None => self.plan(value, member_place),
             };
             self.path.pop();
+            if let Some(owner) = earlier_owner {
+                self.outer_owner = owner;
+            }
             let is_known = rule.is_some() || fhir.element.is_some();
             if has_field_names && !is_empty && (self.fields.len() == field_count || matches!(part, Part::Removed)) {
                 let is_field_name = is_known || is_identifier(&name) && looks_like_field_name(&name, true);
@@ -396,6 +423,7 @@ impl<'a> Planner<'a> {
                 false => parts.push((MemberName::Personal(name), part)),
             }
         }
+        self.add_second_person(first_field, owners.second);
         Part::record(owners.people, Part::Object(parts))
     }
 

@@ -9,16 +9,12 @@ use crate::Error;
 use crate::json::{EditedJson, Node, names_and_values, parse_raw};
 
 /// The members of a request that configure the model.
-const SETTINGS: [&str; 15] = [
+const SETTINGS: [&str; 11] = [
     "model",
     "tools",
     "tool_choice",
     "functions",
     "function_call",
-    "response_format",
-    "text",
-    "output_config",
-    "output_format",
     "reasoning",
     "reasoning_effort",
     "thinking",

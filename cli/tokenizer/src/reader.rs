@@ -63,6 +63,11 @@ pub struct RecordReader {
     has_dropped_text: bool,
 }
 
+/// Returns whether a last line with one cell is neither a row with another separator, nor an id where the file was cut off.
+fn could_be_footer(text: &str) -> bool {
+    !text.contains([',', ';', '\t', '|']) && (text.contains(' ') || !text.contains(char::is_numeric))
+}
+
 impl RecordReader {
     /// Creates a reader for `format`. Without one, the input's first character decides between JSON and CSV.
     pub fn new(format: Option<Format>) -> Self {
@@ -288,7 +293,7 @@ impl RecordReader {
         match (row.cells.len(), columns.len()) {
             (found, expected) if found == expected => Ok(Some(Record::Row(columns, table.in_order(row.cells)))),
             // A footer, such as psql's number of rows, is the last line. Elsewhere, the row has another separator.
-            (1, _) if self.unread().trim().is_empty() && !texts().any(|text| text.contains([',', ';', '\t', '|'])) => {
+            (1, _) if self.unread().trim().is_empty() && texts().all(|text| could_be_footer(text)) => {
                 self.has_dropped_text = true;
                 Ok(None)
             }

@@ -30,7 +30,13 @@ pub struct RevealedFile {
 impl TokenizedFile {
     /// Decodes the content of a file.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
+        Self::decode_with(bytes, None)
+    }
+
+    /// Does the same, with the name of the `encoding` that the file has unless it is Unicode.
+    pub fn decode_with(bytes: &[u8], encoding: Option<&str>) -> Result<Self, Error> {
         let (mut decoder, mut text) = (TextDecoder::default(), String::new());
+        encoding.iter().for_each(|name| decoder.choose(name));
         decoder.push(bytes, true, &mut text)?;
         match text.contains('\0') {
             true => Err(Error::UnknownFormat("binary data")),

@@ -7,7 +7,8 @@ use crate::LINK_PARAMETER;
 use crate::dates::Shift;
 use crate::document::{Field, MemberName, Part};
 use crate::fhir::{Definition, Reference, rewrite_query};
-use crate::json::{Scalar, Value};
+use crate::free_text::KEPT_DIGITS_MAX;
+use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, Person, PersonToken};
 use crate::notices::NoticeKind;
 use crate::numbers::digits_of;
@@ -204,11 +205,19 @@ impl<'a> StandInWriter<'a> {
         }
         let text = match field.kind {
             Kind::Keep if field.is_fhir && VERSION_ELEMENTS.contains(&&*field.rule.field) => self.version(value),
+            // An error has a message where a record has the value.
+            Kind::Keep if self.lookups.is_error && value.contains(' ') => {
+                self.prompt_text(original).map_err(|_| NoticeKind::TooLong)?
+            }
             Kind::Keep | Kind::Person(PersonForm::Keep) if self.tokenizer.echoes.is_empty() => {
                 return Ok(field.value.clone());
             }
             Kind::Keep | Kind::Person(PersonForm::Keep) => match self.hide_echoes(original)? {
                 text if text == original => return Ok(field.value.clone()),
+                // Other digits would pass for a real amount.
+                text if value.len() <= KEPT_DIGITS_MAX && is_number(value) && is_number(&text) => {
+                    return Err(NoticeKind::PossibleEcho);
+                }
                 text => text,
             },
             Kind::Date(shift) => {
@@ -228,6 +237,13 @@ impl<'a> StandInWriter<'a> {
             Kind::Uuid => self.tokenizer.keys.uuid(value.trim_start_matches("urn:uuid:")),
             Kind::Oid => self.tokenizer.keys.oid(value.trim_start_matches("urn:oid:")),
             Kind::Text | Kind::Label | Kind::Term => return Ok(Scalar::Text(self.free_text(field, person)?)),
+            kind @ Kind::Person(_) => match self.tokenizer.keys.linked_id(value) {
+                // A client may follow it.
+                Some(_) if !self.lookups.api_path.is_empty() && !value.starts_with("Patient/") => self.link(value),
+                id => self
+                    .token_or_number(kind, id.unwrap_or(value), person)
+                    .ok_or(NoticeKind::WrongForm)?,
+            },
             kind => self.token_or_number(kind, value, person).ok_or(NoticeKind::WrongForm)?,
         };
         Ok(field.value.with_same_type(text))

@@ -53,7 +53,9 @@ pub(crate) enum Replacement {
     Field(Kind, Option<Arc<Person>>),
     /// This stand-in, which a request had in place of the value.
     StandIn(Arc<str>),
-    /// The same for a short value in an earlier write. The text may have that word or number by chance.
+    /// The same for a short value in an open request. Another person's record may have that word or number by chance.
+    ShortEcho(Arc<str>),
+    /// The same for a short value in an earlier write, which any text may have by chance.
     PossibleEcho(Arc<str>),
 }
 

@@ -13,6 +13,8 @@ use crate::json::Value;
 use crate::keys::{Keys, Person, PersonToken};
 use crate::known_values::{KnownValues, ValueClass};
 use crate::notices::{Notice, NoticeKind, Notices};
+use crate::owners::ImpliedOwner;
+use crate::person_ids::is_person_id;
 use crate::planner::Planner;
 use crate::reader::Record;
 use crate::recent::Recent;
@@ -159,6 +161,11 @@ impl Tokenizer {
         fields.map(|(field, counts)| (field.as_str(), *counts))
     }
 
+    /// Starts those counts again.
+    pub fn reset_form_counts(&mut self) {
+        self.form_counts.clear();
+    }
+
     /// Remembers values that are about to be sent in place of stand-ins, so that no response shows them. `may_be_stored`
     /// says whether the request can write.
     pub fn expect_echoes(&mut self, restored: Vec<RestoredValue>, may_be_stored: bool) -> Result<OpenRequest, Error> {
@@ -172,11 +179,17 @@ impl Tokenizer {
     }
 
     /// Matches the values of a record with their rules.
-    pub fn plan(&mut self, mut record: Record) -> Document {
+    pub fn plan(&mut self, record: Record) -> Document {
+        self.plan_response(record, None)
+    }
+
+    /// Does the same for the response to a request that may have asked for the things of one person, their `owner`.
+    pub fn plan_response(&mut self, mut record: Record, owner: Option<&ImpliedOwner>) -> Document {
         if let Record::Verbatim(text) | Record::Json(_, Layout::Event(text)) = &mut record {
             *text = self.hide_echoes(text);
         }
-        let planner = Planner::new(&self.rules, &self.keys, &mut self.notices);
+        let mut planner = Planner::new(&self.rules, &self.keys, &mut self.notices);
+        planner.outer_owner = owner.filter(|owner| is_person_id(&owner.id)).cloned();
         match record {
             Record::Json(value, layout) => planner.plan_json(value, layout),
             Record::Verbatim(text) => planner.finish(Part::Removed, Layout::Verbatim(text)),
@@ -290,8 +303,8 @@ impl Tokenizer {
             }
             let token = match (person, values.first()) {
                 (Some(person), _) => person.token(),
-                // What a response hides outside any record must not pass in a prompt either.
-                (None, Some((_, value))) if first.person.is_none() && self.serves_prompts && !first.is_public => {
+                // What a response hides outside any record, or leaves out, must not pass in a prompt either.
+                (None, Some((_, value))) if self.serves_prompts && !first.is_public => {
                     self.keys.person_token(&format!("\0{value}"))
                 }
                 (None, _) => continue,
@@ -304,18 +317,12 @@ impl Tokenizer {
         }
     }
 
-    fn remember_removed_values(&mut self, values: &[(usize, Kind, String)], people: &[Option<Arc<Person>>]) {
+    fn remember_removed_values(&mut self, values: &[(usize, ValueClass, String)], people: &[Option<Arc<Person>>]) {
         for values in values.chunk_by(|first, second| first.0 == second.0) {
             let Some(person) = values.first().and_then(|(person, ..)| people.get(*person)?.as_ref()) else {
                 continue;
             };
-            let class_of = |kind| match kind {
-                Kind::Name => ValueClass::Display,
-                Kind::Number => ValueClass::Number,
-                Kind::Date(_) => ValueClass::Birthday,
-                _ => ValueClass::Alias,
-            };
-            let values = values.iter().map(|(_, kind, value)| (class_of(*kind), value.as_str()));
+            let values = values.iter().map(|(_, class, value)| (*class, value.as_str()));
             self.known_values.remember(person.token(), Some(person), values, false);
         }
     }
@@ -337,7 +344,7 @@ impl Tokenizer {
             Kind::Name => ValueClass::Name,
             Kind::Alias if field.referenced_patient.as_deref().is_some_and(is_own_id) => ValueClass::Display,
             Kind::Alias | Kind::Id | Kind::Person(_) if field.names_thing || is_word() => return None,
-            Kind::Alias => ValueClass::Alias,
+            Kind::Alias => ValueClass::of_alias(&field.rule.field),
             Kind::Id | Kind::IntegerId | Kind::Person(PersonForm::Token | PersonForm::Integer) => {
                 let name = field.rule.field.bytes();
                 ValueClass::Id(

@@ -318,3 +318,12 @@ fn a_rule_for_a_column_shows_no_identifier_or_name() {
         "{shown}"
     );
 }
+
+#[test]
+fn a_published_date_does_not_reveal_the_shift() {
+    let [mut run, _] = both_runs(false);
+    let members = json!({"education": [{"publicationDate": "2021-08-06"}],
+        "contained": [{"resourceType": "Questionnaire", "status": "active", "date": "2021-08-06"}]});
+    let shown = run.json(&about_patient("Immunization", members)).to_string();
+    assert!(shown.contains("Questionnaire") && !shown.contains("\"202"), "{shown}");
+}

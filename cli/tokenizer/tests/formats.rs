@@ -325,11 +325,8 @@ fn a_quoted_cell_may_have_tabs_and_lines_that_are_no_rows() {
 
 #[test]
 fn the_user_can_confirm_that_unusual_text_is_windows_1252() {
-    let (table, mut reader) = (
-        b"id,ward\n1,patient\xbfs wife\xbfs\n",
-        symbolon_tokenizer::RecordReader::new(None),
-    );
-    assert_eq!(hide(table, None), Err(Error::UnknownEncoding));
+    let (table, mut reader) = (b"id,ward\n1,patient\xbfs wife\xbfs\n", RecordReader::new(None));
+    assert_eq!(RecordReader::new(None).push(table, true), Err(Error::UnknownEncoding));
     reader.choose_encoding("latin1");
     assert_eq!(reader.push(table, true), Ok(()));
 }
@@ -337,4 +334,18 @@ fn the_user_can_confirm_that_unusual_text_is_windows_1252() {
 #[test]
 fn a_single_value_is_refused_as_such() {
     assert_eq!(hide(b"true", Some(Format::Json)), Err(Error::SingleValue));
+}
+
+#[test]
+fn the_markers_of_databases_stay_and_a_cut_or_compressed_file_is_refused() {
+    let table = "id,until,street\n1,infinity,NULL\n";
+    assert_eq!(Run::new("id=person keep; until=date; street=alias").hide(table), table);
+    assert!(matches!(
+        hide(b"id,ward\n1001,a\n10", None),
+        Err(Error::WrongCellCount { .. })
+    ));
+    assert_eq!(
+        hide(b"\x1f\x8b\x08\0", None),
+        Err(Error::UnknownFormat("compressed with gzip"))
+    );
 }

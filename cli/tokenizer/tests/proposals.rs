@@ -137,3 +137,11 @@ fn a_prefix_hides_no_personal_column_and_an_author_is_no_patient() {
         "id=person; dob=birthday; author.id=id; name=name"
     );
 }
+
+#[test]
+fn a_record_with_the_words_of_fields_is_not_the_header() {
+    assert_eq!(
+        propose("MRN,Role,Pref,Relation\n10007,patient,email,family\n"),
+        "MRN=person; Role=?; Pref=?; Relation=?"
+    );
+}

@@ -1,7 +1,7 @@
 //! What a run does with requests and prompts that refer to earlier responses.
 
 use serde_json::json;
-use symbolon_tokenizer::{Error, KeyVersion, Outcome, json::Value, prompt};
+use symbolon_tokenizer::{Error, Evidence, ImpliedOwner, KeyVersion, Outcome, json::Value, prompt};
 
 use crate::{Run, blank, rules};
 
@@ -57,24 +57,29 @@ fn a_link_turns_back_as_a_whole() {
 }
 
 #[test]
-fn the_visits_of_a_named_person_move_with_their_dates_and_lose_their_name() {
-    let mut run = Run::new("id=person; name=name; dob=birthday; day=date; note=text");
-    let patient = run.json(&json!({"id": 7, "name": "John Smith", "day": "2026-03-01"}));
-    let other = run.json(&json!({"id": 8, "name": "Ann Lee", "day": "2026-03-01"}));
-    assert_ne!(patient["day"], other["day"]);
-    let response = json!([
-        {"id": 8, "day": "2026-03-01", "name": "Bo", "note": "Smith came with Bo"},
-        {"id": 9, "dob": "1980-05-15", "day": "2026-03-01"},
-    ]);
-    let mut document = run.tokenizer.plan(Value::parse(&response.to_string()).unwrap().into());
-    document.assign_events_to("7", run.tokenizer.keys());
-    let Outcome::Shown(shown) = run.tokenizer.tokenize(&document, &run.lookups, &mut Vec::new()) else {
-        panic!("the visits were left out");
-    };
-    let shown: serde_json::Value = serde_json::from_str(&shown.to_json()).unwrap();
-    assert_eq!(shown[0]["day"], patient["day"]);
-    assert_eq!(blank(shown[0]["note"].as_str().unwrap()), "_ came with _");
-    assert_eq!(shown[1], run.json(&response[1]));
+fn the_things_of_a_named_person_are_theirs_whatever_their_own_ids_are() {
+    for id_rule in ["person", "id"] {
+        let fields = format!("id={id_rule}; patient_id=person; name=name; dob=birthday; day=date; note=text");
+        let mut run = Run::with_keys(rules(&fields), true, KeyVersion::Two);
+        run.release("7");
+        let patient = run.json(&json!({"patient_id": 7, "name": "John Smith", "day": "2026-03-01"}));
+        let response = json!([
+            {"id": 8, "day": "2026-03-01", "name": "Latex", "note": "Smith has a rash"},
+            {"id": 9, "dob": "1980-05-15", "day": "2026-03-01"},
+        ]);
+        let owner = ImpliedOwner {
+            id: "7".to_owned(),
+            evidence: Evidence::Things,
+        };
+        let record = Value::parse(&response.to_string()).unwrap().into();
+        let document = run.tokenizer.plan_response(record, Some(&owner));
+        let Outcome::Shown(shown) = run.tokenizer.tokenize(&document, &run.lookups, &mut Vec::new()) else {
+            panic!("the allergies were left out");
+        };
+        let [allergy]: [serde_json::Value; 1] = serde_json::from_str(&shown.to_json()).unwrap();
+        assert_eq!(allergy["day"], patient["day"]);
+        assert_eq!(blank(allergy["note"].as_str().unwrap()), "_ has a rash");
+    }
 }
 
 #[test]
@@ -214,4 +219,91 @@ fn neither_a_nested_patient_nor_a_doctor_brings_an_erased_person_back() {
         run.json(&json!({"id": 3, "code": "E11", "patient": {"id": 7}}))["code"],
         "E11"
     );
+}
+
+#[test]
+fn a_prompt_loses_values_in_xml_in_colour_and_of_erased_people_but_gets_no_false_amount() {
+    let mut run = Run::with_keys(rules("id=person number; name=name; town=alias"), true, KeyVersion::Two);
+    run.release("25000");
+    run.json(&json!([{"id": 25000, "name": "John Smith", "town": "Normal"}, {"id": 31234, "name": "Ada Love"}]));
+    for (prompt, expected) in [
+        (
+            "<given>John</given><family>Smith</family>",
+            "<given>_</given><family>_</family>",
+        ),
+        ("\x1b[01;31m\x1b[KJohn Smith, Ada Love", "\x1b[01;31m\x1b[K_, _"),
+        ("Normal rhythm; heparin 25000 U", "Normal rhythm; heparin _ U"),
+    ] {
+        assert_eq!(blank(&run.prompt(prompt)), expected);
+    }
+    assert!(!run.prompt("SSN 123\u{2011}45\u{2011}6789").contains("6789"));
+    let request = json!({"response_format": {"json_schema": {"enum": ["John Smith"]}}}).to_string();
+    let rewritten = prompt::rewrite(&request, &mut |text| Ok(run.prompt(text))).unwrap();
+    assert_eq!(blank(&rewritten), request.replace("John Smith", "_"));
+}
+
+#[test]
+fn a_value_in_a_request_changes_neither_a_dose_nor_another_person_s_result() {
+    let mut run = Run::new("id=person integer; name=name; dose=keep; risk=keep");
+    let shown = run.json(&json!({"id": 10000, "name": "Low"}));
+    run.issued.restore_json(&shown.to_string()).unwrap();
+    let _request = run.tokenizer.expect_echoes(run.issued.take_restored(), false).unwrap();
+    let rows = run.json(&json!([{"id": 10000, "dose": 10000}, {"id": 10002, "risk": "very low"}]));
+    assert!(rows[0]["dose"].is_null() && rows[1]["risk"].is_null(), "{rows}");
+    assert_eq!(
+        run.tokenizer.take_removed_fields(),
+        ["dose", "risk"].map(str::to_owned).into()
+    );
+}
+
+#[test]
+fn a_link_in_a_person_field_means_the_person_with_that_id() {
+    let mut run = Run::with_keys(rules("patient=person; day=date"), false, KeyVersion::Two);
+    let [plain, linked] =
+        ["7", "https://clinic.example/patients/7/"].map(|id| run.json(&json!({"patient": id, "day": "2026-03-01"})));
+    assert_eq!(plain, linked);
+}
+
+#[test]
+fn a_kept_message_of_an_error_loses_known_values() {
+    let mut run = Run::new("id=person; name=name; ward=keep");
+    run.json(&json!({"id": 1, "name": "John Smith"}));
+    run.lookups.is_error = true;
+    assert_eq!(
+        blank(&run.hide(r#"{"ward":"Taken by John Smith"}"#)),
+        "{\"ward\":\"Taken by _\"}\n"
+    );
+}
+
+#[test]
+fn a_visit_is_erased_with_its_patient_wherever_their_id_stands() {
+    let shapes = [
+        r#"{"patient":{"id":P},"visit":{"id":V,"code":"B20"}}"#,
+        r#"{"patient":{"id":P},"visits":[{"id":V,"code":"B20"}]}"#,
+        r#"{"id":V,"code":"B20","patient":{"mrn":P}}"#,
+        r#"{"id":V,"event":"x","data":{"mrn":P,"code":"B20"}}"#,
+    ];
+    for version in [KeyVersion::One, KeyVersion::Two] {
+        let mut run = Run::with_keys(rules("id=person; mrn=person; pat_id=keep; code=keep"), true, version);
+        run.release("7");
+        let mut is_shown = |shape: &str, patient, visit| {
+            run.hide(&shape.replace('P', patient).replace('V', visit))
+                .contains("B20")
+        };
+        for shape in shapes {
+            assert!(is_shown(shape, "7", "3") && !is_shown(shape, "3", "7"), "{shape}");
+        }
+        for shape in ["id,pat_id,code\nV,P,B20\n", "pat_id,code\nP,B20\n"] {
+            assert!(is_shown(shape, "7", "7") && !is_shown(shape, "3", "7"), "{shape}");
+        }
+    }
+}
+
+#[test]
+fn a_record_that_may_be_a_person_loses_the_name_of_its_likely_owner_too() {
+    let mut run = Run::with_keys(rules("id=person; name=name; note=text"), false, KeyVersion::Two);
+    run.json(&json!({"id": 7, "name": "John Smith"}));
+    let shown =
+        run.json(&json!({"client": {"id": 7}, "visitors": [{"id": 3, "name": "Ada", "note": "Ada saw Smith"}]}));
+    assert_eq!(blank(shown["visitors"][0]["note"].as_str().unwrap()), "_ saw _");
 }

@@ -292,6 +292,13 @@ impl<'a> Planner<'a> {
 }
 
 impl FhirPlace {
+    pub(crate) fn about_other(is_about_other: bool) -> Self {
+        Self {
+            is_about_other,
+            ..Self::default()
+        }
+    }
+
     /// Returns the member of `object` that another one repeats: the text of a concept that is also the name of its code.
     pub(crate) fn confirmed_member(object: &Value) -> Option<&'static str> {
         let (text, Value::Array(codings)) = (text_of(object, "text")?, object.member("coding")?) else {
@@ -317,6 +324,11 @@ impl FhirPlace {
 
             _ => kind,
         }
+    }
+
+    /// Returns whether anybody can look up the date in the element `name`. If it moved with a person's, it would reveal the shift.
+    pub(crate) fn is_published_date(self, name: &str) -> bool {
+        self.is_public && ["date", "approvalDate", "lastReviewDate", "expirationDate"].contains(&name)
     }
 
     pub(crate) fn is_public(self) -> bool {
