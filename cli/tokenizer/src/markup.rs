@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::LazyLock;
 
+use pulldown_cmark::{Event, Options, Parser, Tag};
 use regex::{Captures, Regex};
 
 /// A language in which some characters of a value would be syntax.
@@ -25,15 +26,10 @@ impl Markup {
             )
         });
         static XML: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"(?s)<!\[CDATA\[.*?\]\]>"));
-        static MARKDOWN: LazyLock<Regex> = LazyLock::new(|| {
-            crate::compile(
-                r"(?ms)^ {0,3}```[^`\n]*$.*?^ {0,3}```|^ {0,3}~~~.*?^ {0,3}~~~|```[^\n]+?```|``[^\n]+?``|`[^`\n]+`",
-            )
-        });
         let part = match self {
             Self::Html => &HTML,
             Self::Xml => &XML,
-            Self::Markdown => &MARKDOWN,
+            Self::Markdown => return code_in_markdown(text),
         };
         // A script of such a type has HTML.
         let is_template = |attributes: &str| attributes.contains("template") || attributes.contains("text/html");
@@ -112,12 +108,30 @@ impl Markup {
             ],
         };
         let replace = |text: String, (sign, escape): &(&str, &str)| text.replace(sign, escape);
-        let text = escapes.iter().fold(without_control_characters(value), replace);
+        let value = without_control_characters(value);
         match self {
-            Self::Markdown => with_escaped_underscores(&text),
-            Self::Html | Self::Xml => text,
+            Self::Markdown => with_escaped_underscores(&escapes.iter().fold(without_block_markers(&value), replace)),
+            Self::Html | Self::Xml => escapes.iter().fold(value, replace),
         }
     }
+}
+
+fn code_in_markdown(text: &str) -> Vec<Range<usize>> {
+    let events = Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter();
+    let code = events.filter(|(event, _)| matches!(event, Event::Code(_) | Event::Start(Tag::CodeBlock(_))));
+    code.map(|(_, range)| range).collect()
+}
+
+/// Returns `value` with entities for the signs that Markdown would take for an entity, or at the start of a line for a
+/// list, a heading or a quotation.
+fn without_block_markers(value: &str) -> String {
+    static MARKER: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"^([0-9]{0,9})([-+.)] |#+ |>)|&#?\w+;"));
+    let escape = |parts: &Captures<'_>| {
+        let number = parts.get(1).map_or("", |number| number.as_str());
+        let mut signs = parts[0][number.len()..].chars();
+        format!("{number}&#{};{}", signs.next().map_or(0, u32::from), signs.as_str())
+    };
+    MARKER.replace_all(value, escape).into_owned()
 }
 
 /// Returns `value` with spaces in place of the characters that XML forbids.

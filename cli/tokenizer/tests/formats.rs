@@ -512,6 +512,20 @@ fn a_revealed_value_is_escaped_for_its_markup() {
 }
 
 #[test]
+fn markdown_shows_a_revealed_value_as_it_is() {
+    use symbolon_tokenizer::{Markup, TokenizedFile};
+    let token = "TKN-vmdinaeltzj6-fd6deq";
+    let values = [(token.to_owned(), r#"1. "R&amp;D""#.to_owned())].into();
+    let text = format!("- {token}\n\n    ```\n    {token}\n    ```\n");
+    let mut file = TokenizedFile::decode(text.as_bytes()).unwrap();
+    file.markup = Some(Markup::Markdown);
+    assert_eq!(
+        String::from_utf8(file.reveal(&values).unwrap().bytes).unwrap(),
+        "- 1&#46; &quot;R&#38;amp;D&quot;\n\n    ```\n    1. \"R&amp;D\"\n    ```\n"
+    );
+}
+
+#[test]
 fn words_for_people_below_numbered_rows_are_another_header() {
     for header in ["Pt,Condition,Surname", "Acct,Dx,Pt Name", "Chart #,Dx,Guardian"] {
         let table = format!("id,name,ward\n1,Ann Lee,3\n{header}\n2,Flu,Doe\n");
