@@ -1,6 +1,7 @@
 //! Finds the people whom a request names, because its response can lack their ids.
 
 mod filters;
+mod joins;
 mod paths;
 mod statements;
 
@@ -12,9 +13,10 @@ use symbolon_tokenizer::json::{Scalar, Value};
 use symbolon_tokenizer::{Evidence, Rules, field_words, id_in_link};
 
 use filters::{id_in_unknown_syntax, in_filter, is_syntax, is_widening};
+pub(crate) use joins::selects_other_id;
 use paths::{FILLER_WORDS, without_lookup_words};
 pub(crate) use paths::{evidence_for_owner, in_path, subject_of};
-pub(crate) use statements::{STATEMENT_NAMES, assignments, bound_values, selects_other_id};
+pub(crate) use statements::{STATEMENT_NAMES, assignments, bound_values};
 use statements::{in_statement, only_table, table_of_rows, where_clause};
 
 /// The maximum number of people that one request may name.
@@ -465,6 +467,8 @@ mod tests {
         for subject in [
             "/v1/patients/7/visits/5",
             "/visits.json",
+            "/patients/7/visits.csv",
+            "/patients/7/VisitSet",
             "/visits/patient",
             "/Visits(1)",
             "get_visit_history",

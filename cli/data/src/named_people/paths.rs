@@ -20,8 +20,10 @@ const OPERATIONS: [&str; 14] = [
 ];
 
 /// The words that select some of the things whose name they follow.
-const SELECTING_WORDS: &str = "current filter get history last latest lookup many open overdue past pending rows today tool \
- upcoming v1 v2 v3 view";
+const SELECTING_WORDS: &str = "current filter get history items last latest lookup many open overdue past pending records rows \
+ select set today tool upcoming v1 v2 v3 view";
+/// The extensions that say in which format, or by which program, a path is answered.
+const EXTENSIONS: [&str; 7] = [".csv", ".tsv", ".ndjson", ".jsonl", ".php", ".aspx", ".jsp"];
 /// The words that can follow the name of what a path or a tool returns.
 pub(super) const FILLER_WORDS: [&str; 7] = ["", "by", "id", "json", "details", "info", "record"];
 
@@ -34,7 +36,10 @@ pub(crate) fn evidence_for_owner(subject: &str, names_people: bool) -> Option<Ev
             && segment.chars().all(char::is_alphanumeric)
             && segment.chars().take(3).all(char::is_alphabetic)
     };
-    let segments = subject
+    let segments = EXTENSIONS
+        .iter()
+        .find_map(|extension| subject.strip_suffix(extension))
+        .unwrap_or(subject)
         .split(['/', '('])
         .filter(|segment| !segment.contains(char::is_numeric) || could_be_word(segment));
     // `list_visits_for_patient` returns visits.

@@ -10,6 +10,7 @@ use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{Evidence, Rules};
 
 use super::filters::is_syntax;
+use super::joins::{SET_OPERATORS, without_comments_and_strings};
 use super::{PEOPLE_MAX, add, add_all, evidence_for_owner, names_people};
 
 /// The members and parameters that have a statement.
@@ -26,7 +27,7 @@ static CONDITION: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 #[expect(clippy::expect_used, reason = "the tests use every expression")]
-fn compile(expression: &str) -> Regex {
+pub(super) fn compile(expression: &str) -> Regex {
     Regex::new(expression).expect("a valid regular expression")
 }
 
@@ -47,6 +48,16 @@ pub(super) fn only_table(statement: &str) -> Option<&str> {
     Some(parts.get(1)?.as_str()).filter(|_| count_words(statement, &["from", "join"]) == 1)
 }
 
+/// Returns the only table of an SQL query whose subqueries are all in its conditions, if that has visits or the like.
+fn table_outside_conditions(statement: &str) -> Option<&str> {
+    let code = without_comments_and_strings(statement);
+    let (start, conditions) = code.split_at(where_clause(&code)?.start);
+    let table = only_table(start).filter(|_| count_words(conditions, &SET_OPERATORS) == 0)?;
+    let offset = table.as_ptr().addr() - code.as_ptr().addr();
+    let table = statement.get(offset..offset + table.len())?;
+    (evidence_for_owner(table, false) == Some(Evidence::Things)).then_some(table)
+}
+
 /// Returns the table that an SQL statement changes.
 fn written_table(statement: &str) -> Option<&str> {
     static TABLE: LazyLock<Regex> =
@@ -63,60 +74,27 @@ pub(super) fn table_of_rows(statement: &str) -> Option<&str> {
         compile(r#"(?i)\b(?:from|join)\s+(?:[\w"`\[\]]+\.)*["`\[]?(\w+)["`\]]?(?:(?:\s+as)?(?:\s+\w+)?\s*(,))?"#)
     });
     static DEFINITION: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i)(\w+)\s+as\s*\("));
-    only_table(statement).or_else(|| {
-        let definitions = DEFINITION.captures_iter(statement).filter_map(|parts| parts.get(1));
-        let own_names: HashSet<&str> = definitions.map(|name| name.as_str()).collect();
-        let mut first = None;
-        for parts in TABLE.captures_iter(statement) {
-            let (start, table) = (parts.get(0)?.start(), parts.get(1)?.as_str());
-            let before = &statement[statement.ceil_char_boundary(start.saturating_sub(CONTEXT_BYTES))..start];
-            if OTHER_FROM.is_match(before) {
-                continue;
+    only_table(statement)
+        .or_else(|| table_outside_conditions(statement))
+        .or_else(|| {
+            let definitions = DEFINITION.captures_iter(statement).filter_map(|parts| parts.get(1));
+            let own_names: HashSet<&str> = definitions.map(|name| name.as_str()).collect();
+            let mut first = None;
+            for parts in TABLE.captures_iter(statement) {
+                let (start, table) = (parts.get(0)?.start(), parts.get(1)?.as_str());
+                let before = &statement[statement.ceil_char_boundary(start.saturating_sub(CONTEXT_BYTES))..start];
+                if OTHER_FROM.is_match(before) {
+                    continue;
+                }
+                let is_own = own_names.contains(table);
+                // A table after a comma is not read here.
+                if parts.get(2).is_some() || !is_own && evidence_for_owner(table, false) != Some(Evidence::Things) {
+                    return None;
+                }
+                first = first.or((!is_own).then_some(table));
             }
-            let is_own = own_names.contains(table);
-            // A table after a comma is not read here.
-            if parts.get(2).is_some() || !is_own && evidence_for_owner(table, false) != Some(Evidence::Things) {
-                return None;
-            }
-            first = first.or((!is_own).then_some(table));
-        }
-        first
-    })
-}
-
-/// Returns whether a `request` has a query without subqueries that joins the people with another table, and selects the
-/// `id` of that.
-pub(crate) fn selects_other_id(request: &Value, rules: &Rules) -> bool {
-    static ID: LazyLock<Regex> = LazyLock::new(|| {
-        compile(r"(?i)(?:\bselect(?:\s+distinct)?|,)\s*(\w+)\.(?:id(?:\s+(?:as\s+)?id)?|\*)\s*(?:,|\bfrom\b)")
-    });
-    let has_other_id = |statement: &str| {
-        let statement = statement.replace(['"', '`'], "").to_ascii_lowercase();
-        let owner = ID.captures(&statement)?.get(1)?.as_str();
-        let tables = tables_with_aliases(&statement);
-        let (table, _) = tables.iter().find(|(table, alias)| [*table, *alias].contains(&owner))?;
-        let has_people = tables.iter().any(|(table, _)| rules.cover_people(table));
-        Some(has_people && !rules.cover_people(table) && count_words(&statement, &["select"]) == 1)
-    };
-    let mut statements = STATEMENT_NAMES
-        .iter()
-        .filter_map(|name| request.member(name)?.as_text());
-    statements.any(|statement| has_other_id(statement) == Some(true))
-}
-
-/// Returns the tables that a query in lower case reads, each with the word after it, which may be its alias.
-fn tables_with_aliases(statement: &str) -> Vec<(&str, &str)> {
-    static WORD: LazyLock<Regex> = LazyLock::new(|| compile(r"[\w.]+|,"));
-    let words = WORD.find_iter(statement).map(|word| word.as_str());
-    let clause = words
-        .skip_while(|word| *word != "from")
-        .take_while(|word| !["where", "group", "order"].contains(word));
-    let words: Vec<&str> = clause.filter(|word| *word != "as").chain([""]).collect();
-    let tables = words.windows(3).filter_map(|words| match *words {
-        ["from" | "join" | ",", table, alias] => Some((table.rsplit('.').next()?, alias)),
-        _ => None,
-    });
-    tables.collect()
+            first
+        })
 }
 
 /// Returns the GraphQL field whose arguments continue after `before`.
@@ -313,33 +291,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_join_is_known_to_select_the_id_of_another_table() {
-        let rules = Rules::parse("[fields]\nid = 'person'").unwrap();
-        for (sql, expected) in [
-            (
-                "select v.id, p.last_name from visits v join patients p on p.id = v.patient_id",
-                true,
-            ),
-            (
-                "select p.last_name, v.* from patients as p join visits v using (ward)",
-                true,
-            ),
-            (
-                "select p.id, v.day from visits v join patients as p on p.id = v.patient_id",
-                false,
-            ),
-            ("select v.id as id, p.last_name from visits v, patients p;", true),
-            ("select p.* from patients p;", false),
-            ("select * from patients where id in (select v.id from visits v)", false),
-            ("select patients.id from patients join visits on true", false),
-            ("select r.id, v.day from residents r join visits v on true", false),
-        ] {
-            let request = Value::parse(&json!({"sql": sql}).to_string()).unwrap();
-            assert_eq!(selects_other_id(&request, &rules), expected, "{sql}");
-        }
-    }
-
-    #[test]
     fn the_fields_that_a_statement_writes_are_found() {
         for statement in [
             "BEGIN; UPDATE visits SET note = 'where it hurts', status = 'x' WHERE ward = 3",
@@ -368,6 +319,9 @@ mod tests {
         ] {
             assert_eq!(table_of_rows(statement), expected, "{statement}");
         }
+        let nested = "select id from visits where patient_id in (select id from patients)";
+        assert_eq!(table_of_rows(nested), Some("visits"));
+        assert_eq!(table_of_rows(&format!("{nested} union select id from patients")), None);
     }
 
     #[test]

@@ -1,0 +1,179 @@
+//! Finds out whether an SQL query returns another table's `id` beside the columns of its people.
+
+use std::sync::LazyLock;
+
+use regex::{Captures, Regex};
+use symbolon_tokenizer::json::Value;
+use symbolon_tokenizer::{DEPTH_MAX, Rules};
+
+use super::statements::{STATEMENT_NAMES, compile};
+
+/// The words that combine the rows of two queries.
+pub(super) const SET_OPERATORS: [&str; 3] = ["union", "intersect", "except"];
+
+/// Returns whether a `request` has a query that joins the people with another table, and selects the `id` of that.
+pub(crate) fn selects_other_id(request: &Value, rules: &Rules) -> bool {
+    static QUOTED_KEYWORD: LazyLock<Regex> = LazyLock::new(|| compile(r#"["`\[](order|group|where|from)["`\]]"#));
+    let has_other_id = |statement: &str| {
+        let code = without_comments_and_strings(statement).to_ascii_lowercase();
+        let code = QUOTED_KEYWORD
+            .replace_all(&code, "${1}_")
+            .replace(['"', '`', '[', ']'], "");
+        let queries = queries_with_rows(&code);
+        let mut selects = queries.iter().flat_map(|query| words_of(query));
+        selects.any(|words| has_id_of_joined_table(&words, rules))
+    };
+    let mut statements = STATEMENT_NAMES
+        .iter()
+        .filter_map(|name| request.member(name)?.as_text());
+    statements.any(has_other_id)
+}
+
+/// Returns `statement` with spaces in place of its comments and strings.
+pub(super) fn without_comments_and_strings(statement: &str) -> String {
+    static PART: LazyLock<Regex> = LazyLock::new(|| compile(r"'[^']*'|--[^\n]*|(?s:/\*.*?\*/)"));
+    let spaces = |part: &Captures<'_>| " ".repeat(part[0].len());
+    PART.replace_all(statement, spaces).into_owned()
+}
+
+/// Returns the query in `code`, and the subqueries whose rows it may return. In each, a subquery is replaced with its first
+/// table, and anything else in parentheses with nothing.
+fn queries_with_rows(code: &str) -> Vec<String> {
+    static TABLE: LazyLock<Regex> = LazyLock::new(|| compile(r"\bfrom\s+([\w.]+)"));
+    let (mut queries, mut outer, mut current) = (Vec::new(), Vec::<String>::new(), String::new());
+    for sign in code.chars() {
+        match sign {
+            '(' if outer.len() < DEPTH_MAX => outer.push(std::mem::take(&mut current)),
+            ')' if let Some(before) = outer.pop() => {
+                let inner = std::mem::replace(&mut current, before);
+                let before = current.trim_end();
+                let word = before
+                    .rsplit(|sign: char| !sign.is_alphanumeric() && sign != '_')
+                    .next();
+                let introduces_rows = before.is_empty()
+                    || before.ends_with(',')
+                    || word.is_some_and(|word| {
+                        ["from", "join", "lateral", "as", "materialized", "all"].contains(&word)
+                            || SET_OPERATORS.contains(&word)
+                    });
+                current.push(' ');
+                if introduces_rows {
+                    // Tables can be joined inside parentheses.
+                    let table = TABLE.captures(&inner).and_then(|parts| parts.get(1));
+                    current += table.map_or(&*inner, |table| table.as_str());
+                    current.push(' ');
+                    queries.push(inner);
+                }
+            }
+            sign => current.push(sign),
+        }
+    }
+    queries.push(current);
+    queries
+}
+
+/// Returns the words and commas of each `SELECT` in `query`, without `AS` and `DISTINCT`.
+fn words_of(query: &str) -> Vec<Vec<&str>> {
+    static WORD: LazyLock<Regex> = LazyLock::new(|| compile(r"[\w.*]+|[,=+|]"));
+    let words = WORD.find_iter(query).map(|word| word.as_str());
+    let words: Vec<&str> = words.filter(|word| !["as", "distinct"].contains(word)).collect();
+    words
+        .split(|word| *word == "select")
+        .skip(1)
+        .map(<[&str]>::to_vec)
+        .collect()
+}
+
+/// Returns whether the first `id` that the `words` after a `SELECT` return is not that of the people's table among theirs.
+fn has_id_of_joined_table(words: &[&str], rules: &Rules) -> bool {
+    let (columns, rest) = words.split_at(words.iter().position(|word| *word == "from").unwrap_or_default());
+    let owner = columns.split(|word| *word == ",").find_map(|column| match *column {
+        [name] | [name, "id"] | ["on" | "all", name] | ["top", _, name] => {
+            name.strip_suffix(".id").or(name.strip_suffix(".*"))
+        }
+        _ => None,
+    });
+    let clause = rest
+        .iter()
+        .take_while(|word| !["where", "group", "order"].contains(word));
+    let clause: Vec<&str> = clause.copied().chain([""]).collect();
+    let tables = || {
+        clause.windows(3).filter_map(|words| match *words {
+            ["from" | "join" | ",", table, alias] => Some((table.rsplit('.').next()?, alias)),
+            _ => None,
+        })
+    };
+    let owner = owner.and_then(|owner| owner.rsplit('.').next());
+    let table = tables().find(|(table, alias)| [Some(*table), Some(*alias)].contains(&owner));
+    table.is_some_and(|(table, _)| !rules.cover_people(table)) && tables().any(|(table, _)| rules.cover_people(table))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_join_is_known_to_select_the_id_of_another_table() {
+        let rules = Rules::parse("[fields]\nid = 'person'").unwrap();
+        for (sql, expected) in [
+            (
+                "select v.id, p.last_name from visits v join patients p on p.id = v.patient_id",
+                true,
+            ),
+            (
+                "select p.last_name, v.* from patients as p join visits v using (ward)",
+                true,
+            ),
+            (
+                "select p.id, v.day from visits v join patients as p on p.id = v.patient_id",
+                false,
+            ),
+            ("select v.id as id, p.last_name from visits v, patients p;", true),
+            (
+                "select v.id from visits v join patients p on true where v.day = (select max(day) from visits)",
+                true,
+            ),
+            (
+                "select p.id from patients p union all select v.id from visits v, patients p",
+                true,
+            ),
+            (
+                "-- rows from last week, in order\nselect v.id, 'Select' from visits v, patients p",
+                true,
+            ),
+            (
+                r#"select v.id from visits v join "order" o on true join patients p on true"#,
+                true,
+            ),
+            (
+                "select extract(year from v.day), rank() over (order by 1), v.id from visits v, patients p",
+                true,
+            ),
+            (
+                "with x as (select v.id, p.dob from visits v, patients p) select * from x",
+                true,
+            ),
+            (
+                "select v.id, p.dob from (select * from visits) v join patients p on true",
+                true,
+            ),
+            (
+                "select p.id from (select * from patients) p join patients q on true",
+                false,
+            ),
+            (
+                "select * from patients where id in (select v.id from visits v, patients p)",
+                false,
+            ),
+            ("select p.* from patients p;", false),
+            ("select * from patients where id in (select v.id from visits v)", false),
+            ("select patients.id from patients join visits on true", false),
+            ("select r.id, v.day from residents r join visits v on true", false),
+        ] {
+            let request = Value::parse(&json!({"sql": sql}).to_string()).unwrap();
+            assert_eq!(selects_other_id(&request, &rules), expected, "{sql}");
+        }
+    }
+}
