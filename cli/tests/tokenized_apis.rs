@@ -436,11 +436,13 @@ async fn the_next_page_and_a_record_number_lead_to_the_same_person() {
     api.respond(JSON, br#"[{"id":14,"day":"2026-03-01"}]"#);
     let (cursor, header) = (after(&page, r#""cursor":""#), after(&page, "x-ms-continuation: "));
     agent.expect(
-        &format!("-H 'x-ms-continuation: {header}' $clinic/visits?cursor={cursor}"),
+        &format!("-H 'x-ms-continuation: {header}' $clinic/patients/{mrn}/visits?cursor={cursor}"),
         ["200", day],
     );
     assert!(api.take_requests().contains("x-ms-continuation: opaque"));
-    for path in ["visits", "visits?mrn=M-78", "patients/discharged/visits"] {
+    // Without its filter, a cursor can lead to anybody's visits.
+    let next_page = format!("visits?cursor={cursor}");
+    for path in ["visits", "visits?mrn=M-78", "patients/discharged/visits", &next_page] {
         agent.expect(&format!("$clinic/{path}"), ["200", "symbolon-removed-fields: day"]);
     }
 
@@ -667,4 +669,36 @@ async fn the_rules_apply_to_a_plain_proxy_request_a_header_and_the_number_of_a_p
     assert!(link.contains("?page=2&"), "{link}");
     agent.curl(&format!("$clinic'{link}'"));
     assert!(api.take_requests().contains("GET /patients?page=2 HTTP"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_reaches_the_api_in_a_form_that_it_can_read_or_is_refused() {
+    const JSON: &str = "200 OK\r\ncontent-type: application/json";
+    let world = World::with_rule_set("--key prod/clinic --rule url=link").await;
+    world.expect_exit(
+        0,
+        r#"symbolon get data/research/rules --reveal | sed 's|^allow = .*|allow = ["POST /notes"]|; s|person keep|person|' > rules
+        symbolon put data/research/rules @rules"#,
+    );
+    let api = Api::start();
+    let agent = Agent::start(&world, &format!("--proxy|clinic=prod/clinic@127.0.0.1:{}", api.port));
+    let patient = r#"{"id":9,"name":"Zoë Smith","dob":"1980-05-15","ssn":"123-45-6789","url":"/find{?ward}"}"#;
+    api.respond(JSON, patient.as_bytes());
+    let shown = agent.curl("$clinic/patients/9");
+    let [id, name, ssn, url] = ["id", "name", "ssn", "url"].map(|field| after(&shown, &format!(r#""{field}":""#)));
+
+    for link in [url.to_owned(), url.replace("{&ward}", "&ward=3")] {
+        agent.expect(&format!("-g -H 'SSN: {ssn}' $clinic'{link}'"), ["200", name]);
+    }
+    let requests = api.take_requests();
+    for expected in ["GET /find HTTP", "GET /find?ward=3 HTTP", "ssn: 123-45-6789"] {
+        assert!(requests.contains(expected), "{requests}");
+    }
+    for (charset, expected) in [("ISO-8859-1", ["415", "charset=utf-8"]), ("UTF-8", ["200", name])] {
+        let header = format!("content-type: application/x-www-form-urlencoded; charset={charset}");
+        agent.expect(&format!("-H '{header}' -d name={name} $clinic/notes"), expected);
+    }
+
+    api.respond(JSON, br#"[{"id":9,"name":"Greg House"}]"#);
+    assert!(!agent.curl("$clinic/patients/8/doctors").contains(id));
 }

@@ -110,7 +110,7 @@ async fn no_proposal_or_stand_in_makes_an_erasure_reach_the_wrong_person() {
         rules.contains(r#""visit_id" = "id""#) && rules.contains(r#""given" = "date""#),
         "{rules}"
     );
-    assert!(rules.contains(r#""member_id" = "id""#), "{rules}");
+    assert!(rules.contains(r#""plan.member_id" = "id""#), "{rules}");
     assert!(rules.contains(r#""birth_dt" = "birthday""#), "{rules}");
     for rule in ["identifier.value=person", "'value[x]=remove'"] {
         world.expect_exit(2, &format!("symbolon data add fhir --like fhir --rule {rule} --yes"));
@@ -242,4 +242,45 @@ async fn a_further_table_belongs_to_the_patient_whom_it_names() {
         "symbolon get data/research/rules --reveal",
         r#""patient_id" = "person"#,
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_add_says_what_would_not_join_or_have_no_effect() {
+    let world = World::with_rule_set("").await;
+    let patients = r#"[{"uuid":"p7","last_name":"Lee"},{"uuid":"v1","patient_uuid":"p7","code":"K"}]"#;
+    let users = r#"{"users":[{"id":"u1","name":"Ann Lee"}],"sessions":[{"id":"s1","user_id":"u1"}]}"#;
+    for (number, (sample, options, status, expected)) in (1..).zip([
+        (
+            "employee_id,name,manager_id\n100,Ann Lee,\n101,Bo Li,100\n",
+            "",
+            0,
+            "manager_id=person other",
+        ),
+        (
+            "patient_id,name\n1,Ann Lee\n",
+            "--rule 'id=person keep' --rule patient_id=person",
+            0,
+            "does not join with id",
+        ),
+        (
+            "1001,Ann Lee,ann@example.org,active\n1002,Bo Li,bo@example.org,active\n",
+            "",
+            2,
+            "has no header",
+        ),
+        ("patient_id,GENDER,gender\n1,F,female\n", "", 0, "female"),
+        (
+            r#"{"resourceType":"Patient","id":"1"}"#,
+            "--rule gendr=remove",
+            0,
+            "no element gendr",
+        ),
+        (patients, "--rule uuid=person", 0, r#""patient_uuid" = "person""#),
+        (users, "--rule id=person", 0, r#""user_id" = "person""#),
+    ]) {
+        fs::write(world.path("sample"), sample).unwrap();
+        let add =
+            format!("symbolon data add s{number} sample {options} --yes && symbolon get data/s{number}/rules --reveal");
+        world.expect_output(status, &add, expected);
+    }
 }

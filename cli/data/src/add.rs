@@ -103,6 +103,11 @@ pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), 
     for path in &add.samples {
         sample_files.push(read_sample(path, add, &mut sample).await?);
     }
+    if sample.lacks_header {
+        return Err(usage("a sample has no header")
+            .because("its first row has an email address, and rules would store and show such values")
+            .next("add a row with the names of the columns"));
+    }
     let mut rules = choose_rules(add, &mut sample, existing.as_ref().map(|secret| secret.value.expose()))?;
     let (mut keys, is_new) = match rule_set.read_keys(client, &purpose).await {
         Err(error) if error.code == Code::NotFound => (StoredKeys::generate(), true),
@@ -310,10 +315,11 @@ fn choose_rules(add: &Add, sample: &mut Sample, existing: Option<&[u8]>) -> Resu
             }
         }
     }
+    if rules.is_fhir {
+        let from_file = rules.iter().filter(|_| add.rules.is_some());
+        add.rule.iter().chain(from_file).try_for_each(check_rule_for_fhir)?;
+    }
     for rule in &add.rule {
-        if rules.is_fhir {
-            check_rule_for_fhir(rule)?;
-        }
         let earlier = rules.set(rule.clone());
         if earlier.is_none() && existing.is_some() && add.samples.is_empty() && !rules.is_fhir {
             say(&printable(&format!(
@@ -354,12 +360,15 @@ fn choose_rules(add: &Add, sample: &mut Sample, existing: Option<&[u8]>) -> Resu
     Ok(rules)
 }
 
-/// Fails for a rule that would not do in FHIR what it seems to.
+/// Fails for a rule that would not do in FHIR what it seems to, and names one that would do nothing.
 fn check_rule_for_fhir(rule: &Rule) -> Result<(), Error> {
     let field = printable(&rule.field);
     if rule.field.contains("[x]") {
         return Err(usage(format!("no element is called {field}"))
             .next("write a rule for each of its types, such as valueQuantity and valueString"));
+    }
+    if !rule.names_person() && !rule.may_apply_to_fhir() {
+        say(&format!("note: FHIR R4 has no element {field}; check its spelling"));
     }
     if rule.names_person() && rule.field.to_ascii_lowercase().ends_with("identifier.value") {
         return Err(usage(format!("{field} cannot say whose record it is"))
@@ -448,7 +457,14 @@ async fn show_rules(
     let mut listed = BTreeSet::new();
     let mut rows = Vec::new();
     for field in sample.fields().iter().filter(|field| field.has_values()) {
-        let rule = field.rule(rules);
+        // Of the columns `GENDER` and `gender`, only the one that is written like the rule is kept.
+        let is_for_namesake = |rule: &&Rule| {
+            rule.keeps_values()
+                && rule.field != field.name
+                && field.value_in(&examples).is_none()
+                && sample.fields().iter().any(|other| other.name == rule.field)
+        };
+        let rule = field.rule(rules).filter(|rule| !is_for_namesake(rule));
         let mut name = rule.map_or(&field.name, |rule| &rule.field).clone();
         // The user must see every field that is kept.
         if listed.contains(&name) && !sample.is_fhir && rule.is_some_and(Rule::keeps_values) {
@@ -507,7 +523,10 @@ async fn add_examples(
 fn warn_about_unused_rules(own_rules: &[Rule], rules: &Rules, sample: &Sample) {
     let fields = sample.fields();
     for rule in own_rules.iter().filter(|_| !fields.is_empty()) {
-        if fields.iter().all(|field| field.rule(rules) != Some(rule)) {
+        if fields
+            .iter()
+            .all(|field| field.rule(rules).is_none_or(|other| other.field != rule.field))
+        {
             say(&format!(
                 "warning: the sample has no field {} with a value",
                 printable(&rule.field)
@@ -542,7 +561,15 @@ fn warn_about_rules(rules: &Rules, stores_people: bool) -> Result<(), Error> {
             )));
         }
     }
-    if !rules.iter().any(Rule::names_person) {
+    let people = || rules.iter().filter(|rule| rule.names_person());
+    if let Some(first) = people().min_by_key(|rule| &rule.field) {
+        for other in people().filter(|other| other.spelling != first.spelling) {
+            say(&printable(&format!(
+                "warning: {} has the kind {}, so it does not join with {}; to change that, add --rule '{0}={}'",
+                other.field, other.spelling, first.field, first.spelling
+            )));
+        }
+    } else {
         let (problem, next) = ("no field says whose record it is", "add --rule FIELD=person");
         if stores_people {
             return Err(usage(format!("{problem}, so --store would log nobody")).next(next));

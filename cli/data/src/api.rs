@@ -23,6 +23,20 @@ const METHOD_HEADERS: [&str; 3] = ["x-http-method-override", "x-http-method", "x
 /// The header with the search that guards a conditional create in FHIR.
 const IF_NONE_EXIST: &str = "if-none-exist";
 
+/// The headers that mean something to HTTP itself, even if a field has the same name.
+const PROTOCOL_HEADERS: [HeaderName; 10] = [
+    header::AUTHORIZATION,
+    header::CONTENT_LENGTH,
+    header::CONTENT_TYPE,
+    header::COOKIE,
+    header::DATE,
+    header::HOST,
+    header::ORIGIN,
+    header::RANGE,
+    header::REFERER,
+    header::USER_AGENT,
+];
+
 /// The rule set of one API.
 pub struct ApiFilter {
     session: Arc<Session>,
@@ -60,6 +74,17 @@ pub(crate) fn media_type(headers: &HeaderMap) -> String {
         .unwrap_or_default()
         .trim()
         .to_ascii_lowercase()
+}
+
+/// Returns the `charset` parameter of a message's content type, with its semicolon, or an empty string.
+pub(crate) fn charset_parameter(headers: &HeaderMap) -> String {
+    let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let mut parameters = value
+        .unwrap_or_default()
+        .split(';')
+        .map(|parameter| parameter.trim().to_ascii_lowercase());
+    let charset = parameters.find(|parameter| parameter.starts_with("charset="));
+    charset.map(|charset| format!("; {charset}")).unwrap_or_default()
 }
 
 impl ApiFilter {
@@ -242,11 +267,9 @@ impl ApiFilter {
 
     /// Returns whether a header is named after another field that gets stand-ins, as `X-SSN` is.
     fn has_replaced_value(&self, name: &HeaderName) -> bool {
-        let is_replaced = |field| {
-            self.session
-                .with_rules(|rules| rules.have_rule_for(field) && !rules.keep_wherever_ruled(field))
-        };
-        name.as_str().strip_prefix("x-").is_some_and(is_replaced)
+        let field = name.as_str().strip_prefix("x-").unwrap_or(name.as_str());
+        let is_replaced = |rules: &Rules| rules.have_rule_for(field) && !rules.keep_wherever_ruled(field);
+        !PROTOCOL_HEADERS.contains(name) && self.session.with_rules(is_replaced)
     }
 
     fn note_people_in_headers(&self, headers: &HeaderMap, origin: &mut Origin) {
@@ -276,6 +299,7 @@ impl ApiFilter {
         let text = std::str::from_utf8(&body)
             .ok()
             .filter(|_| !headers.contains_key(header::CONTENT_ENCODING));
+        let earlier_count = origin.restored.len();
         let restored = match text {
             _ if body.is_empty() => return Ok(body),
             Some(text) if is_json(&media_type) => self.session.restore_body(origin, head.uri.path(), text),
@@ -292,14 +316,26 @@ impl ApiFilter {
                 return Err(refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason));
             }
         };
-        restored.map(Bytes::from).map_err(bad_request)
+        let restored = restored.map_err(bad_request)?;
+        let charset = charset_parameter(headers).replace(['-', '"'], "");
+        let mut values = origin.restored.iter().skip(earlier_count);
+        if !charset.is_empty() && !charset.ends_with("=utf8") && values.any(|restored| !restored.value().is_ascii()) {
+            let reason = "a stand-in in the body stands for a value outside ASCII; send the body with charset=utf-8";
+            return Err(refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason));
+        }
+        Ok(restored.into())
     }
 }
 
 /// Removes the parameter that repeats the token of a link from a request, and returns the token.
 fn take_link_parameter(head: &mut request::Parts) -> Result<Option<String>, DataRefusal> {
     let token_in = |parameter: &str| Some(parameter.strip_prefix(LINK_PARAMETER)?.strip_prefix('=')?.to_owned());
-    let parameters = || head.uri.query().unwrap_or_default().split('&');
+    // A client may follow a template without expanding it.
+    let query = head.uri.query().unwrap_or_default();
+    let template = [("{&", "}"), ("%7B&", "%7D")]
+        .into_iter()
+        .find_map(|(start, end)| query.strip_suffix(end)?.rsplit_once(start));
+    let parameters = || template.map_or(query, |(before, _)| before).split('&');
     let Some(token) = parameters().find_map(token_in) else {
         return Ok(None);
     };

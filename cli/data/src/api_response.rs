@@ -11,7 +11,7 @@ use symbolon_tokenizer::{Format, RecordReader};
 
 use crate::Origin;
 use crate::Session;
-use crate::api::{has_only_page_words, is_about_pages, is_json, media_type, refusal_for};
+use crate::api::{charset_parameter, has_only_page_words, is_about_pages, is_json, media_type, refusal_for};
 use crate::session::refused;
 
 /// The header that names the fields whose values the response lacks.
@@ -254,17 +254,6 @@ fn is_flag(name: &HeaderName, text: &str) -> bool {
         .iter()
         .any(|flag| flag.eq_ignore_ascii_case(text))
         || text == "1" && name.as_str().split('-').any(|word| word == "has" || word == "more")
-}
-
-/// Returns the `charset` parameter of a message's content type, with its semicolon, or an empty string.
-fn charset_parameter(headers: &HeaderMap) -> String {
-    let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let mut parameters = value
-        .unwrap_or_default()
-        .split(';')
-        .map(|parameter| parameter.trim().to_ascii_lowercase());
-    let charset = parameters.find(|parameter| parameter.starts_with("charset="));
-    charset.map(|charset| format!("; {charset}")).unwrap_or_default()
 }
 
 /// Returns whether a `Content-Range` counts records, as `patients 0-24/319` does.

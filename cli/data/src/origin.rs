@@ -75,6 +75,7 @@ impl Origin {
             request_path: self.path.clone(),
             api_path: self.api_path.clone(),
             api_host: self.api_host.clone(),
+            echoes: self.echoes.clone(),
             is_error: self.has_failed,
             ..Lookups::default()
         }
@@ -97,10 +98,10 @@ impl Origin {
             .restored
             .iter()
             .filter_map(|restored| tokenizer.request_behind(restored));
-        let (named_people, subject) = match cursors
-            .next()
-            .filter(|_| self.named_people.is_empty() && evidence_for_owner(&subject_of(&self.subject), false).is_some())
-        {
+        let first_request = cursors.next().filter(|_| {
+            self.named_people.is_empty() && evidence_for_owner(&subject_of(&self.subject), false).is_some()
+        });
+        let (named_people, subject) = match first_request {
             Some(first) => (&first.named_people, &first.subject),
             None => (&self.named_people, &self.subject),
         };
@@ -115,6 +116,10 @@ impl Origin {
             .iter()
             .filter(|id| id.contains(' ') && !self.restored_texts.contains(*id));
         ids.extend(lists.flat_map(|list| ids_in_cell(list)).map(str::to_owned));
+        // A cursor may only be a position, so without its filter the page can have anybody's records.
+        if first_request.is_some() && !ids.is_empty() && !ids.iter().any(|id| id == OTHER_PEOPLE) {
+            ids.push(OTHER_PEOPLE.to_owned());
+        }
         let subject = subject_of(subject);
         let segments = subject
             .split('/')
@@ -136,7 +141,11 @@ impl Origin {
                 Some((String::new(), Evidence::UnknownOwner))
             }
             // Doctors have ids of their own.
-            (_, None) if has_only_staff(&subject) => Some((String::new(), Evidence::Staff)),
+            (_, None)
+                if has_only_staff(&subject) || !ids.is_empty() && subject.rsplit('/').take(1).any(has_only_staff) =>
+            {
+                Some((String::new(), Evidence::Staff))
+            }
             ([], None) if !is_summary(&subject) => Some((String::new(), Evidence::ListOfPeople)),
             ([id], None) => Some((id.clone(), Evidence::People)),
             (_, None) => Some((String::new(), Evidence::People)),

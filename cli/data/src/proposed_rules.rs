@@ -7,7 +7,7 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, say};
 use symbolon_tokenizer::field_names::may_have_other_ids;
 use symbolon_tokenizer::proposal::{Guess, PersonQuestion, Sample, SampleField};
-use symbolon_tokenizer::{Rule, Rules};
+use symbolon_tokenizer::{Rule, Rules, is_general_key};
 
 use crate::RuleSet;
 
@@ -28,6 +28,7 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rul
         let person = choose_person(sample, &question, rules)?;
         sample.answer(&question, person.as_deref());
     }
+    sample.mark_references_to_people(rules);
     let earlier_rules = rules.clone();
     let has_rule = |kind: &str| earlier_rules.iter().any(|rule| rule.spelling == kind);
     // Such a rule makes integers of the ids of visits too.
@@ -78,6 +79,11 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rul
         let forms = [" integer", "", " keep", " number"].map(|form| [token_kind, form].concat());
         let kind = forms.iter().find(|form| has_kind(form)).unwrap_or(&kind);
         let rule = Rule::new(&name, kind).map_err(usage)?;
+        if kind.starts_with("id") && field.may_refer_to_other_person() {
+            say(&printable(&format!(
+                "note: {name} will not join with the people's own ids; if it has those, add --rule '{name}=person other'"
+            )));
+        }
         let earlier_person = earlier_rules
             .iter()
             .filter(|rule| rule.names_person())
@@ -115,7 +121,11 @@ pub(crate) fn add_record_forms(sample: &Sample, rules: &mut Rules, rule_set: &Ru
     if !rules.iter().any(Rule::is_plain_person_id) {
         return;
     }
-    let assumed = rules.record_forms.learn(&sample.forms, is_new);
+    let keys = rules
+        .iter()
+        .filter(|rule| rule.is_plain_person_id() && is_general_key(&rule.field));
+    let general_key = keys.map(|rule| rule.field.clone()).min();
+    let assumed = rules.record_forms.learn(&sample.forms, general_key.as_deref(), is_new);
     if !assumed.names().is_empty() {
         say(&printable(&format!(
             "note: from an API or a tool, the id beside {} counts as a thing's. If it is a person's, add the fields of \

@@ -84,6 +84,13 @@ pub(crate) fn possible_days(birthday: &str) -> Vec<String> {
     days.map(|time| time.date().to_string()).collect()
 }
 
+/// Returns whether `birthday` is a time in UTC that is midnight further east, where the next day has begun.
+pub(crate) fn may_be_eastern_midnight(birthday: &str) -> bool {
+    static MIDNIGHT: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r"[T ](?:1[013-9]|2[0-3]):(?:00|15|30):00(?:\.0+)?(?:Z|\+00:00)$"));
+    birthday.len() > "1980-05-15T00:00".len() && MIDNIGHT.is_match(birthday)
+}
+
 /// Returns the Unix time of the full hour of `time`, which is in UTC.
 fn seconds_of(time: &str) -> Option<i64> {
     let (date, time_of_day) = date_and_time(time)?;

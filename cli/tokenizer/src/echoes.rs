@@ -1,7 +1,7 @@
 //! Remembers the values that requests have had in place of stand-ins, because a response can repeat them in any field.
 //!
 //! A single word or a short number can also be ordinary text: a patient is called Low, or has the id 10000. So it is looked
-//! for only while its request is open, or if that could store it, also later in its exact spelling. Outside its
+//! for only in the response to its request, or if that could store it, also later in its exact spelling. Outside its
 //! person's records, such a later match is removed with its whole field, because a stand-in could change the meaning.
 
 use std::ops::Range;
@@ -63,8 +63,9 @@ impl RestoredValue {
 
 /// The values of one request. They are looked for until this is dropped.
 #[must_use]
+#[derive(Clone)]
 pub struct OpenRequest {
-    _values: Arc<ValueSearcher<Arc<str>>>,
+    values: Arc<ValueSearcher<Arc<str>>>,
 }
 
 /// Returns whether a text is unlikely to have this folded value by chance.
@@ -149,19 +150,23 @@ impl Echoes {
         self.open_requests.retain(|request| request.strong_count() > 0);
         self.open_requests
             .extend((values.bytes > 0).then(|| Arc::downgrade(&values)));
-        Ok(OpenRequest { _values: values })
+        Ok(OpenRequest { values })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.newer.bytes + self.older.bytes == 0 && self.open_requests.is_empty()
     }
 
-    pub(crate) fn find(&self, text: &str) -> Vec<Finding> {
+    /// Finds the values in a `text` that answers `request`. If that is empty, the text may answer any open one.
+    pub(crate) fn find(&self, text: &str, request: &[OpenRequest]) -> Vec<Finding> {
         if self.is_empty() {
             return Vec::new();
         }
         let folded = FoldedText::new(text);
-        let open_requests: Vec<_> = self.open_requests.iter().filter_map(Weak::upgrade).collect();
+        let open_requests: Vec<_> = match request {
+            [] => self.open_requests.iter().filter_map(Weak::upgrade).collect(),
+            parts => parts.iter().map(|part| Arc::clone(&part.values)).collect(),
+        };
         let immediate = open_requests.iter().flat_map(|values| values.find(&folded.text));
         let immediate = immediate.map(|(range, stand_in)| (range, stand_in, None));
         let lasting = self.newer.find(&folded.text).chain(self.older.find(&folded.text));

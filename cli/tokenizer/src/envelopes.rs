@@ -155,6 +155,11 @@ pub(crate) fn has_things(name: &str) -> bool {
     words.last().is_some_and(is_thing) || is_thing(&words.concat())
 }
 
+/// Returns whether a member of this name lists things that exist apart from any patient.
+fn is_catalogue(name: &str) -> bool {
+    ["drugs", "medications", "meds", "products", "vaccines"].contains(&&*normalize(name))
+}
+
 /// Returns whether a ward or a doctor has people in a member of this name.
 pub(crate) fn is_group_of_people(name: &str) -> bool {
     GROUPS.iter().any(|group| name.eq_ignore_ascii_case(group))
@@ -277,8 +282,14 @@ pub(crate) fn reports_failure(members: &[(String, Value)]) -> bool {
 
 impl Planner<'_> {
     /// Returns whether the `id` of the object at `place` is that of a hospital beside its patients, or of the staff or a
-    /// school subject in a person's record. The sets of earlier releases take it for a person's.
-    pub(crate) fn has_id_of_other_range(&self, fields: &PersonFields<'_, '_>, place: Place<'_>) -> bool {
+    /// school subject in a person's record. The sets of earlier releases take it for a person's. `has_subject` says
+    /// whether a person is inside the object.
+    pub(crate) fn has_id_of_other_range(
+        &self,
+        fields: &PersonFields<'_, '_>,
+        place: Place<'_>,
+        has_subject: bool,
+    ) -> bool {
         let is_staff = || is_word_for_staff(place.name) || has_own_ids(place.name) && self.rules.cover_only_patients();
         let is_topic = || {
             place.has_certain_person
@@ -301,15 +312,20 @@ impl Planner<'_> {
                 && (self.is_response || place.is_beside_people)
                 && (self.rules.have_kind(Kind::Date(Shift::Birthday)) || self.rules.cover_only_patients())
         };
-        let is_catalogue =
-            || place.is_among_things && fields.has_name && !fields.has_personal_name && !self.has_named_owner();
+        let is_listed_thing = || {
+            is_catalogue(place.name)
+                && !has_subject
+                && fields.has_name
+                && !fields.has_personal_name
+                && !self.has_named_owner()
+        };
         let is_institution = || INSTITUTIONS.contains(&&*normalize(place.name));
         self.keys.version() == KeyVersion::Two
             && fields.has_only_plain_id()
             && !fields.has_birthday
             && !fields.has_unclaimed_patient()
             && (place.person.is_some() && (is_staff() || is_topic())
-                || place.is_beside_people && (is_institution() || is_catalogue())
+                || place.is_beside_people && (is_institution() || is_listed_thing())
                 || is_beside_person()
                 || is_listed_staff()
                 || is_position())

@@ -2,6 +2,7 @@
 
 use crate::csv::KNOWN_COLUMN_SCORE;
 use crate::field_words::field_words;
+use crate::name_owners::has_other_owner;
 use crate::person_fields::is_named_id;
 use crate::rules::{Kind, Rule, normalize};
 
@@ -107,6 +108,33 @@ pub(crate) fn looks_like_field_name(name: &str, has_capitals: bool) -> bool {
         [_, last] => is_field_word(last) && !is_surname(last),
         _ => false,
     }
+}
+
+/// Returns whether the heading of a column is like `Ann Smith` or `12 Main Street`.
+pub(crate) fn may_be_personal_heading(heading: &str) -> bool {
+    const EVENT_WORDS: &str = "admission appointment death discharge due end entry exit expiry from on seen sent start to \
+                               until up visit";
+    let words: Vec<&str> = heading.split([' ', ',']).filter(|word| !word.is_empty()).collect();
+    let is_name = |word: &&str| {
+        let letters = normalize(word);
+        let is_about_event =
+            letters.len() > 5 && letters.ends_with("ed") || EVENT_WORDS.split(' ').any(|known| known == letters);
+        word.starts_with(char::is_uppercase)
+            && word.contains(char::is_lowercase)
+            && !is_about_event
+            && !looks_like_field_name(&letters.to_uppercase(), false)
+    };
+    match *words {
+        [number, _, .., last] if number.parse::<u32>().is_ok() => last.eq_ignore_ascii_case("street"),
+        _ => (2..=3).contains(&words.len()) && words.iter().all(is_name) && kind_by_name(&normalize(heading)).is_none(),
+    }
+}
+
+/// Returns whether a field of dates is like `BENE_BIRTH_DT`, and unlike `birth_time` or `mother_dob`.
+pub(crate) fn names_own_birthday(name: &str) -> bool {
+    let words = field_words(name);
+    let has = |wanted: &[&str]| words.iter().any(|word| wanted.contains(&word.as_str()));
+    (has(&["dob"]) || has(&["birth"]) && has(&["date", "dt", "dttm", "day", "of"])) && !has_other_owner(name)
 }
 
 /// Returns the kind of personal value that the names of a field and of its parent suggest. The parent's name is empty if

@@ -28,6 +28,9 @@ pub(crate) const KEPT_DIGITS_MAX: usize = 8;
 /// The most patients of one FHIR resource whose names are looked for in its texts.
 const SEARCHED_PATIENTS_MAX: usize = 100;
 
+/// The length in bytes up to which a kept text is recognized in a prompt.
+const SHOWN_TEXT_BYTES_MAX: usize = 200;
+
 /// What takes the place of a date that cannot be moved.
 const REMOVED: &str = "[removed]";
 
@@ -40,9 +43,13 @@ impl StandInWriter<'_> {
         let has_finder = !self.lookups.names.is_empty() && self.lookups.names.contains_key(&*unescape(original));
         let second_person = field.second_person.and_then(|person| self.people.get(person)?.as_ref());
         let known_values = &self.tokenizer.known_values;
+        // A part of a name may be all that the run has seen since it forgot the rest.
+        let needs_full_name = self.tokenizer.needs_full_names
+            || known_values.has_forgotten()
+                && field.kind == Kind::Text
+                && self.tokenizer.keys.version() == KeyVersion::Two;
         let is_named = |person: &Arc<Person>| {
-            known_values.has_name(person.token())
-                && (!self.tokenizer.needs_full_names || known_values.has_full_name(person.token()))
+            known_values.has_name(person.token()) && (!needs_full_name || known_values.has_full_name(person.token()))
         };
         let has_name = person.is_some_and(is_named) && second_person.is_none_or(is_named);
         let may_be_forgotten = person.is_some() && known_values.has_forgotten();
@@ -228,6 +235,7 @@ impl StandInWriter<'_> {
                             Replacement::ShortEcho(_) | Replacement::PossibleEcho(_)
                         ))
                 });
+                findings.retain(|finding| !self.is_town_in_shown_text(text, finding.range.clone()));
                 findings.retain(|finding| !is_stand_in(finding) && !self.is_kept_number(text, finding.range.clone()));
             }
             // The number may be a stand-in of another process, which would take new digits for real, but refuses a token.
@@ -277,6 +285,31 @@ impl StandInWriter<'_> {
         is_shown(&digits) || number.starts_with('+') && without_country_code(&digits).any(is_national)
     }
 
+    /// Remembers a kept `text` such as "St. Louis encephalitis", a part of which a prompt would otherwise lose.
+    pub(crate) fn remember_shown_text(&mut self, text: &str) {
+        let shown_texts = &mut self.tokenizer.shown_texts;
+        if text.len() <= SHOWN_TEXT_BYTES_MAX && text.contains([' ', '_']) && shown_texts.get(text).is_none() {
+            shown_texts.insert(text.to_owned(), (), text.len() + size_of::<String>());
+        }
+    }
+
+    /// Returns whether `range` is somebody's town inside such a text, which the program passes on as a string of JSON.
+    fn is_town_in_shown_text(&self, text: &str, range: Range<usize>) -> bool {
+        if !self.lookups.is_from_program || !self.tokenizer.known_values.is_town(&text[range.clone()]) {
+            return false;
+        }
+        let string = widen(text, &range, SHOWN_TEXT_BYTES_MAX, |byte| *byte != b'"');
+        let Some((before, value)) = text.get(..string.start).zip(text.get(string.clone())) else {
+            return false;
+        };
+        // Each string comes twice: first alone, and then with the name of its member.
+        let is_in_kept_member = || {
+            member_name_before(before).is_some_and(|name| personal_kind([name, ""]).is_none())
+                && !self.is_ruled_member(before)
+        };
+        (value == text || is_in_kept_member()) && self.tokenizer.shown_texts.get(value).is_some()
+    }
+
     /// Returns whether `range` is a short integer in a kept member, as in `"cost": 10020`. It can equal a person's id.
     fn is_kept_number(&self, text: &str, range: Range<usize>) -> bool {
         if range.len() > KEPT_DIGITS_MAX || !text[range.clone()].bytes().all(|byte| byte.is_ascii_digit()) {
@@ -308,7 +341,9 @@ impl StandInWriter<'_> {
         if self.tokenizer.echoes.is_empty() {
             return Ok(text.to_owned());
         }
-        let findings = find_through_escapes(within_limit(text)?, |text| self.tokenizer.echoes.find(text));
+        let findings = find_through_escapes(within_limit(text)?, |text| {
+            self.tokenizer.echoes.find(text, &self.lookups.echoes)
+        });
         self.replace_findings(text, findings)
     }
 
@@ -338,7 +373,7 @@ impl StandInWriter<'_> {
     /// Adds the patterns, the echoes, and the finder's names, which are attributed to `person`.
     fn add_other_findings(&self, text: &str, mut findings: Vec<Finding>, person: Option<&Arc<Person>>) -> Vec<Finding> {
         findings.extend(find_patterns(text, self.tokenizer.keys.version()));
-        findings.extend(self.tokenizer.echoes.find(text));
+        findings.extend(self.tokenizer.echoes.find(text, &self.lookups.echoes));
         let names = self.lookups.names.get(text).into_iter().flatten();
         findings
             .extend(names.map(|range| Finding::new(range.clone(), Replacement::Field(Kind::Alias, person.cloned()))));

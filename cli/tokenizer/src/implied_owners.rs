@@ -6,7 +6,7 @@ use crate::field_names::{embedded_subject, is_subject_of_record, is_word_for_per
 use crate::json::{Value, is_identifier};
 use crate::keys::KeyVersion;
 use crate::owners::Owners;
-use crate::person_fields::{is_named_id, single_id};
+use crate::person_fields::{is_named_id, is_own_key, single_id};
 use crate::person_ids::{id_in_link, is_person_id};
 use crate::planner::Planner;
 use crate::record_forms::has_grouped_identity;
@@ -323,15 +323,14 @@ impl Planner<'_> {
     fn person_id_among(&mut self, members: &[(String, Value)], accepts_plain_id: bool) -> Option<String> {
         members.iter().find_map(|(name, value)| {
             self.path.push(name);
-            let names_person = || self.rules.for_path(&self.path).is_some_and(|rule| rule.names_person());
+            let names_person = || {
+                let rule = self.rules.for_path(&self.path).filter(|rule| rule.names_person());
+                rule.is_some() && (accepts_plain_id || !is_own_key(name, rule, self.keys.version()))
+            };
             let id = match value {
-                Value::Scalar(id) if (accepts_plain_id || !is_named_id(name)) && names_person() => {
-                    Some(id.canonical().to_owned())
-                }
+                Value::Scalar(id) if names_person() => Some(id.canonical().to_owned()),
                 Value::Object(fields) if name == "data" => self.person_id_among(fields, accepts_plain_id),
-                value if is_wrapped_value(value) && (accepts_plain_id || !is_named_id(name)) && names_person() => {
-                    single_id(value).map(str::to_owned)
-                }
+                value if is_wrapped_value(value) && names_person() => single_id(value).map(str::to_owned),
                 _ => None,
             };
             self.path.pop();

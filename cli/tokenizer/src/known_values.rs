@@ -8,9 +8,12 @@ use crate::birthdays::find_birthday;
 use crate::csv::SEPARATORS;
 use crate::keys::{Person, PersonToken};
 use crate::name_matches::{
-    find_with_other_punctuation, joins_two_names, split_at_fields, without_middle_names, without_overlaps,
+    continued_names, find_with_other_punctuation, joins_two_names, split_at_fields, without_middle_names,
+    without_overlaps,
 };
+use crate::name_owners::NamePart;
 use crate::numbers::{digits_of, find_regrouped, without_country_code};
+use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, is_placeholder, without_credentials};
 use crate::person_ids::is_person_id;
 use crate::recent::Recent;
 use crate::rules::Kind;
@@ -47,105 +50,6 @@ const POSTAL_DIGITS_MAX: usize = 6;
 pub(crate) const BARE_DIGITS_MIN: usize = 9;
 /// The number of changed people from which it is cheaper to start the search for everyone's values again.
 const CHANGED_PEOPLE_MAX: usize = 20_000;
-/// The words in a name that say nothing about who has it, and that have medical meanings too.
-const TITLES: [&str; 13] = [
-    "mr", "mrs", "ms", "miss", "dr", "prof", "md", "jr", "sr", "ii", "iii", "iv", "patient",
-];
-/// The words in `Baby of Mary Lee` and `Dooley and Cronin` that are no names.
-const CONNECTIVES: [&str; 2] = ["and", "of"];
-/// The small words inside surnames.
-const PARTICLES: [&str; 18] = [
-    "al", "da", "das", "de", "del", "della", "den", "der", "di", "dos", "du", "el", "la", "las", "le", "los", "van",
-    "von",
-];
-/// The words that stand for a person's name in a field, and that notes use in their ordinary sense.
-const RELATIONSHIPS: [&str; 11] = [
-    "self", "mother", "father", "parent", "spouse", "wife", "husband", "partner", "daughter", "sister", "brother",
-];
-/// The words that a field for an id or an address has in place of one, and that results have too.
-const STATES: [&str; 24] = [
-    "system",
-    "admin",
-    "string",
-    "import",
-    "default",
-    "service",
-    "manual",
-    "automatic",
-    "false",
-    "pending",
-    "negative",
-    "positive",
-    "match",
-    "active",
-    "inactive",
-    "missing",
-    "unavailable",
-    "invalid",
-    "private",
-    "restricted",
-    "withheld",
-    "other",
-    "verified",
-    "undefined",
-];
-/// The words of which placeholders such as "No next of kin" consist. Replacing them would remove negations.
-const PLACEHOLDER_WORDS: [&str; 37] = [
-    "user",
-    "do",
-    "use",
-    "duplicate",
-    "test",
-    "recorded",
-    "match",
-    "data",
-    "found",
-    "no",
-    "not",
-    "provided",
-    "given",
-    "available",
-    "applicable",
-    "specified",
-    "next",
-    "of",
-    "kin",
-    "middle",
-    "first",
-    "last",
-    "name",
-    "null",
-    "known",
-    "patient",
-    "pt",
-    "declines",
-    "to",
-    "answer",
-    "provide",
-    "on",
-    "file",
-    "fixed",
-    "abode",
-    "address",
-    "contact",
-];
-/// The words that are placeholders on their own too. Last and Given are surnames.
-const PLACEHOLDERS: [&str; 13] = [
-    "redacted",
-    "anonymous",
-    "anonymized",
-    "confidential",
-    "deleted",
-    "xxx",
-    "xxxx",
-    "none",
-    "unknown",
-    "declined",
-    "refused",
-    "homeless",
-    "deceased",
-];
-
 /// Stands for the kind of a value that is both a person's id and that of something else.
 pub(crate) const AMBIGUOUS_ID: Kind = Kind::Remove;
 
@@ -154,6 +58,8 @@ pub(crate) const AMBIGUOUS_ID: Kind = Kind::Remove;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ValueClass {
     Name,
+    /// A part of a name. It counts as a `Name`, and is also kept under this class if it has several words.
+    NamePart(NamePart),
     /// The `display` of a FHIR reference to the person, or a name that is removed. It may be only a part of their name.
     Display,
     /// A `Display` such as "Low blood pressure", whose words form no full names.
@@ -213,11 +119,14 @@ impl ValueClass {
     }
 }
 
+#[derive(Default)]
 struct KnownPerson {
     /// The person, unless the values were outside any record, as those of a FHIR practitioner are.
     person: Option<Arc<Person>>,
     /// The values, in folded form and oldest first.
     values: Vec<(ValueClass, String)>,
+    has_given_name: bool,
+    has_family_name: bool,
 }
 
 impl KnownPerson {
@@ -270,15 +179,7 @@ impl KnownPerson {
         if !entry.1.contains(char::is_alphanumeric) || self.values.contains(&entry) {
             return false;
         }
-        // Parent and Self are surnames too.
-        if class != ValueClass::Name && RELATIONSHIPS.iter().chain(&STATES).any(|word| *word == entry.1)
-            || ["N/A", "NMN", "NMI"].contains(&value)
-        {
-            return false;
-        }
-        let is_placeholder_word = |word| PLACEHOLDERS.contains(&word) || PLACEHOLDER_WORDS.contains(&word);
-        let could_be_placeholder = words(&entry.1).nth(1).is_some() || PLACEHOLDERS.contains(&&*entry.1);
-        if could_be_placeholder && words(&entry.1).all(is_placeholder_word) {
+        if is_placeholder(&entry.1, class == ValueClass::Name) || ["N/A", "NMN", "NMI"].contains(&value) {
             return false;
         }
         if self.values.iter().filter(|(other, _)| *other == class).count()
@@ -295,6 +196,32 @@ impl KnownPerson {
         true
     }
 
+    /// Notes that a field for this `part` of a name, or for the whole, has had `name`, unless that was a placeholder.
+    fn note_name_part(&mut self, part: Option<NamePart>, name: &str, is_new: bool) {
+        if let Some(part) = part.filter(|_| name.contains([' ', '-'])) {
+            self.add(ValueClass::NamePart(part), name);
+        }
+        let is_whole = || name.contains([' ', ',', '^']) || name.contains(is_unspaced);
+        let is_complete = self.has_given_name && self.has_family_name;
+        if is_complete || !is_new && !self.names().any(|known| known == fold(name)) {
+            return;
+        }
+        self.has_given_name |= part.is_none_or(|part| part == NamePart::Given);
+        self.has_family_name |= part.map_or_else(is_whole, |part| part == NamePart::Family && !is_initial(name));
+    }
+
+    /// Returns whether `name` has only the words of a first name or a surname, which relatives and strangers share.
+    fn is_only_one_part(&self, name: &str) -> bool {
+        let mut parts = self
+            .values
+            .iter()
+            .filter(|(class, _)| matches!(class, ValueClass::NamePart(_)));
+        parts.any(|(_, part)| {
+            let is_within = |name: &str| words(name).all(|word| words(part).any(|own| own == word));
+            is_within(&fold(name)) && !self.names().all(is_within)
+        })
+    }
+
     /// Returns the values that identify this person even outside their record. A single word of a name does not.
     fn distinctive_values(&self) -> Vec<(ValueClass, String)> {
         let is_distinctive = |(class, value): &&(ValueClass, String)| match class {
@@ -303,6 +230,7 @@ impl KnownPerson {
             }
             // It may be another person's stand-in.
             ValueClass::Birthday => false,
+            ValueClass::NamePart(_) => false,
             // A postal code alone is more often an amount or the code of a procedure.
             ValueClass::Town if value.bytes().all(|byte| byte.is_ascii_digit()) => value.len() > POSTAL_DIGITS_MAX,
             ValueClass::Town => !value.chars().all(|sign| sign.is_ascii_alphabetic()),
@@ -376,6 +304,8 @@ pub(crate) struct KnownValues {
     people: Recent<PersonToken, KnownPerson>,
     /// The ids of people's other FHIR resources, and of things without a person. They are so many that they would displace the names.
     resource_ids: Recent<PersonToken, KnownPerson>,
+    /// The latest towns of several words.
+    towns: Recent<String, ()>,
     /// Everyone's distinctive values. Those of `changed_people` are added when they are needed.
     searcher: Option<ValueSearcher<Replacement>>,
     /// The size from which the searcher is rebuilt, because it still has the values of people who were forgotten.
@@ -388,6 +318,7 @@ impl KnownValues {
         Self {
             people: Recent::new(MEMORY_BYTES),
             resource_ids: Recent::new(MEMORY_BYTES / 2),
+            towns: Recent::new(MEMORY_BYTES / 12),
             searcher: None,
             searcher_bytes_max: MEMORY_BYTES,
             changed_people: HashSet::new(),
@@ -426,10 +357,9 @@ impl KnownValues {
         {
             self.searcher = None;
         }
-        let values_so_far = earlier.map(|known| known.values);
         let mut known = KnownPerson {
             person: person.cloned(),
-            values: values_so_far.unwrap_or_default(),
+            ..earlier.unwrap_or_default()
         };
         for (class, value) in values {
             let is_phrase = class == ValueClass::Display
@@ -439,8 +369,24 @@ impl KnownValues {
                     .skip(1)
                     .all(|word| word.starts_with(char::is_lowercase))
                 && value.contains(' ');
-            let class = if is_phrase { ValueClass::Phrase } else { class };
+            let (class, part) = match class {
+                _ if is_phrase => (ValueClass::Phrase, None),
+                ValueClass::NamePart(part) => (ValueClass::Name, Some(part)),
+                class => (class, None),
+            };
+            let value = if class.is_name() {
+                without_credentials(value)
+            } else {
+                value
+            };
             let mut is_new = known.add(class, value);
+            match class {
+                ValueClass::Name => known.note_name_part(part, value, is_new),
+                ValueClass::Town if is_new && value.contains(' ') && !value.contains(char::is_numeric) => {
+                    self.towns.insert(fold(value), (), value.len() + ENTRY_OVERHEAD_BYTES);
+                }
+                _ => {}
+            }
             for form in other_forms(class, value) {
                 is_new |= known.add(class, &form);
             }
@@ -481,12 +427,15 @@ impl KnownValues {
         })
     }
 
-    /// Returns whether more than one word of the name of `person` is known.
+    /// Returns whether both the first name and the surname of `person` are known.
     pub(crate) fn has_full_name(&self, person: PersonToken) -> bool {
-        self.people.get(&person).is_some_and(|known| {
-            let mut parts = known.names().flat_map(|name| name.split([' ', ',', '^']));
-            parts.nth(1).is_some() || known.names().any(|name| name.contains(is_unspaced))
-        })
+        let known = self.people.get(&person);
+        known.is_some_and(|known| known.has_given_name && known.has_family_name)
+    }
+
+    /// Returns whether `text` is somebody's town.
+    pub(crate) fn is_town(&self, text: &str) -> bool {
+        self.towns.get(&fold(text)).is_some()
     }
 
     /// Finds one person's values, and each word of their names. In the `kind` of a term, one word alone does not count.
@@ -511,6 +460,7 @@ impl KnownValues {
         };
         let (mut names, mut initials, mut others) = (Vec::new(), Vec::new(), Vec::new());
         let values = self.entries_of(person).flat_map(|known| &known.values);
+        let values = values.filter(|(class, _)| !matches!(class, ValueClass::NamePart(_)));
         for (class, value) in values.filter(|(_, value)| value.len() <= folded.text.len()) {
             let is_name = class.is_name();
             // A label may have the same words as the `display` or the id of another resource.
@@ -534,9 +484,15 @@ impl KnownValues {
                     && !["no", "not", "none"].contains(word)
             };
             if class.is_name() {
-                words(without_dose(value))
-                    .filter(is_name)
-                    .for_each(|word| find(word, *class, &mut names));
+                for word in words(without_dose(value)).filter(is_name) {
+                    let mut matches = Vec::new();
+                    find(word, *class, &mut matches);
+                    // In Dutch or Spanish notes, the small word of "van Dijk" is in every sentence.
+                    let is_particle = PARTICLES.contains(&word) && !value.ends_with(word);
+                    matches.retain(|found| !is_particle || text[found.range.clone()] != *word);
+                    matches.truncate((REPLACEMENTS_MAX + 1).saturating_sub(names.len()));
+                    names.append(&mut matches);
+                }
             }
             let to_finding = |range| Finding::new(range, known.replacement(*class));
             match class {
@@ -666,11 +622,16 @@ impl KnownValues {
         };
         let mut findings = without_overlaps(text, findings);
         let next_starts: Vec<usize> = findings.iter().skip(1).map(|next| next.range.start).collect();
+        let continued = continued_names(text, &findings);
         for (finding, next_start) in findings.iter_mut().zip(next_starts.into_iter().chain([text.len()])) {
+            let is_alone = !continued.contains(&finding.range.start);
             let (name, gap) = (&text[finding.range.clone()], text.get(finding.range.end..next_start));
             if let Replacement::Field(Kind::Alias, person) = &mut finding.replacement {
                 person.take_if(|person| {
-                    self.may_begin_other_name(person.token(), name, gap.unwrap_or_default())
+                    self.people
+                        .get(&person.token())
+                        .is_some_and(|known| is_alone && known.is_only_one_part(name))
+                        || self.may_begin_other_name(person.token(), name, gap.unwrap_or_default())
                         || self.may_end_other_name(person.token(), name, &text[..finding.range.start])
                         || self.has_other_middle_name(person.token(), name)
                         || joins_two_names(text, finding.range.clone())

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::LINK_PARAMETER;
 use crate::echoes::RestoredValue;
+use crate::json::is_identifier;
 use crate::keys::KeyVersion;
 use crate::stand_ins::StandInWriter;
 use crate::tokenizer::StandInKind;
@@ -43,6 +44,13 @@ pub fn page_parameter(link: &str) -> Option<&str> {
     let is_counter = |number: &str| number.len() <= DIGITS_MAX && number.parse::<u16>().is_ok();
     let mut parameters = link.split_once('?')?.1.split(['&', '#']);
     parameters.find(|parameter| parameter.strip_prefix("page=").is_some_and(is_counter))
+}
+
+/// Returns the names at the end of a URI template (RFC 6570) such as `/patients{?name,page}`.
+fn template_parameters(link: &str) -> Option<&str> {
+    let names = link.strip_suffix('}')?.rsplit_once('{')?.1.strip_prefix(['?', '&'])?;
+    let is_name = |name: &str| is_identifier(name.trim_end_matches('*'));
+    names.split(',').all(is_name).then_some(names)
 }
 
 impl StandInWriter<'_> {
@@ -87,7 +95,7 @@ impl StandInWriter<'_> {
             .flat_map(|segment| ["/", segment])
             .collect();
         // Some clients take only the query from the link to the next page.
-        match link.contains('?') && !self.lookups.request_path.is_empty() {
+        let shown = match link.contains('?') && !self.lookups.request_path.is_empty() {
             // Others take only the number of the page.
             true => match page_parameter(link)
                 .filter(|_| continues_request && self.tokenizer.keys.version() == KeyVersion::Two)
@@ -96,6 +104,12 @@ impl StandInWriter<'_> {
                 None => format!("{origin}{base}/{token}?{LINK_PARAMETER}={token}"),
             },
             false => format!("{origin}{base}/{token}"),
+        };
+        match template_parameters(link)
+            .filter(|_| shown.contains('?') && self.tokenizer.keys.version() == KeyVersion::Two)
+        {
+            Some(names) => format!("{shown}{{&{}}}", self.hide_echoes(names).unwrap_or_default()),
+            None => shown,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Decides which of the known values that match in a text are meant. In `John Smith, Jane Doe`, Jane Smith matches too.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::LazyLock;
 
@@ -177,6 +177,17 @@ fn uncovered_part(chosen: &BTreeMap<usize, Finding>, mut range: Range<usize>) ->
         range.end = after.range.start;
     }
     range
+}
+
+/// Returns where those of the sorted `findings` begin that stand right beside another part of the same person's name.
+pub(crate) fn continued_names(text: &str, findings: &[Finding]) -> BTreeSet<usize> {
+    let pairs = findings.iter().zip(findings.iter().skip(1));
+    let neighbours = pairs.filter(|(first, second)| {
+        is_same_person(first, second) && matches!(text.get(first.range.end..second.range.start), Some(" " | ", "))
+    });
+    neighbours
+        .flat_map(|(first, second)| [first.range.start, second.range.start])
+        .collect()
 }
 
 fn is_same_person(first: &Finding, second: &Finding) -> bool {

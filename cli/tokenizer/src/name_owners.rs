@@ -58,6 +58,28 @@ const GROUPS: [&str; 12] = [
     "info",
 ];
 
+/// The part of a person's name that a field has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NamePart {
+    Given,
+    Middle,
+    Family,
+}
+
+impl NamePart {
+    /// Returns the part that the name of a `field` states, if that is exactly one.
+    pub(crate) fn of_field(field: &str) -> Option<Self> {
+        let field = normalize(field);
+        let has = |words: &[&str]| words.iter().any(|word| field.contains(word));
+        let is_given = has(&["first", "given", "forename", "nickname", "vorname"]);
+        match (is_given, has(&["last", "family", "surname", "maiden", "nachname"])) {
+            (true, false) => Some(Self::Given),
+            (false, true) => Some(Self::Family),
+            _ => has(&["middle"]).then_some(Self::Middle),
+        }
+    }
+}
+
 fn is_other_owner(word: &str) -> bool {
     OTHER_OWNERS.contains(&word.trim_end_matches('s'))
         || OTHER_OWNERS.contains(&word)

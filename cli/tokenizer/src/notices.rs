@@ -27,6 +27,8 @@ pub enum NoticeKind {
     TooLong,
     /// The value is a date that may be a placeholder, which would reveal how far its person's dates are moved.
     Placeholder,
+    /// The value is a birthday in UTC whose local day may be the next one, which cannot be seen without its time.
+    EasternMidnight,
     /// The value may repeat another person's short value that the program has written, or equal it by chance.
     PossibleEcho,
     /// The value is a kept number that equals an id or a phone number of its person.
@@ -78,6 +80,10 @@ impl NoticeKind {
             Self::Unsearched => "kept the texts of codes without knowing their patient's name, which they may contain",
             Self::TooLong => "removed text with more than 8 MiB, or with too many values to replace",
             Self::Placeholder => "removed dates that may be placeholders",
+            Self::EasternMidnight => {
+                "took birthdays at their day in UTC, although their time is midnight further east, so ages may be a day too \
+                 high; export as plain dates the field"
+            }
             Self::PossibleEcho => "removed values that may repeat a name or an id that the program has written",
             Self::KnownNumber => "removed numbers that equal an id or a phone number of their patient",
             Self::Modified => "left out resources that could mean something else without",

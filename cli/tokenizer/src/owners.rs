@@ -20,7 +20,7 @@ use crate::person_fields::{PersonFields, is_named_id};
 use crate::person_ids::{has_thousands, id_in_link, ids_in_cell, is_person_id};
 use crate::planner::{Place, Planner, type_name};
 use crate::record_forms::FormVerdict;
-use crate::rules::{Kind, normalize};
+use crate::rules::{Kind, Rule, normalize};
 
 /// The people of an object or a row.
 #[derive(Default)]
@@ -188,7 +188,9 @@ impl<'a> Planner<'a> {
         let is_person = is_person || stated_type.is_some_and(is_type_of_patients);
         self.has_typed_patient |= stated_type.is_some_and(is_type_of_patients);
         let is_other_type = self.is_included_other(stated_type, place);
-        if is_other_type && fields.has_only_plain_id() || self.has_id_of_other_range(&fields, place) {
+        if is_other_type && fields.has_only_plain_id()
+            || self.has_id_of_other_range(&fields, place, nested_subject.is_some())
+        {
             return Some(Owners::of_envelope());
         }
         // An object with a surname is a person under any name, unless that is a role in somebody's own record.
@@ -214,7 +216,7 @@ impl<'a> Planner<'a> {
                 ..Owners::default()
             });
         }
-        let has_id = || members.iter().any(|(name, _)| is_named_id(name));
+        let has_id = || !fields.own_ids.is_empty() || members.iter().any(|(name, _)| is_named_id(name));
         let is_among_things = place.is_among_things
             || outer_owner.is_some_and(|owner| matches!(owner.evidence, Evidence::Things | Evidence::UnknownOwner));
         let mut implied_owner = nested_subject.or(outer_owner).filter(|_| has_id()).cloned();
@@ -321,7 +323,10 @@ impl<'a> Planner<'a> {
                 fields.own_ids
             };
             // The plain rule `id` also matches the ids of the things inside a record.
-            ids.retain(|(_, rule)| !is_owned || fields.describes_person || !is_named_id(&rule.field));
+            let is_plain = |rule: &Rule| {
+                is_named_id(&rule.field) || rule.is_plain_person_id() && self.keys.version() == KeyVersion::Two
+            };
+            ids.retain(|(_, rule)| !is_owned || fields.describes_person || !is_plain(rule));
             // Such an id must not get the token of the person who has the same one.
             owners.has_record_ids = is_owned && ids.is_empty() && self.keys.version() == KeyVersion::Two;
         }

@@ -62,7 +62,9 @@ pub(crate) fn find_patterns(text: &str, version: KeyVersion) -> Vec<Finding> {
         text[..email.start()].ends_with('\\')
             && ["n@", "r@", "t@"].iter().any(|start| email.as_str().starts_with(start))
     };
-    let emails = EMAIL.find_iter(text).filter(|email| !is_escape(email));
+    let emails = EMAIL
+        .find_iter(text)
+        .filter(|email| !is_escape(email) && !is_shorthand(email.as_str()));
     let emails = emails.take(REPLACEMENTS_MAX + 1);
     let mut findings: Vec<Finding> = emails
         .map(|email| finding(without_opening(text, email.range()), Kind::Id))
@@ -166,6 +168,17 @@ pub(crate) fn find_labelled_names(
     let names =
         values.filter(move |(_, range)| NAME.is_match(&text[range.clone()]) && !is_sentence(&text[range.clone()]));
     names.take(REPLACEMENTS_MAX + 1)
+}
+
+/// Returns whether `@` means "at" in something like `O2@2L.No` or `10mg@hs.prn`, where a rate or a time stands in place of
+/// a domain, and an ordinary word in place of its ending.
+fn is_shorthand(address: &str) -> bool {
+    static SHORTHAND: LazyLock<Regex> = LazyLock::new(|| {
+        let rate_or_time = "(?i:[0-9]{1,4}(?:l|lpm|ml|cc|mg|am|pm|h)|q?hs|q?am|q?pm|night|noon|bedtime|rest)";
+        crate::compile(&format!(r"(?-u)@{rate_or_time}\.([A-Z][a-z]+|min|prn|po|daily)$"))
+    });
+    let ending = SHORTHAND.captures(address).and_then(|parts| parts.get(1));
+    ending.is_some_and(|ending| !["Com", "Org", "Net", "Edu", "Gov"].contains(&ending.as_str()))
 }
 
 /// Returns the `range` of an email address without what opens it in `N'ada@example.org'` or `_ada@example.org_`.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use crate::dates::Shift;
 use crate::envelopes::is_type_wrapper;
-use crate::field_names::{is_foreign_key, is_plain_name, is_word_for_relative, personal_kind, precedes_person};
+use crate::field_names::{
+    is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_relative, personal_kind, precedes_person,
+};
 use crate::field_words::has_id_abbreviation;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken};
@@ -18,11 +20,15 @@ const PATIENT_WORDS: [&str; 4] = ["patient", "pat", "person", "subject"];
 /// The other words for people whom a record can be about.
 const CUSTOMER_WORDS: [&str; 5] = ["customer", "client", "member", "mrn", "pid"];
 /// What follows such a word in the name of a foreign key, also after a join has renamed it.
-const KEY_ENDINGS: [&str; 14] = [
-    "", "id", "uid", "pk", "sid", "uuid", "guid", "key", "ref", "fk", "idx", "idy", "id1", "idright",
+const KEY_ENDINGS: [&str; 16] = [
+    "", "id", "sysid", "objectid", "uid", "pk", "sid", "uuid", "guid", "key", "ref", "fk", "idx", "idy", "id1",
+    "idright",
 ];
 /// What follows it in the name of a number, which can be a person's second id.
 const NUMBER_ENDINGS: [&str; 6] = ["number", "num", "no", "nr", "mrn", "identifier"];
+
+/// The names other than `id` that the keys of all tables can have.
+const GENERAL_KEYS: [&str; 6] = ["uuid", "guid", "pk", "sys_id", "sysId", "objectId"];
 
 /// The members in which Avro and Go have a value that could also be null.
 const TYPE_NAMES: [&str; 6] = ["string", "int", "long", "int32", "int64", "uuid"];
@@ -148,7 +154,8 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 fields.patient_name = Some(&rule.field);
             }
             fields.has_kept_value |= rule.keeps_values();
-            fields.has_id |= is_named_id(name);
+            let is_key = is_own_key(name, Some(rule), version);
+            fields.has_id |= is_key;
             fields.has_name |= rule.kind == Kind::Name && !rule.is_name_of_other;
             fields.has_alias |= matches!(rule.kind, Kind::Name | Kind::Alias);
             // Earlier releases took every object with a name for a person, and its tokens depend on that.
@@ -182,7 +189,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             let is_missing = version == KeyVersion::Two && is_placeholder_id(id);
             let id = if is_missing { "" } else { id };
             fields.rounded = fields.rounded.or(is_rounded(id).then_some(rule));
-            match is_named_id(name) {
+            match is_key {
                 true => {
                     let is_twin =
                         |(other_name, other_id): (&str, &str)| other_name.eq_ignore_ascii_case(name) && other_id != id;
@@ -192,7 +199,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                     let position = if is_first { 0 } else { fields.own_ids.len() };
                     fields.own_ids.insert(position, (id, rule));
                 }
-                false if is_named_id(&rule.field) && !precedes_person(name) => {
+                false if is_own_key(&rule.field, Some(rule), version) && !precedes_person(name) => {
                     let is_relative = name
                         .rsplit_once('.')
                         .is_some_and(|(parent, _)| is_word_for_relative(parent));
@@ -334,6 +341,26 @@ fn wrapped_ids(value: &Value) -> Vec<&str> {
 pub(crate) fn is_named_id(name: &str) -> bool {
     name.trim_matches(|sign: char| !sign.is_alphanumeric())
         .eq_ignore_ascii_case("id")
+}
+
+/// Returns whether some databases give this name to the key of every table, as others do `id`.
+pub fn is_general_key(name: &str) -> bool {
+    let name = name.trim_matches(|sign: char| !sign.is_alphanumeric());
+    GENERAL_KEYS.iter().any(|key| name.eq_ignore_ascii_case(key))
+}
+
+/// Returns the general key in the name of a field such as `patient_uuid`, in normalized form.
+pub(crate) fn key_of_reference(name: &str) -> Option<String> {
+    let letters = normalize(name);
+    let mut keys = GENERAL_KEYS.iter().map(|key| normalize(key));
+    keys.find(|key| letters.strip_suffix(key).is_some_and(is_subject_of_record))
+}
+
+/// Returns whether a member with this `name` and `rule` is the key of its own record, whether that is a person or a thing.
+/// The sets of earlier releases know only `id`, and their tokens depend on that.
+pub(crate) fn is_own_key(name: &str, rule: Option<&Arc<Rule>>, version: KeyVersion) -> bool {
+    is_named_id(name)
+        || version == KeyVersion::Two && rule.is_some_and(|rule| rule.is_plain_person_id()) && is_general_key(name)
 }
 
 /// Returns whether `name` is what pandas, Polars, R or a database make of a second column called `id`.

@@ -20,7 +20,7 @@ use crate::known_values::ValueClass;
 use crate::links::leads_to_page;
 use crate::name_owners::{is_nested_name_of_other, is_unknown_parent};
 use crate::notices::{Notice, NoticeKind, Notices};
-use crate::person_fields::{PersonFields, is_labelled_id, is_named_id};
+use crate::person_fields::{PersonFields, is_labelled_id, is_own_key};
 use crate::person_ids::{id_in_link, is_null_marker, is_person_id};
 use crate::rules::{FieldPath, Kind, PersonForm, Rule, Rules};
 
@@ -59,6 +59,8 @@ pub(crate) struct Planner<'a> {
     pub(crate) contained_patients: HashMap<String, String>,
     /// The URNs of the resources inside this document that are not people.
     pub(crate) bundled_things: HashSet<String>,
+    /// The references to such resources that the current one contains.
+    pub(crate) contained_things: HashSet<String>,
     /// The name of a modifier that the current FHIR resource cannot keep.
     pub(crate) lost_modifier: Option<String>,
     /// The person whose things the request has asked for, or who stands beside the current member.
@@ -145,6 +147,7 @@ impl<'a> Planner<'a> {
             bundled_patients: HashMap::new(),
             contained_patients: HashMap::new(),
             bundled_things: HashSet::new(),
+            contained_things: HashSet::new(),
             lost_modifier: None,
             outer_owner: None,
             requested_people: None,
@@ -264,17 +267,21 @@ impl<'a> Planner<'a> {
                 items: items.into_iter().map(|item| self.plan_item(item, place)).collect(),
                 is_fhir: place.is_fhir,
             },
-            (Value::Object(members), Some(_))
+            (Value::Object(members), Some(rule))
                 if !place.is_fhir
                     && self.keys.version() == KeyVersion::Two
                     && matches!(&*members, [(name, _)] if is_type_wrapper(name)) =>
             {
                 let plan = |(name, value): (String, Value)| {
-                    let is_object_id = name == "$oid";
-                    (
-                        MemberName::Known(name),
-                        self.plan(value, Place { is_object_id, ..place }),
-                    )
+                    // MongoDB writes the dates before 1970 as milliseconds.
+                    let is_time = name == "$date" && value.member("$numberLong").is_some();
+                    let time_rule = is_time.then(|| Arc::new(rule.with_date_format("unix-ms")));
+                    let place = Place {
+                        is_object_id: name == "$oid",
+                        rule: time_rule.as_ref().or(place.rule),
+                        ..place
+                    };
+                    (MemberName::Known(name), self.plan(value, place))
                 };
                 Part::Object(members.into_iter().map(plan).collect())
             }
@@ -372,6 +379,9 @@ impl<'a> Planner<'a> {
     }
 
     fn plan_object(&mut self, object: Value, mut place: Place<'_>) -> Part {
+        if let Some(part) = self.plan_field_errors(&object, place) {
+            return part;
+        }
         let definition = Definition::of(&object, place.fhir.element);
         let is_resource = definition.map_or_else(|| object.member("resourceType").is_some(), |type_| type_.is_resource);
         let is_imitation = is_resource
@@ -385,11 +395,9 @@ impl<'a> Planner<'a> {
         let earlier_mentions = self.mentioned_people.len();
         // Another spelling is meant for an element or a column, as `location` is.
         let removes_type = |rule: &Arc<Rule>| rule.kind == Kind::Remove && type_name(&object) == Some(&rule.field);
+        let is_removed = has_type && self.rules.for_path(&self.path).is_some_and(removes_type);
+        // A removed object is planned too, because other texts may repeat its values.
         let part = match is_resource {
-            _ if has_type && self.rules.for_path(&self.path).is_some_and(removes_type) => {
-                self.notices.add_removed("(records)");
-                Part::LeftOut
-            }
             true => self.plan_resource(object, definition, place),
             false => {
                 // A patient whom a transaction creates has no id yet.
@@ -402,6 +410,15 @@ impl<'a> Planner<'a> {
         };
         if has_type {
             self.path.pop();
+        }
+        if is_removed {
+            self.mentioned_people.truncate(earlier_mentions);
+            self.notices.add_removed("(records)");
+            return if is_resource || place.is_item {
+                Part::LeftOut
+            } else {
+                Part::Removed
+            };
         }
         let mut people = match is_whole_record {
             true => self.mentioned_people.split_off(earlier_mentions),
@@ -520,6 +537,7 @@ impl<'a> Planner<'a> {
             (fhir.is_confirmed, fhir.names_thing) = (confirmed_member == Some(&name), names_thing);
             fhir.has_local_code = has_local_code;
             let may_be_link = !place.is_fhir && rule.map_or(value.is_object(), |rule| rule.kind == Kind::Link);
+            let is_key = is_own_key(&name, rule, self.keys.version());
             let member_place = Place {
                 name: &name,
                 rule,
@@ -528,7 +546,7 @@ impl<'a> Planner<'a> {
                 is_fhir: place.is_fhir,
                 fhir,
                 is_item: false,
-                is_record_id: owners.has_record_ids && is_named_id(&name),
+                is_record_id: owners.has_record_ids && is_key,
                 is_among_people,
                 is_among_things: !place.is_fhir
                     && (value.is_array() || value.is_object())
@@ -545,7 +563,7 @@ impl<'a> Planner<'a> {
                 is_page_link: place.is_page_link || is_page_link || may_be_link && leads_to_page(&name),
                 is_in_own_record: owners.is_own_record
                     || place.is_in_own_record && place.name.starts_with("identifier"),
-                is_guarded: owners.is_envelope && (is_named_id(&name) || name == "name"),
+                is_guarded: owners.is_envelope && (is_key || name == "name"),
                 has_other_name,
                 has_certain_person: owners.is_certain || place.has_certain_person,
                 is_object_id: false,

@@ -51,11 +51,8 @@ impl<'a> StandInWriter<'a> {
                 if items.len() > 1 && !has_answers && !lost.is_empty() {
                     self.shortened_lists.entry(items.len()).or_default().extend(lost);
                 }
-                if items.iter().any(|item| item.is_withheld(self.people)) {
-                    for item in items {
-                        let id = self.own_id(item).map(|id| (id, item.is_withheld(self.people)));
-                        self.listed_ids.extend(id);
-                    }
+                for item in items.iter().filter(|item| item.is_withheld(self.people)) {
+                    self.lost_ids.extend(self.own_id(item));
                 }
                 let others = items.iter().filter(|item| !matches!(item, Part::Record(..)));
                 others.for_each(|item| self.note_shortened_lists(item));
@@ -71,7 +68,10 @@ impl<'a> StandInWriter<'a> {
         match record {
             Part::Record(_, record) => self.own_id(record),
             Part::Object(members) => members.iter().find_map(|(name, part)| match part {
-                Part::Field(position) if name.printable().is_some_and(is_named_id) => {
+                Part::Field(position)
+                    if name.printable().is_some_and(is_named_id)
+                        || self.fields.get(*position)?.rule.is_plain_person_id() =>
+                {
                     Some(self.fields.get(*position)?.value.canonical())
                 }
                 _ => None,
@@ -80,13 +80,9 @@ impl<'a> StandInWriter<'a> {
         }
     }
 
-    /// Returns whether `name` is the id of a record in a list that loses some, and whether that is one of them. Solr's
-    /// `highlighting` has such names.
-    pub(crate) fn is_id_of_lost_record(&self, name: &MemberName) -> Option<bool> {
-        match name {
-            MemberName::Plain(id) | MemberName::Personal(id) => self.listed_ids.get(id.as_str()).copied(),
-            MemberName::Known(_) | MemberName::Field(_) => None,
-        }
+    /// Returns whether `name` is the id of a record that a list loses. Solr's `highlighting` has such names.
+    pub(crate) fn is_id_of_lost_record(&self, name: &MemberName) -> bool {
+        matches!(name, MemberName::Plain(id) | MemberName::Personal(id) if self.lost_ids.contains(id.as_str()))
     }
 
     /// Returns whether `part` is a list without records that is as long as another one was before it lost a record.

@@ -9,13 +9,13 @@ use crate::envelopes::unwrapped;
 use crate::fhir::{Definition, imitates_resource};
 use crate::field_names::{
     DOUBTFUL_PEOPLE, has_fixed_format, header_score, is_foreign_key, is_kept_by_accident, is_other_role,
-    is_subject_of_record, is_word_for_people, is_word_for_person, is_word_for_staff, kind_by_name, kind_of_people,
-    names_person,
+    is_subject_of_record, is_word_for_people, is_word_for_person, is_word_for_relative, is_word_for_staff,
+    kind_by_name, kind_of_people, may_be_personal_heading, names_own_birthday, names_person,
 };
 use crate::field_words::field_words;
 use crate::json::{Scalar, Value, is_identifier};
 use crate::known_values::is_code_or_date;
-use crate::person_fields::{is_named_id, is_renamed_id, without_key_word};
+use crate::person_fields::{is_named_id, is_renamed_id, key_of_reference, single_id, without_key_word};
 use crate::planner::type_name;
 use crate::reader::Record;
 use crate::record_forms::SampledForms;
@@ -47,10 +47,12 @@ pub struct Sample {
     record_depth: usize,
     /// The number of those that have a birthday too.
     person_depth: usize,
-    /// The length of the path to the innermost of them.
-    person_path_length: Option<usize>,
+    /// The length of the path to the innermost of them, and its `id`.
+    innermost_person: Option<(usize, Option<String>)>,
     /// Whether the sample has a FHIR resource.
     pub is_fhir: bool,
+    /// Whether a table's first row, which was taken for its header, has an email address.
+    pub lacks_header: bool,
     /// The names beside each `id`.
     pub forms: SampledForms,
 }
@@ -66,6 +68,8 @@ pub struct SampleField {
     is_person: bool,
     /// Whether the field is in one of the [`OTHER_ROLES`].
     has_other_role: bool,
+    /// Whether the field is like `insurance.member_id`, and has another id than the person in whose record it is.
+    is_in_other_role: bool,
     /// Whether the field is another id beside the only one whose name suggests a person.
     is_rival: bool,
     has_json_numbers: bool,
@@ -91,6 +95,11 @@ pub enum Guess {
     Ambiguous(Vec<String>),
 }
 
+fn is_email_address(text: &str) -> bool {
+    let parts = text.split_once('@').filter(|_| !text.contains(' '));
+    parts.is_some_and(|(user, domain)| !user.is_empty() && domain.contains('.') && !domain.starts_with("odata"))
+}
+
 fn is_answer(value: &str) -> bool {
     ["yes", "no", "y", "n", "true", "false", "0", "1"].contains(&&*value.to_lowercase())
 }
@@ -107,6 +116,7 @@ impl Sample {
         match record {
             Record::Json(value, _) => self.add_value(value, &mut Vec::new(), false),
             Record::Row(columns, cells) => {
+                self.lacks_header |= columns.headings.iter().any(|heading| is_email_address(heading));
                 let members = columns
                     .names
                     .iter()
@@ -145,8 +155,8 @@ impl Sample {
                     is_record && !has_other_role && !is_column && members.iter().any(|(name, _)| is_birthday(name));
                 self.record_depth += usize::from(is_record);
                 self.person_depth += usize::from(is_person);
-                let outer_length = self.person_path_length;
-                self.person_path_length = is_person.then_some(path.len()).or(outer_length);
+                let own_id = || value.member("id").and_then(single_id).map(str::to_owned);
+                let outer_person = is_person.then(|| self.innermost_person.replace((path.len(), own_id())));
                 for (name, member) in members {
                     // The names in a map may be values, which must not become rules.
                     let is_container = matches!(unwrapped(member), Value::Object(_) | Value::Array(_));
@@ -162,7 +172,9 @@ impl Sample {
                 }
                 self.record_depth -= usize::from(is_record);
                 self.person_depth -= usize::from(is_person);
-                self.person_path_length = outer_length;
+                if let Some(person) = outer_person {
+                    self.innermost_person = person;
+                }
                 let parent = path.last().map_or("", String::as_str);
                 self.forms
                     .add(members, parent, has_other_role || is_thing && !is_person, is_column);
@@ -189,7 +201,10 @@ impl Sample {
         let position = self.position_of(name, parents).unwrap_or(self.fields.len());
         if position == self.fields.len() && position < FIELDS_MAX {
             // An insurance has its own number for a patient, and a comment has its author's.
-            let is_inner_role = self.person_path_length.is_some_and(|length| parents.len() > length)
+            let is_other_id = |(length, id): &(usize, Option<String>)| {
+                parents.len() > *length && scalar.map(Scalar::canonical) != id.as_deref()
+            };
+            let is_inner_role = self.innermost_person.as_ref().is_some_and(is_other_id)
                 && matches!(kind_of_people(name), Some("member" | "user" | "contact"))
                 && !self.positions.contains_key(name);
             self.positions.entry(name.clone()).or_default().push(position);
@@ -199,6 +214,7 @@ impl Sample {
                 is_column,
                 is_person: names_person(&normalize(name)) && !is_inner_role,
                 has_other_role: self.person_depth > 0 && parents.last().is_some_and(|name| is_other_role(name)),
+                is_in_other_role: is_inner_role,
                 is_rival: false,
                 has_json_numbers: false,
                 empty_count: 0,
@@ -384,6 +400,25 @@ impl Sample {
         }
     }
 
+    /// Takes a field such as `user_id` for a person's if the people are `users`, and `patient_uuid` if `rules` know them by
+    /// their `uuid`.
+    pub fn mark_references_to_people(&mut self, rules: &Rules) {
+        let has_own_id = |field: &&SampleField| {
+            is_named_id(&field.name) && field.is_person && !field.has_other_role && field.parents.len() <= 2
+        };
+        let lists = self
+            .fields
+            .iter()
+            .filter(has_own_id)
+            .filter_map(|field| field.parents.last());
+        let lists = lists.filter(|list| list.ends_with('s') && is_word_for_people(&normalize(list)));
+        let references: HashSet<String> = lists.map(|list| normalize(list.trim_end_matches('s')) + "id").collect();
+        for field in self.fields.iter_mut().filter(|field| !field.is_in_other_role) {
+            field.is_person |= references.contains(&normalize(&field.name))
+                || key_of_reference(&field.name).is_some_and(|key| rules.name_person(&key));
+        }
+    }
+
     /// Returns the fields, in the order in which they first appear.
     pub fn fields(&self) -> &[SampleField] {
         &self.fields
@@ -428,8 +463,10 @@ impl Sample {
                 .last()
                 .is_some_and(|parent| self.type_names.contains(parent));
             let is_person_id = has_type && name == "id" && field.is_person;
-            let needs_parent =
-                is_person_id || field.is_wrapped_birthday() || self.fields.iter().zip(&guesses).any(differs);
+            let needs_parent = is_person_id
+                || field.is_in_other_role
+                || field.is_wrapped_birthday()
+                || self.fields.iter().zip(&guesses).any(differs);
             if needs_parent {
                 field.qualified_name()
             } else {
@@ -480,6 +517,13 @@ impl SampleField {
         !self.is_person && is_named_id(&self.name) && is_staff
     }
 
+    /// Returns whether the field is like `manager_id` or `mother_id`, and so may have the id of another of the people.
+    pub fn may_refer_to_other_person(&self) -> bool {
+        let words = field_words(&self.name);
+        let is_role = |word: &String| ["manager", "supervisor"].contains(&&**word) || is_word_for_relative(word);
+        words.len() > 1 && words.first().is_some_and(is_role) && is_foreign_key(&self.name)
+    }
+
     /// Returns whether `rule` keeps this personal field only because of its last word, as `code` does for `postal.code`.
     pub fn is_kept_by_accident(&self, rule: &Rule) -> bool {
         is_kept_by_accident(&self.qualified_name(), rule)
@@ -527,6 +571,10 @@ impl SampleField {
     }
 
     fn guess(&self) -> Guess {
+        // A rule would store such a heading, and let it pass.
+        if self.is_column && may_be_personal_heading(&self.name) {
+            return Guess::Unknown;
+        }
         let name = normalize(&self.name);
         let is_number = |value: &str| {
             !value.contains(char::is_alphabetic) && (5..20).contains(&value.bytes().filter(u8::is_ascii_digit).count())
@@ -549,7 +597,7 @@ impl SampleField {
             .last()
             .and_then(|parent| kind_by_name(&(normalize(parent) + &name)));
         let kind = match kind_by_name(&name).map(|kind| with_parent.filter(|_| kind == "keep").unwrap_or(kind)) {
-            _ if self.is_person && self.is_rival => "person",
+            _ if self.is_person && (self.is_rival || key_of_reference(&self.name).is_some()) => "person",
             None if self.is_wrapped_birthday() => {
                 return guess_date("birthday", &self.name, &self.values).unwrap_or(Guess::Unknown);
             }
@@ -605,9 +653,7 @@ impl SampleField {
             None if !self.has_values() && name.ends_with("date") && !matches!(&*name, "mandate" | "candidate") => {
                 "date"
             }
-            None if field_words(&self.name)
-                .iter()
-                .any(|word| word == "birth" || word == "dob")
+            None if names_own_birthday(&self.name)
                 && let Some(guess) = guess_date("birthday", &self.name, &self.values) =>
             {
                 return guess;

@@ -11,7 +11,7 @@ use crate::keys::KeyVersion;
 use crate::name_owners::has_other_owner;
 use crate::notices::NoticeKind;
 use crate::owners::Owners;
-use crate::person_fields::{PersonFields, is_named_id};
+use crate::person_fields::{PersonFields, is_general_key, is_named_id, key_of_reference};
 use crate::person_ids::is_person_id;
 use crate::planner::Planner;
 use crate::rules::{Kind, normalize};
@@ -54,7 +54,8 @@ impl FieldList {
     /// Returns the list without names such as `patient_id` and `client`. A response about a single person often lacks them.
     pub(crate) fn without_people(&self) -> Self {
         let mut list = self.clone();
-        list.0.retain(|letters, _| !names_person(letters));
+        list.0
+            .retain(|letters, _| !names_person(letters) && key_of_reference(letters).is_none());
         list
     }
 
@@ -94,14 +95,18 @@ impl RecordForms {
 
     /// Adds the forms in a sample. Returns a field of each form that is only assumed to be no person's. The sample for a
     /// `new` rule set has its people, even if nothing shows that; a later one may have only things.
-    pub fn learn(&mut self, sample: &SampledForms, is_new: bool) -> FieldList {
-        let strongest = sample.0.iter().map(|(sign, _)| *sign).max();
+    /// `general_key` is a person field such as `uuid`, which the records may have in place of an `id`.
+    pub fn learn(&mut self, sample: &SampledForms, general_key: Option<&str>, is_new: bool) -> FieldList {
+        let is_key =
+            |name: &String| is_named_id(name) || general_key.is_some_and(|key| normalize(key) == normalize(name));
+        let forms = || sample.0.iter().filter(|(_, names)| names.iter().any(is_key));
+        let strongest = forms().map(|(sign, _)| *sign).max();
         let needed_sign = strongest
             .filter(|_| is_new && !self.are_known())
             .map_or(PersonSign::Certain, |sign| sign.max(PersonSign::None));
         let mut assumed = FieldList::default();
         // The strongest signs come first, so that the other forms are compared with them.
-        for (sign, names) in sample.0.iter().rev() {
+        for (sign, names) in forms().rev() {
             let fields: FieldList = names.iter().map(String::as_str).collect();
             let thing = fields.without_people();
             let is_listed = self.others.iter().any(|other| other.has_same_fields(&thing));
@@ -142,7 +147,11 @@ impl SampledForms {
     /// Notes the `members` of an object under the name `parent`, or of a row. `is_thing` says whether it is a part of
     /// another record.
     pub(crate) fn add(&mut self, members: &[(String, Value)], parent: &str, is_thing: bool, is_row: bool) {
-        if self.0.len() >= FORMS_MAX || !members.iter().any(|(name, _)| is_named_id(name)) {
+        if self.0.len() >= FORMS_MAX
+            || !members
+                .iter()
+                .any(|(name, _)| is_named_id(name) || is_general_key(name))
+        {
             return;
         }
         let mut fields = Vec::new();
@@ -154,7 +163,10 @@ impl SampledForms {
             PersonSign::Excluded
         } else if fields.iter().any(identifies_person) || is_word_for_person(parent) && !has_other_owner(parent) {
             PersonSign::Certain
-        } else if members.iter().any(|(name, _)| names_person(&normalize(name))) {
+        } else if members
+            .iter()
+            .any(|(name, _)| names_person(&normalize(name)) || key_of_reference(name).is_some())
+        {
             PersonSign::Excluded
         } else if has_name && fields.iter().any(is_contact) {
             PersonSign::Contact

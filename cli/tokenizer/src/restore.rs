@@ -35,7 +35,7 @@ const NUMBERS_MAX: usize = 3_000_000;
 /// The numbers of digits with which a number is turned back. A shorter one could be an ordinary quantity.
 const RESTORED_DIGITS: Range<usize> = 9..32;
 /// The characters that are escaped in a part of a URL.
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+pub(crate) const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The characters that can be syntax inside a part of a URL, as in `/patients/7:export`.
 const DELIMITERS: &str = ":,;()$=|'*!/";
 /// The characters that need a backslash in the value of a FHIR search, beginning with the backslash itself.
@@ -520,7 +520,16 @@ impl IssuedStandIns {
                 Some(name) => self.restore_encoded(name, name, false)? + "=",
                 None => name.to_owned(),
             };
-            Ok([name, self.restore_encoded(value, &value.replace('+', " "), is_fhir)?].concat())
+            let encoded = value.replace('+', " ");
+            let decoded = percent_decode_str(&encoded).decode_utf8_lossy();
+            if !decoded.starts_with('{') || parse_raw(&decoded).is_err() {
+                return Ok(name + &self.restore_encoded(value, &encoded, is_fhir)?);
+            }
+            // In a filter such as `where={"patient_id":7}`, an id needs its type.
+            Ok(match self.restore_json(&decoded)? {
+                restored if restored == decoded => name + value,
+                restored => format!("{name}{}", utf8_percent_encode(&restored, RESERVED)),
+            })
         };
         Ok(form
             .split('&')

@@ -11,7 +11,7 @@ use crate::json::Value;
 use crate::keys::KeyVersion;
 use crate::name_owners::is_name_of_other;
 use crate::notices::NoticeKind;
-use crate::person_fields::{PersonFields, is_named_id};
+use crate::person_fields::{PersonFields, is_general_key, is_own_key};
 use crate::planner::{Place, Planner};
 use crate::record_forms::FormVerdict;
 use crate::rules::{Kind, PersonForm, Rule};
@@ -27,7 +27,8 @@ impl Planner<'_> {
         // The rule for a person's `id` matches `doctor.id` too. The sets of earlier releases keep the token that it had.
         let is_other_id = |name: &str, rule: &Rule| {
             let (parent, _) = name.trim().rsplit_once('.').unwrap_or_default();
-            let may_change = self.keys.version() == KeyVersion::Two || rule.keeps_values();
+            let may_change =
+                self.keys.version() == KeyVersion::Two || rule.keeps_values() && !is_general_key(&rule.field);
             may_change && rule.is_plain_person_id() && !parent.is_empty() && !has_subjects(parent)
         };
         let has_other_ids = person_column.is_some() && !person_fields.inner_ids.is_empty();
@@ -75,7 +76,8 @@ impl Planner<'_> {
                 name,
                 rule: rule.as_ref(),
                 person: owners.people.first().copied(),
-                is_record_id: owners.has_record_ids && is_named_id(name) || other_ids.contains(&name),
+                is_record_id: owners.has_record_ids && is_own_key(name, rule.as_ref(), self.keys.version())
+                    || other_ids.contains(&name),
                 has_other_name: owners.is_thing && is_plain_name(name) || name.contains('.') && is_name_of_other(name),
                 is_in_own_record: owners.is_own_record,
                 ..Place::default()

@@ -12,7 +12,8 @@ use crate::fhir::{Definition, FHIR_RULES, VERSION_ELEMENTS, released_rules};
 use crate::field_names::{is_foreign_key, is_kept_by_accident, is_plain_name, kind_of_people, precedes_person};
 use crate::json::is_identifier;
 use crate::keys::KeyVersion;
-use crate::name_owners::is_name_of_other;
+use crate::name_owners::{NamePart, is_name_of_other};
+use crate::person_fields::{is_general_key, is_named_id};
 use crate::record_forms::{FieldList, RecordForms};
 
 /// What becomes of a field's values. The manual describes each kind.
@@ -102,6 +103,10 @@ pub struct Rule {
     pub(crate) date_format: Option<String>,
     /// Whether the field has the name of a thing, or of another person than its record's.
     pub(crate) is_name_of_other: bool,
+    /// Whether the field is like `uuid`, and takes the place of `id`, which is then no person field.
+    replaces_id: bool,
+    /// The part of a name that the field has, unless it may have the whole.
+    pub(crate) name_part: Option<NamePart>,
 }
 
 impl Rule {
@@ -132,6 +137,8 @@ impl Rule {
             kind,
             date_format: date_format.map(str::to_owned),
             is_name_of_other: kind == Kind::Name && is_name_of_other(field),
+            replaces_id: is_general_key(field),
+            name_part: NamePart::of_field(field).filter(|_| kind == Kind::Name),
         })
     }
 
@@ -142,6 +149,15 @@ impl Rule {
             kind,
             date_format: None,
             is_name_of_other: false,
+            replaces_id: false,
+            name_part: (kind == Kind::Name).then(|| NamePart::of_field(field)).flatten(),
+        }
+    }
+
+    pub(crate) fn with_date_format(&self, format: &str) -> Self {
+        Self {
+            date_format: Some(format.to_owned()),
+            ..self.clone()
         }
     }
 
@@ -150,14 +166,19 @@ impl Rule {
         matches!(self.kind, Kind::Keep | Kind::Person(PersonForm::Keep))
     }
 
+    /// Returns whether the field ends with the name of a resource or an element of FHIR.
+    pub fn may_apply_to_fhir(&self) -> bool {
+        Definition::has_name(&normalize(self.field.rsplit('.').next().unwrap_or_default()))
+    }
+
     /// Returns whether the field is free text, in which unknown names stay.
     pub fn is_free_text(&self) -> bool {
         self.kind == Kind::Text
     }
 
-    /// Returns whether the rule takes any field called `id` for a person's.
+    /// Returns whether the rule takes the key of any record, such as `id` or `uuid`, for a person's.
     pub fn is_plain_person_id(&self) -> bool {
-        self.names_person() && crate::person_fields::is_named_id(&self.field)
+        self.names_person() && (is_named_id(&self.field) || self.replaces_id)
     }
 
     /// Returns whether the field says whose record it is.
@@ -326,7 +347,15 @@ impl Rules {
     pub fn set(&mut self, rule: Rule) -> Option<Arc<Rule>> {
         let name = normalize(&rule.field);
         self.longest_name = self.longest_name.max(name.len());
-        self.by_name.insert(name, Arc::new(rule))
+        let is_key = is_named_id(&rule.field) || is_general_key(&rule.field);
+        let earlier = self.by_name.insert(name, Arc::new(rule));
+        if is_key {
+            let has_id = self.name_person("id");
+            for key in self.by_name.values_mut().filter(|rule| is_general_key(&rule.field)) {
+                Arc::make_mut(key).replaces_id = !has_id;
+            }
+        }
+        earlier
     }
 
     /// Returns the rules, in no particular order.
@@ -461,14 +490,22 @@ impl Rules {
         rule.is_some() && !is_plain_name(name) && !self.writes_fhir()
     }
 
+    /// Returns whether a member of this name has a value that identifies a person, and not a table or a thing.
+    pub fn have_identity_in(&self, name: &str) -> bool {
+        let is_identity = |rule: &Arc<Rule>| match rule.kind {
+            Kind::Person(form) => form != PersonForm::Keep && !rule.is_plain_person_id(),
+            kind => matches!(kind, Kind::Alias | Kind::Number | Kind::Date(Shift::Birthday)),
+        };
+        self.have_personal_name_in(name) || self.for_column(name).is_some_and(is_identity)
+    }
+
     /// Returns whether a person's name is spread over several fields, of which a request can select only one.
     pub(crate) fn have_name_parts(&self) -> bool {
-        let has_part = |words: &[&str]| {
-            let is_part = |rule: &Rule| words.iter().any(|word| normalize(&rule.field).contains(word));
+        let has_part = |part| {
             self.iter()
-                .any(|rule| is_part(rule) && self.have_personal_name_in(&rule.field))
+                .any(|rule| rule.name_part == Some(part) && self.have_personal_name_in(&rule.field))
         };
-        has_part(&["first", "given"]) && has_part(&["last", "family", "surname"])
+        has_part(NamePart::Given) && has_part(NamePart::Family)
     }
 
     /// Rates a cell as a column's name, for [`RecordReader::next_record`](crate::RecordReader::next_record).

@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
+use percent_encoding::utf8_percent_encode;
+
+use crate::birthdays::may_be_eastern_midnight;
 use crate::dates::{Shift, is_swapped_date};
 use crate::document::{Field, MemberName, MentionedPatients, Part};
 use crate::envelopes::{is_cursor, signals_error, with_fitting_wrapper, withheld_answer, withheld_error};
@@ -17,6 +20,7 @@ use crate::notices::NoticeKind;
 use crate::numbers::digits_of;
 use crate::person_fields::is_second_id;
 use crate::positions::is_page_list;
+use crate::restore::RESERVED;
 use crate::rules::{Kind, PersonForm};
 use crate::tokenizer::{JsonType, Lookups, StandIn, StandInKind, Tokenizer};
 
@@ -46,8 +50,8 @@ pub(crate) struct StandInWriter<'a> {
     pub(crate) lacks_key: bool,
     /// The lengths of the lists that lose a record, each with the positions of those records.
     pub(crate) shortened_lists: BTreeMap<usize, BTreeSet<usize>>,
-    /// The ids in those lists, each with whether its record is lost.
-    pub(crate) listed_ids: BTreeMap<&'a str, bool>,
+    /// The ids of those records.
+    pub(crate) lost_ids: BTreeSet<&'a str>,
     /// The people of the innermost record that encloses the current part.
     pub(crate) owners: Vec<PersonToken>,
     /// The number of values that were replaced inside texts.
@@ -140,9 +144,7 @@ impl<'a> StandInWriter<'a> {
         let is_known = |(name, _): &(MemberName, Part)| matches!(name, MemberName::Known(_));
         let has_one_owner =
             members.iter().filter(|(_, part)| is_record(part)).count() == 1 && members.iter().any(is_known);
-        let is_map_by_id = members
-            .iter()
-            .all(|(name, _)| self.is_id_of_lost_record(name).is_some());
+        let is_map_by_id = !members.iter().any(is_known);
         for (name, part) in members {
             let is_entry = match name {
                 MemberName::Personal(name) => {
@@ -152,7 +154,7 @@ impl<'a> StandInWriter<'a> {
             };
             let is_unpaired = self.is_unpaired_list(part) && !name.printable().is_some_and(is_page_list);
             let value = match is_map_of_records || is_entry {
-                _ if is_map_by_id && self.is_id_of_lost_record(name) == Some(true) && self.is_plain_item(part) => None,
+                _ if is_map_by_id && self.is_id_of_lost_record(name) && self.is_plain_item(part) => None,
                 _ if is_unpaired => self.render_unpaired_list(part, name.printable()),
                 true => self.render_item(part).unwrap_or_default(),
                 false => self.render(part)?,
@@ -266,6 +268,9 @@ impl<'a> StandInWriter<'a> {
             }
         }
         let stand_in = result.map_err(|kind| self.note_removal(kind, &field.rule.field)).ok()?;
+        if self.tokenizer.serves_prompts && matches!(field.kind, Kind::Keep | Kind::Term) && !field.has_local_code {
+            self.remember_shown_text(stand_in.as_str());
+        }
         if self.tokenizer.serves_prompts && !field.is_fhir {
             self.prepare_for_requests(field, &stand_in, count_before);
         }
@@ -401,6 +406,11 @@ impl<'a> StandInWriter<'a> {
             },
             Kind::Date(shift) => {
                 let person = person.ok_or(NoticeKind::NoPerson)?;
+                if shift == Shift::Birthday && may_be_eastern_midnight(value) {
+                    self.tokenizer
+                        .notices
+                        .add(NoticeKind::EasternMidnight, &field.rule.field);
+                }
                 shift.apply_to_text(value, field.rule.date_format.as_deref(), person, version)?
             }
             // These had no person in earlier releases, and keep their tokens.
@@ -409,11 +419,13 @@ impl<'a> StandInWriter<'a> {
             }
             Kind::Id if field.is_public && field.rule.field == "id" => self.identifier(value, StandInKind::PublicId),
             Kind::Id if field.is_fhir => self.fhir_identifier(value),
-            // An attachment leads to a resource of the same bundle.
+            // An attachment leads to a resource of the same bundle, or to a contained one.
             Kind::Link
                 if field.is_fhir
                     && version == KeyVersion::Two
-                    && ["urn:uuid:", "Binary/"].iter().any(|start| value.starts_with(start)) =>
+                    && ["urn:uuid:", "Binary/", "#"]
+                        .iter()
+                        .any(|start| value.starts_with(start)) =>
             {
                 self.reference(field, person).ok_or(NoticeKind::WrongForm)?
             }
@@ -628,9 +640,23 @@ impl<'a> StandInWriter<'a> {
         }
     }
 
+    /// Returns whether `text` has no known value and no pattern, and so would stay in a resource that describes no person.
+    fn is_harmless_label(&mut self, text: &str) -> bool {
+        self.prompt_text(text).is_ok_and(|shown| shown == text)
+    }
+
     /// Replaces the values in the query of a conditional reference to a resource of this type.
     fn query(&mut self, resource_type: &str, query: &str) -> Option<String> {
-        rewrite_query(query, |name, value| match value.strip_prefix("Patient/") {
+        let is_new_set = self.tokenizer.keys.version() == KeyVersion::Two;
+        let is_public = Definition::of_resource(resource_type).is_some_and(|definition| definition.is_public);
+        rewrite_query(query, is_new_set, |name, value| match value.strip_prefix("Patient/") {
+            // A hospital keeps its name, and a doctor's has a token that is nobody's.
+            None if is_new_set && is_public && name == "name" && self.is_harmless_label(value) => {
+                utf8_percent_encode(value, RESERVED).to_string()
+            }
+            None if is_new_set && resource_type == "Practitioner" && ["name", "family", "given"].contains(&name) => {
+                self.alias(value, None)
+            }
             Some(id) => format!("Patient/{}", self.person_token(id, None)),
             None if name == "patient" || (resource_type, name) == ("Patient", "_id") => self.person_token(value, None),
             None => match value.split_once('/') {

@@ -19,6 +19,7 @@ use crate::keys::{KeyVersion, Keys, Person, PersonToken};
 use crate::known_values::{KnownValues, ValueClass, name_checksum};
 use crate::links::{ContinuedRequest, Link};
 use crate::moved_dates::MovedDates;
+use crate::name_owners::NamePart;
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::numbers::digits_of;
 use crate::person_ids::is_person_id;
@@ -30,6 +31,8 @@ use crate::stand_ins::{MissingKey, StandInWriter};
 
 /// The number of stand-in numbers that are recognized in prompts, and left as they are.
 const SHOWN_NUMBERS_MAX: usize = 100_000;
+/// The total length of the kept texts that are recognized in prompts, and left as they are.
+const SHOWN_TEXTS_BYTES: usize = 2 * 1024 * 1024;
 /// The number of cursors whose requests are remembered.
 const CURSORS_MAX: usize = 1_000;
 
@@ -48,6 +51,8 @@ pub struct Lookups {
     pub api_host: String,
     /// What a link to another page must know of the request.
     pub request: Option<Arc<ContinuedRequest>>,
+    /// The values that the request has had in place of stand-ins. If this is empty, those of all open requests count.
+    pub echoes: Vec<OpenRequest>,
     /// Whether the text is the program's own, and so repeats no value that was turned back.
     pub is_from_program: bool,
     /// Whether the run has no API or server with these rules, so that its tools get their stand-ins elsewhere.
@@ -133,6 +138,8 @@ pub struct Tokenizer {
     pub(crate) echoes: Echoes,
     pub(crate) moved_dates: MovedDates,
     pub(crate) shown_numbers: Recent<String, ()>,
+    /// The short texts that responses have had in kept fields.
+    pub(crate) shown_texts: Recent<String, ()>,
     /// For the stand-in of a second id, such as a record number, the id of its person, unless several have it.
     pub(crate) second_ids: Recent<String, Option<String>>,
     /// For the stand-in of a cursor, the request that it continues, unless several have given it out.
@@ -154,6 +161,7 @@ impl Tokenizer {
             serves_prompts,
             known_values: KnownValues::new(),
             shown_numbers: Recent::new(SHOWN_NUMBERS_MAX),
+            shown_texts: Recent::new(SHOWN_TEXTS_BYTES),
             second_ids: Recent::new(SHOWN_NUMBERS_MAX),
             cursors: Recent::new(CURSORS_MAX),
             echoes: Echoes::default(),
@@ -203,7 +211,7 @@ impl Tokenizer {
     /// Returns the names of the fields that have lost a value since the last call. A program may see them.
     pub fn take_removed_fields(&mut self) -> BTreeSet<String> {
         let names = self.notices.take_removed().into_iter();
-        names.filter(|name| self.echoes.find(name).is_empty()).collect()
+        names.filter(|name| self.echoes.find(name, &[]).is_empty()).collect()
     }
 
     /// Returns the fields of dates or numbers in which some values had the wrong form.
@@ -407,7 +415,7 @@ impl Tokenizer {
             mentioned_patients: None,
             lacks_key: false,
             shortened_lists: BTreeMap::new(),
-            listed_ids: BTreeMap::new(),
+            lost_ids: BTreeSet::new(),
             owners: Vec::new(),
             replacement_count: 0,
         }
@@ -479,15 +487,11 @@ impl Tokenizer {
                 && !value.contains([' ', '@'])
                 && value.matches(char::is_numeric).count() < 3
         };
-        let is_surname = || {
-            let name = field.rule.field.to_ascii_lowercase();
-            ["last", "family", "surname"].iter().any(|word| name.contains(word))
-        };
         Some(match field.kind {
             // R writes NA for a missing value, but Na is a surname too.
-            Kind::Name if value == "NA" && !is_surname() => return None,
+            Kind::Name if value == "NA" && field.rule.name_part != Some(NamePart::Family) => return None,
             Kind::Name if field.is_about_other && person.is_some() => ValueClass::Display,
-            Kind::Name => ValueClass::Name,
+            Kind::Name => field.rule.name_part.map_or(ValueClass::Name, ValueClass::NamePart),
             Kind::Alias if field.referenced_patient.as_deref().is_some_and(is_own_id) => ValueClass::Display,
             Kind::Person(PersonForm::Token) if value.contains(char::is_numeric) && !field.names_thing => {
                 ValueClass::Id(field.kind, name_checksum(&field.rule.field))

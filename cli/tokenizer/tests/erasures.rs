@@ -353,3 +353,43 @@ fn the_other_tables_of_a_dump_stay_and_a_removed_type_goes() {
     assert_eq!([&shown["doctors"][0]["room_id"], &shown["drugs"][0]["room_id"]], [0, 0]);
     assert_eq!(run.hide(r#"[{"object":"dispute","code":"B20"}]"#).trim(), "[]");
 }
+
+#[test]
+fn nothing_beside_a_list_keeps_the_values_of_the_patient_whom_it_loses() {
+    let patients = json!([{"id": 7, "dob": "1980-05-15"}, {"id": 8, "dob": "1980-05-16"}]);
+    let visits = json!([{"id": 6, "patient_id": 7}, {"id": 7, "patient_id": 8}]);
+    for (name, beside) in [
+        (
+            "highlighting",
+            json!({"7": {"code": "B20"}, "8": {"code": "E11"}, "9": {"code": "E11"}}),
+        ),
+        (
+            "drugs",
+            json!([{"id": 100, "name": "Aspirin", "patient": {"pk": 7}, "code": "B20"}]),
+        ),
+        ("referrals", json!([{"id": 7, "name": "Ann Lee", "code": "B20"}])),
+    ] {
+        let mut run = run_with(
+            "id=person; patient_id=person; name=name; dob=birthday; code=keep",
+            &["8"],
+        );
+        let shown = run.hide(&json!({"patients": patients, "visits": visits, name: beside}).to_string());
+        assert!(!shown.contains("B20") && shown.contains("dob"), "{shown}");
+    }
+}
+
+#[test]
+fn a_key_called_uuid_yields_to_the_patient_as_an_id_does() {
+    let fields = "uuid=person; patient_uuid=person; dob=birthday; day=date; code=keep";
+    for (name, patient) in [("patient_uuid", json!("p7")), ("patient", json!({"uuid": "p7"}))] {
+        let visits = ["v1", "v2"].map(|uuid| json!({"uuid": uuid, "day": "2026-03-01", "code": "B20", name: patient}));
+        let mut run = run_with(fields, &["p7"]);
+        let own = run.json(&json!({"uuid": "p7", "dob": "1980-05-15", "day": "2026-03-01"}));
+        let shown = run.json(&json!(visits));
+        assert!(
+            shown[0]["day"] == own["day"] && shown[1]["day"] == own["day"],
+            "{shown}"
+        );
+        assert_eq!(run_with(fields, &["v1", "v2"]).json(&json!(visits)), json!([]));
+    }
+}

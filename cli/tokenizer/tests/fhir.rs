@@ -598,3 +598,73 @@ fn a_known_value_does_not_pass_as_an_answer_and_a_task_needs_its_patient() {
         ""
     );
 }
+
+#[test]
+fn a_conditional_reference_and_an_attachment_lead_to_their_resources() {
+    let [mut run, _] = both_runs(false);
+    let identifier = json!([{"system": "2.16.840.1.113883.4.6", "value": "999"}]);
+    let doctor =
+        run.json(&json!({"resourceType": "Practitioner", "identifier": identifier, "name": [{"family": "Roe"}]}));
+    let doctors = ["identifier=2.16.840.1.113883.4.6|999", "family=Roe"]
+        .map(|query| json!({"reference": format!("Practitioner?{query}")}));
+    let shown = run.json(&json!({
+        "resourceType": "Patient", "id": "1", "generalPractitioner": doctors,
+        "managingOrganization": {"reference": "Organization?name=General%20Hospital"},
+        "contained": [{"resourceType": "Binary", "id": "b", "contentType": "image/png"}], "photo": [{"url": "#b"}],
+    }));
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    for (reference, expected) in [
+        (
+            &shown["managingOrganization"]["reference"],
+            "Organization?name=General%20Hospital".to_owned(),
+        ),
+        (
+            &shown["generalPractitioner"][0]["reference"],
+            format!(
+                "Practitioner?identifier=2.16.840.1.113883.4.6|{}",
+                text(&doctor["identifier"][0]["value"])
+            ),
+        ),
+        (
+            &shown["generalPractitioner"][1]["reference"],
+            format!("Practitioner?family={}", text(&doctor["name"][0]["family"])),
+        ),
+        (
+            &shown["photo"][0]["url"],
+            format!("#{}", text(&shown["contained"][0]["id"])),
+        ),
+    ] {
+        assert_eq!(text(reference), expected);
+    }
+}
+
+#[test]
+fn the_display_of_a_finding_is_no_personal_value() {
+    let [mut run, _] = both_runs(false);
+    run.json(&json!({"resourceType": "Patient", "id": "12345", "name": [{"family": "Smith"}]}));
+    run.json(&about_patient(
+        "Encounter",
+        json!({"diagnosis": [{"condition": {"display": "Chest pain"}}]}),
+    ));
+    let conclusion = "Blood panel is normal, no chest pain";
+    let report = json!({"contained": [{"resourceType": "ServiceRequest", "id": "o1"}], "conclusion": conclusion,
+        "basedOn": [{"reference": "#o1", "display": "Blood panel"}]});
+    assert_eq!(
+        run.json(&about_patient("DiagnosticReport", report))["conclusion"],
+        conclusion
+    );
+}
+
+#[test]
+fn the_name_in_a_removed_patient_is_still_replaced_elsewhere() {
+    let mut rules = Rules::parse(FHIR_RULES).unwrap();
+    rules.set(Rule::new("Patient", "remove").unwrap());
+    let mut run = Run::with_keys(rules, false, KeyVersion::Two);
+    let patient = json!({"resourceType": "Patient", "id": "12345", "name": [{"family": "Smith"}]});
+    let condition = about_patient("Condition", json!({"code": {"text": "HIV of Smith"}}));
+    let shown = run.json(&json!({"resourceType": "Bundle", "entry": [{"resource": patient}, {"resource": condition}]}));
+    assert_eq!(
+        blank(shown["entry"][0]["resource"]["code"]["text"].as_str().unwrap()),
+        "HIV of _"
+    );
+}

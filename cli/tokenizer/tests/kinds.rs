@@ -544,3 +544,26 @@ fn a_date_without_separators_needs_all_its_digits() {
     let mut run = Run::new("id=person keep; day=date YYMMDD");
     assert_eq!(run.json(&json!({"id": 1, "day": 50115})), json!({"id": 1}));
 }
+
+#[test]
+fn a_birthday_as_mongodb_writes_it_moves_and_one_at_local_midnight_gets_a_notice() {
+    let mut run = Run::with_keys(rules("id=person; dob=birthday"), false, KeyVersion::Two);
+    let shown = run.json(&json!({"id": 1, "dob": {"$date": {"$numberLong": "-315619200000"}}}));
+    let time: i64 = shown["dob"]["$date"]["$numberLong"].as_str().unwrap().parse().unwrap();
+    assert!((1..=365).contains(&((-315_619_200_000 - time) / 86_400_000)), "{shown}");
+    for (dob, has_notice) in [("1980-05-15T00:00:00Z", false), ("1980-05-14T22:00:00.000Z", true)] {
+        run.json(&json!({"id": 1, "dob": dob}));
+        let mut notices = run.tokenizer.take_notices().into_iter();
+        assert_eq!(
+            notices.any(|notice| notice.kind == NoticeKind::EasternMidnight),
+            has_notice
+        );
+    }
+}
+
+#[test]
+fn a_removed_type_takes_only_its_own_object_away() {
+    let mut run = Run::new("id=person; code=keep; card=remove");
+    let shown = run.json(&json!({"id": 7, "code": "A", "source": {"object": "card", "code": "B"}}));
+    assert!(shown["code"] == "A" && shown["source"].is_null(), "{shown}");
+}

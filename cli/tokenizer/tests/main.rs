@@ -19,6 +19,7 @@ mod properties;
 mod proposals;
 mod record_forms;
 mod requests;
+mod responses;
 
 use std::sync::Arc;
 

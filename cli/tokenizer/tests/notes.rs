@@ -482,3 +482,37 @@ fn a_note_needs_its_own_persons_whole_name() {
     let record = json!({"first_name": "Ann", "last_name": "Lee", "last_name2": "Lopez", "passport_no": "X1234567"});
     assert_eq!(note_of(record).unwrap(), "_ _ _, _");
 }
+
+#[test]
+fn degrees_particles_and_shorthand_are_neither_names_nor_addresses() {
+    let mut run = Run::new("id=person; name=name; doctor_name=name; note=text");
+    for (note, expected) in [
+        ("DO NOT RESUSCITATE, says Roe", "DO NOT RESUSCITATE, says _"),
+        ("last van de knie, zegt Van Dijk", "last van de knie, zegt _ _"),
+        ("O2@2L.No distress, 10mg@hs.prn", "O2@2L.No distress, 10mg@hs.prn"),
+        ("bo@163.com, bo@night.Org, bo@o2.Pl", "_, _, _"),
+    ] {
+        let shown = run.json(&json!({"id": 1, "name": "Jan van Dijk", "doctor_name": "Jane Roe, DO", "note": note}));
+        assert_eq!(blank(shown["note"].as_str().unwrap()), expected);
+    }
+}
+
+#[test]
+fn no_first_name_or_middle_name_stands_in_for_the_surname() {
+    let fields = "id=person; first_name=name; middle_name=name; last_name=name; note=text";
+    let mut run = Run::with_keys(rules(fields), false, KeyVersion::Two);
+    for (id, first) in (1..).zip(["Jürgen", "Mary Ann", "伟"]) {
+        let record = json!({"id": id, "first_name": first, "middle_name": "B", "note": "Mr Quux"});
+        assert!(run.json(&record)["note"].is_null(), "{first}");
+        let shown = run.json(&json!({"id": id, "last_name": "Quux", "note": "Mr Quux"}));
+        assert_eq!(blank(shown["note"].as_str().unwrap()), "Mr _");
+    }
+}
+
+#[test]
+fn a_part_of_a_name_does_not_open_the_notes_of_a_person_who_may_have_been_forgotten() {
+    let mut run = Run::with_keys(rules("id=person; name=name; note=text"), false, KeyVersion::Two);
+    let others: String = (10_000..80_000).map(|id| format!("{id},Ann Lee,\n")).collect();
+    let shown = run.hide(&format!("id,name,note\n1,Zed Quux,\n{others}1,Zed,Mr Quux\n"));
+    assert!(!shown.contains("Quux"));
+}

@@ -74,14 +74,18 @@ fn a_name_that_goes_on_with_another_surname_is_not_attributed() {
     let mut run = Run::new("id=person; first=name; last=name");
     let person = run.json(&json!({"id": 1, "first": "Ana Maria", "last": "de la Silva"}))["id"].clone();
     let person = person.as_str().unwrap();
-    for text in ["Ana Maria Costa called", "Ana Maria da Costa called"] {
+    for text in [
+        "Ana Maria Costa called",
+        "Ana Maria da Costa called",
+        "Costa, Ana Maria called",
+        "Ana Maria called",
+    ] {
         let shown = run.prompt(text);
         assert!(!shown.contains(person) && !shown.contains("Maria"), "{shown}");
     }
     for text in [
-        "Ana Maria called",
         "Ana Silva Cardiology",
-        "Ana Maria MRN 1",
+        "Ana Maria Silva MRN 1",
         "Ana Maria de la Silva Called",
         "Ana \"Nita\" Silva",
     ] {
@@ -238,4 +242,21 @@ fn a_relative_and_an_amount_are_not_taken_for_the_patient() {
     assert!(!ask(&mut run, "Ana Garcia Lopez is pregnant").contains(token));
     assert!(ask(&mut run, "Mr Garcia Lopez has left").contains(token));
     assert_eq!(blank(&ask(&mut run, "Give LOPEZ/JOSE 25000 IU")), "Give _/_ 25000 IU");
+}
+
+#[test]
+fn a_kept_diagnosis_reaches_the_model_although_it_has_somebodys_town() {
+    let mut run = Run::new("id=person; name=name; city=alias; diagnosis=keep");
+    run.lookups.is_from_program = true;
+    run.json(&json!({"id": 1, "name": "Ann Lee", "city": "St. Louis", "diagnosis": "St. Louis"}));
+    let visit = run.json(&json!({"diagnosis": "St. Louis encephalitis"})).to_string();
+    assert_eq!(ask(&mut run, &visit), visit);
+    run.json(&json!({"diagnosis": "Ann Lee has fever"}));
+    for text in [
+        r#"{"city":"St. Louis"}"#,
+        "from St. Louis",
+        r#"{"diagnosis":"Ann Lee has fever"}"#,
+    ] {
+        assert!(ask(&mut run, text).contains("TKN-"), "{text}");
+    }
 }

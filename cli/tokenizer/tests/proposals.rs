@@ -214,3 +214,23 @@ fn the_values_of_a_column_outweigh_its_name() {
         "subject=?; member=?; paid=date; code=id; total_time=?"
     );
 }
+
+#[test]
+fn a_heading_that_could_be_a_value_gets_no_rule() {
+    assert_eq!(
+        propose("status,Ann Smith,12 Main Street,Last Seen,Date Admitted\nopen,2026-03-01,x,2026-03-01,2026-03-01\n"),
+        "status=keep; Ann Smith=?; 12 Main Street=?; Last Seen=date; Date Admitted=date"
+    );
+}
+
+#[test]
+fn only_the_persons_own_birth_is_a_birthday_and_only_another_id_is_no_persons() {
+    assert_eq!(
+        propose("patient_id,birth_dt,birth_time,mother_dob\n1,1980-05-15,2026-03-01T04:10:00Z,1950-05-15\n"),
+        "patient_id=person; birth_dt=birthday; birth_time=date; mother_dob=date"
+    );
+    assert_eq!(
+        propose(r#"{"id":"M1","dob":"1980-05-15","claims":[{"member_id":"M1"}]}"#),
+        "id=person; dob=birthday; member_id=person"
+    );
+}

@@ -14,7 +14,7 @@ fn rules_for(records: serde_json::Value) -> Rules {
         Sample::default(),
     );
     sample.add(&Value::parse(&records.to_string()).unwrap().into());
-    rules.record_forms.learn(&sample.forms, true);
+    rules.record_forms.learn(&sample.forms, None, true);
     rules
 }
 

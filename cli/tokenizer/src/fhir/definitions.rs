@@ -55,6 +55,13 @@ impl Definition {
         primitives.map(|(name, element)| (*name, element.rule.as_ref().map_or(Kind::Remove, |rule| rule.kind)))
     }
 
+    /// Returns whether a resource or an element has this name, in any case.
+    pub(crate) fn has_name(name: &str) -> bool {
+        let elements = DEFINITIONS.values().flat_map(|definition| definition.elements.keys());
+        let mut names = DEFINITIONS.keys().chain(elements).chain([&"resourceType"]);
+        names.any(|other| other.eq_ignore_ascii_case(name))
+    }
+
     /// Returns the element with this name, which may be inherited.
     pub(crate) fn element(&'static self, name: &str) -> Option<&'static Element> {
         let mut types = std::iter::successors(Some(self), |definition| DEFINITIONS.get(definition.base));

@@ -95,6 +95,7 @@ impl<'a> Planner<'a> {
         // A reference such as `#1` holds only inside its own resource.
         if place.name != "contained" {
             self.contained_patients.clear();
+            self.contained_things.clear();
         }
         self.remember_patients(&resource);
         let subject_id = match self.find_patient(&resource, definition) {
@@ -264,14 +265,21 @@ impl<'a> Planner<'a> {
             let ids = contained.iter().filter_map(patient_id);
             self.contained_patients
                 .extend(ids.map(|id| (format!("#{id}"), id.to_owned())));
+            let things = contained.iter().filter(|resource| is_thing(resource));
+            self.contained_things
+                .extend(things.filter_map(|thing| Some(format!("#{}", text_of(thing, "id")?))));
         }
     }
 
     /// Returns whether the reference `object`, which is the element `name`, leads to something other than a person.
     pub(crate) fn leads_to_thing(&self, object: &Value, name: &str) -> bool {
-        const THINGS: &str = "medicationReference itemReference productReference specimen reasonReference manufacturer";
+        const THINGS: &str = "medicationReference itemReference productReference specimen reasonReference manufacturer \
+                              result condition conditionReference diagnosisReference procedureReference problem addresses \
+                              hasMember goal";
         let is_thing = |text: &str| {
-            self.bundled_things.contains(text) || Reference::parse(text).is_some_and(|other| other.leads_to_thing())
+            self.bundled_things.contains(text)
+                || self.contained_things.contains(text)
+                || Reference::parse(text).is_some_and(|other| other.leads_to_thing())
         };
         text_of(object, "reference").is_some_and(is_thing) || THINGS.split(' ').any(|thing| thing == name)
     }

@@ -76,13 +76,24 @@ impl<'a> Reference<'a> {
 }
 
 /// Returns the query of a conditional reference with its values replaced. `replace` gets each parameter's name and its
-/// decoded value. The system of an identifier stays, so that the reference still finds its resource.
-pub(crate) fn rewrite_query(query: &str, mut replace: impl FnMut(&str, &str) -> String) -> Option<String> {
+/// decoded value. The system of an identifier stays, so that the reference still finds its resource. If
+/// it `keeps_oids`, that includes a bare OID.
+pub(crate) fn rewrite_query(
+    query: &str,
+    keeps_oids: bool,
+    mut replace: impl FnMut(&str, &str) -> String,
+) -> Option<String> {
     let rewrite_parameter = |parameter: &str| {
         let (name, value) = parameter.split_once('=').filter(|(name, _)| is_identifier(name))?;
         let value = percent_decode_str(value).decode_utf8().ok()?;
         let is_system = |system: &str| {
-            name.ends_with("identifier") && (system.is_empty() || system.contains(':')) && !system.contains(['&', ' '])
+            let is_oid = keeps_oids
+                && ["1.", "2."].iter().any(|root| system.starts_with(root))
+                && system.matches('.').count() > 1
+                && system.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+            name.ends_with("identifier")
+                && (system.is_empty() || system.contains(':') || is_oid)
+                && !system.contains(['&', ' '])
         };
         Some(match value.split_once('|').filter(|(system, _)| is_system(system)) {
             Some((system, value)) => format!("{name}={system}|{}", replace(name, value)),

@@ -1,0 +1,123 @@
+//! The words that fields for personal values can have, although they identify nobody. Replacing them would damage notes.
+
+use crate::text::words;
+
+/// The words in a name that say nothing about who has it, and that have medical meanings too.
+pub(crate) const TITLES: [&str; 13] = [
+    "mr", "mrs", "ms", "miss", "dr", "prof", "md", "jr", "sr", "ii", "iii", "iv", "patient",
+];
+/// The words in `Baby of Mary Lee` and `Dooley and Cronin` that are no names.
+pub(crate) const CONNECTIVES: [&str; 2] = ["and", "of"];
+/// The small words inside surnames.
+pub(crate) const PARTICLES: [&str; 18] = [
+    "al", "da", "das", "de", "del", "della", "den", "der", "di", "dos", "du", "el", "la", "las", "le", "los", "van",
+    "von",
+];
+/// The words that stand for a person's name in a field, and that notes use in their ordinary sense.
+const RELATIONSHIPS: [&str; 11] = [
+    "self", "mother", "father", "parent", "spouse", "wife", "husband", "partner", "daughter", "sister", "brother",
+];
+/// The words that a field for an id or an address has in place of one, and that results have too.
+const STATES: [&str; 24] = [
+    "system",
+    "admin",
+    "string",
+    "import",
+    "default",
+    "service",
+    "manual",
+    "automatic",
+    "false",
+    "pending",
+    "negative",
+    "positive",
+    "match",
+    "active",
+    "inactive",
+    "missing",
+    "unavailable",
+    "invalid",
+    "private",
+    "restricted",
+    "withheld",
+    "other",
+    "verified",
+    "undefined",
+];
+/// The words of which placeholders such as "No next of kin" consist. Replacing them would remove negations.
+const PLACEHOLDER_WORDS: [&str; 37] = [
+    "user",
+    "do",
+    "use",
+    "duplicate",
+    "test",
+    "recorded",
+    "match",
+    "data",
+    "found",
+    "no",
+    "not",
+    "provided",
+    "given",
+    "available",
+    "applicable",
+    "specified",
+    "next",
+    "of",
+    "kin",
+    "middle",
+    "first",
+    "last",
+    "name",
+    "null",
+    "known",
+    "patient",
+    "pt",
+    "declines",
+    "to",
+    "answer",
+    "provide",
+    "on",
+    "file",
+    "fixed",
+    "abode",
+    "address",
+    "contact",
+];
+/// The words that are placeholders on their own too. Last and Given are surnames.
+const PLACEHOLDERS: [&str; 13] = [
+    "redacted",
+    "anonymous",
+    "anonymized",
+    "confidential",
+    "deleted",
+    "xxx",
+    "xxxx",
+    "none",
+    "unknown",
+    "declined",
+    "refused",
+    "homeless",
+    "deceased",
+];
+
+/// The degrees after a name that are also orders or abbreviations in notes.
+const CREDENTIALS: [&str; 10] = ["DO", "OD", "PA", "PA-C", "NP", "RN", "PT", "OT", "DC", "MA"];
+
+/// Returns whether a folded `value` only says that there is none. Parent and Self are surnames too, so it matters whether
+/// it `is_name`.
+pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
+    let is_placeholder_word = |word| PLACEHOLDERS.contains(&word) || PLACEHOLDER_WORDS.contains(&word);
+    let could_be_placeholder = words(value).nth(1).is_some() || PLACEHOLDERS.contains(&value);
+    !is_name && (RELATIONSHIPS.contains(&value) || STATES.contains(&value))
+        || could_be_placeholder && words(value).all(is_placeholder_word)
+}
+
+/// Returns a full `name` without the degree in `Jane Roe, DO`. After a single word or capitals, that could be a name.
+pub(crate) fn without_credentials(name: &str) -> &str {
+    let parts = name.rsplit_once(", ");
+    let has_degree = |(start, end): &(&str, &str)| {
+        start.contains(' ') && start.contains(char::is_lowercase) && CREDENTIALS.contains(end)
+    };
+    parts.filter(has_degree).map_or(name, |(start, _)| start)
+}
