@@ -39,7 +39,8 @@ async fn an_mcp_server_returns_only_stand_ins() {
         without_values(server.read_line())
     };
     let tools = json!([
-        {"name": "query", "outputSchema": {}},
+        {"name": "query", "outputSchema": {}, "description": "Example: 123-45-6789", "inputSchema": {"properties": {
+            "dob": {"enum": ["1980-05-15"]}, "ward": {"enum": ["north"]}, "description": {"type": "string"}}}},
         {"name": "list_tables", "outputSchema": {}},
         {"name": "list_and_save", "annotations": {"readOnlyHint": false}},
         {"name": "save", "annotations": {"readOnlyHint": false}},
@@ -52,6 +53,7 @@ async fn an_mcp_server_returns_only_stand_ins() {
         &[json!({"id": "ID", "result": {"tools": tools}})],
     );
     assert_eq!(listed.matches("outputSchema").count(), 1, "{listed}");
+    assert!(listed.contains("north") && listed.contains("Example: "), "{listed}");
     assert!(request("resources/read", json!(1), json!({}), &[]).contains("could return personal data"));
     assert!(request("ping", json!(1.5), json!({}), &[]).contains("as its id"));
     let progress = json!({"method": "notifications/progress", "params": {"progress": 7, "message": "Smith"}});
@@ -85,6 +87,9 @@ async fn an_mcp_server_returns_only_stand_ins() {
     assert!(call("save", &format!("SELECT '{smith}'"), text("[]")).contains(r#""isError":false"#));
     assert!(call("add_note", smith, text("[]")).contains(r#""isError":false"#));
     assert!(call("add_note", smith, text("Saved for Smith")).contains(r#""isError":false"#));
+    assert!(call("add_note", smith, text("Failed: 0, inserted: 3")).contains(r#""isError":false"#));
+    assert!(call("add_note", smith, text("Failed: no such table")).contains(r#""isError":true"#));
+    assert!(call("query", "", json!({"content": [{"text": "null"}]})).contains(r#""text":"null""#));
     assert!(call("list_tables", "", text("John Smith.md")).contains(&format!("{smith}.md")));
     for (result, expected) in [
         (

@@ -12,20 +12,14 @@ use symbolon_data::{Origin, Session, SharedStandIns, TokenizedValues};
 use symbolon_tokenizer::{Rules, python};
 use tokio::runtime::Handle;
 
+use super::definitions::tokenize_definitions;
 use super::error_text::{ERROR_CHARS_MAX, without_values};
 use super::message::{Invalid, encode_line};
 use super::rules::matches_pattern;
 use super::sql::{has_only_query, only_queries_differ};
 
-/// The client's requests whose responses describe the server, and hold no records.
-const PROTOCOL_REQUESTS: [&str; 6] = [
-    "initialize",
-    "server/discover",
-    "ping",
-    "tools/list",
-    "logging/setLevel",
-    "subscriptions/listen",
-];
+/// The client's requests whose responses hold no records.
+const PROTOCOL_REQUESTS: [&str; 3] = ["ping", "logging/setLevel", "subscriptions/listen"];
 /// The maximum number of requests that may wait for a response. A cancelled one counts too, because it may still get one.
 const PENDING_MAX: usize = 1_000_000;
 /// The largest integer that every server echoes exactly.
@@ -35,7 +29,8 @@ const ID_MAX: u64 = 1 << 53;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Treatment {
     Pass,
-    ListTools,
+    /// The response describes the server or its tools.
+    Describe,
     Tokenize,
     /// The client has cancelled the request.
     Drop,
@@ -230,7 +225,7 @@ impl ToolDataFilter {
         let treatment = match method.as_str().unwrap_or_default() {
             "tools/call" if self.is_plain(tool) => Treatment::Pass,
             "tools/call" => Treatment::Tokenize,
-            "tools/list" => Treatment::ListTools,
+            "tools/list" | "initialize" | "server/discover" => Treatment::Describe,
             method if PROTOCOL_REQUESTS.contains(&method) || method.contains('/') && self.is_plain(method) => {
                 Treatment::Pass
             }
@@ -292,9 +287,19 @@ impl ToolDataFilter {
                     false => line,
                 }
             }
-            Some(Treatment::ListTools) => {
+            Some(Treatment::Describe) => {
                 self.remove_output_schemas(&mut message);
-                encode_line(&message)
+                if let Some(error) = message.get_mut("error") {
+                    self.hide_echoes(error);
+                }
+                let tokenized = tokenize_definitions(&mut message, &self.session, &self.issued);
+                match self.runtime.block_on(tokenized) {
+                    Ok(()) => encode_line(&message),
+                    Err(error) => {
+                        let reason = format!("symbolon withheld the server's description: {}", error.message);
+                        Invalid::new(&id, -32603, &reason).error_response()
+                    }
+                }
             }
             Some(Treatment::Tokenize) => {
                 let (texts, is_error) = match self.runtime.block_on(self.tokenize_response(&message, &line, &call)) {
@@ -362,8 +367,15 @@ impl ToolDataFilter {
                 .unwrap_or_default();
             text.starts_with("Error") || ["error", "failed", "exception"].contains(&&*first_word.to_lowercase())
         };
-        if result.get("isError") == Some(&Value::Bool(true)) || first_text.is_some_and(reports_error) {
+        let is_failure = |text: &str| reports_error(text) && !(call.is_write && counts_failures(text));
+        if result.get("isError") == Some(&Value::Bool(true)) || first_text.is_some_and(is_failure) {
             return Err(self.shorten_error(first_text).await);
+        }
+        // Go writes this for an empty list.
+        if matches!(*texts, [Some(text)] if text.trim() == "null")
+            && result.get("structuredContent").is_none_or(Value::is_null)
+        {
+            return Ok(vec!["null".to_owned()]);
         }
         match self.tokenize_result(result, &texts, line, &call.origin).await {
             // An agent would repeat a write that has failed.
@@ -463,6 +475,13 @@ impl ToolDataFilter {
             Err(error) => format!("the tool failed, and symbolon withheld the reason: {}", error.message),
         }
     }
+}
+
+/// Returns whether `text` begins like "Failed: 0, inserted: 3", and so says that a part of a write may have succeeded.
+fn counts_failures(text: &str) -> bool {
+    text.split_once([':', '=']).is_some_and(|(word, rest)| {
+        ["failed", "errors"].contains(&&*word.to_lowercase()) && rest.trim_start().starts_with(char::is_numeric)
+    })
 }
 
 /// Returns whether the member `name`, or one inside it, has a single value and appears in none of the `texts`.

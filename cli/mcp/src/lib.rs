@@ -6,6 +6,7 @@ mod allow;
 pub(crate) mod client;
 mod connect;
 mod data;
+mod definitions;
 mod error_text;
 mod import;
 mod import_plan;
