@@ -2,51 +2,62 @@
 
 use std::sync::LazyLock;
 
-use regex::{Captures, Regex};
+use regex::Regex;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{DEPTH_MAX, Rules};
 
-use super::statements::{STATEMENT_NAMES, compile};
+use super::sql_code::{Dialect, without_comments_and_strings};
+use super::statements::{STATEMENT_NAMES, compile, outer_table_of_things};
 
 /// The words that combine the rows of two queries.
 pub(super) const SET_OPERATORS: [&str; 3] = ["union", "intersect", "except"];
 
+static TABLE: LazyLock<Regex> = LazyLock::new(|| compile(r"\bfrom\s+([\w.]+)"));
+
 /// Returns whether a `request` has a query that joins the people with another table, and selects the `id` of that.
 pub(crate) fn selects_other_id(request: &Value, rules: &Rules) -> bool {
     static QUOTED_KEYWORD: LazyLock<Regex> = LazyLock::new(|| compile(r#"["`\[](order|group|where|from)["`\]]"#));
-    let has_other_id = |statement: &str| {
-        let code = without_comments_and_strings(statement).to_ascii_lowercase();
+    static COMPARISON: LazyLock<Regex> = LazyLock::new(|| compile(r"\bdistinct\s+from\b"));
+    let has_other_id = |statement: &str, dialect| {
+        let code = without_comments_and_strings(statement, dialect).to_ascii_lowercase();
         let code = QUOTED_KEYWORD
             .replace_all(&code, "${1}_")
             .replace(['"', '`', '[', ']'], "");
+        let code = COMPARISON.replace_all(&code, "=");
         let queries = queries_with_rows(&code);
         let mut selects = queries.iter().flat_map(|query| words_of(query));
-        selects.any(|words| has_id_of_joined_table(&words, rules))
+        selects.any(|words| has_id_of_joined_table(&words, rules)) || adds_column_of_people(&code, rules)
     };
     let mut statements = STATEMENT_NAMES
         .iter()
         .filter_map(|name| request.member(name)?.as_text());
-    statements.any(has_other_id)
+    statements.any(|statement| has_other_id(statement, Dialect::Standard) || has_other_id(statement, Dialect::MySql))
 }
 
-/// Returns `statement` with spaces in place of its comments and strings.
-pub(super) fn without_comments_and_strings(statement: &str) -> String {
-    static PART: LazyLock<Regex> = LazyLock::new(|| compile(r"'[^']*'|--[^\n]*|(?s:/\*.*?\*/)"));
-    let spaces = |part: &Captures<'_>| " ".repeat(part[0].len());
-    PART.replace_all(statement, spaces).into_owned()
+/// Returns whether `code` reads a table of things, and a subquery among its columns reads that of the people.
+fn adds_column_of_people(code: &str, rules: &Rules) -> bool {
+    let Some(table) = outer_table_of_things(code) else {
+        return false;
+    };
+    let columns = &code[..table.start];
+    TABLE.captures_iter(columns).any(|parts| {
+        let table = parts[1].rsplit('.').next();
+        table.is_some_and(|table| rules.cover_people(table))
+    })
 }
 
 /// Returns the query in `code`, and the subqueries whose rows it may return. In each, a subquery is replaced with its first
 /// table, and anything else in parentheses with nothing.
 fn queries_with_rows(code: &str) -> Vec<String> {
-    static TABLE: LazyLock<Regex> = LazyLock::new(|| compile(r"\bfrom\s+([\w.]+)"));
+    const KEYWORD_BYTES_MAX: usize = 16;
     let (mut queries, mut outer, mut current) = (Vec::new(), Vec::<String>::new(), String::new());
     for sign in code.chars() {
         match sign {
             '(' if outer.len() < DEPTH_MAX => outer.push(std::mem::take(&mut current)),
             ')' if let Some(before) = outer.pop() => {
                 let inner = std::mem::replace(&mut current, before);
-                let before = current.trim_end();
+                current.truncate(current.trim_end().len());
+                let before = &current[current.ceil_char_boundary(current.len().saturating_sub(KEYWORD_BYTES_MAX))..];
                 let word = before
                     .rsplit(|sign: char| !sign.is_alphanumeric() && sign != '_')
                     .next();
@@ -165,6 +176,32 @@ mod tests {
             ),
             (
                 "select * from patients where id in (select v.id from visits v, patients p)",
+                false,
+            ),
+            (
+                r#"select p.ward as "patient's ward", v.id from visits v, patients p where kind = 'er'"#,
+                true,
+            ),
+            (
+                "# each patient's visits\nselect v.id from visits v, patients p where kind = 'er'",
+                true,
+            ),
+            (
+                r"select 'it\'s', v.id from visits v, patients p where kind = 'er'",
+                true,
+            ),
+            (r"select 'C:\', v.id from visits v, patients p where kind = 'er'", true),
+            ("select p.id as 'patient', v.id as 'id' from visits v, patients p", true),
+            (
+                "select v.ward is distinct from p.ward as moved, v.id from visits v, patients p",
+                true,
+            ),
+            (
+                "select id, (select dob from patients p where p.id = v.patient) dob from visits v",
+                true,
+            ),
+            (
+                "select id, (select count(*) from visits v where v.patient = p.id) from patients p",
                 false,
             ),
             ("select p.* from patients p;", false),

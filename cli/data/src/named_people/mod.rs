@@ -3,6 +3,7 @@
 mod filters;
 mod joins;
 mod paths;
+mod sql_code;
 mod statements;
 
 use std::borrow::Cow;

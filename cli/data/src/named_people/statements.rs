@@ -10,7 +10,8 @@ use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{Evidence, Rules};
 
 use super::filters::is_syntax;
-use super::joins::{SET_OPERATORS, without_comments_and_strings};
+use super::joins::SET_OPERATORS;
+use super::sql_code::{Dialect, outermost_level, without_comments_and_strings};
 use super::{PEOPLE_MAX, add, add_all, evidence_for_owner, names_people};
 
 /// The members and parameters that have a statement.
@@ -48,14 +49,12 @@ pub(super) fn only_table(statement: &str) -> Option<&str> {
     Some(parts.get(1)?.as_str()).filter(|_| count_words(statement, &["from", "join"]) == 1)
 }
 
-/// Returns the only table of an SQL query whose subqueries are all in its conditions, if that has visits or the like.
-fn table_outside_conditions(statement: &str) -> Option<&str> {
-    let code = without_comments_and_strings(statement);
-    let (start, conditions) = code.split_at(where_clause(&code)?.start);
-    let table = only_table(start).filter(|_| count_words(conditions, &SET_OPERATORS) == 0)?;
-    let offset = table.as_ptr().addr() - code.as_ptr().addr();
-    let table = statement.get(offset..offset + table.len())?;
-    (evidence_for_owner(table, false) == Some(Evidence::Things)).then_some(table)
+/// Returns where the `code` of an SQL query names its only table outside subqueries, if that has visits or the like.
+pub(super) fn outer_table_of_things(code: &str) -> Option<Range<usize>> {
+    let outer = outermost_level(code);
+    let table = only_table(&outer).filter(|_| count_words(&outer, &SET_OPERATORS) == 0)?;
+    let start = table.as_ptr().addr() - outer.as_ptr().addr();
+    (evidence_for_owner(table, false) == Some(Evidence::Things)).then_some(start..start + table.len())
 }
 
 /// Returns the table that an SQL statement changes.
@@ -75,7 +74,12 @@ pub(super) fn table_of_rows(statement: &str) -> Option<&str> {
     });
     static DEFINITION: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i)(\w+)\s+as\s*\("));
     only_table(statement)
-        .or_else(|| table_outside_conditions(statement))
+        .or_else(|| {
+            statement.get(outer_table_of_things(&without_comments_and_strings(
+                statement,
+                Dialect::Standard,
+            ))?)
+        })
         .or_else(|| {
             let definitions = DEFINITION.captures_iter(statement).filter_map(|parts| parts.get(1));
             let own_names: HashSet<&str> = definitions.map(|name| name.as_str()).collect();
@@ -289,6 +293,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_subquery_among_the_columns_does_not_say_which_rows_a_query_returns() {
+        let count = "(select count(*) from visits where visits.patient_id = patients.id)";
+        assert_eq!(table_of_rows(&format!("select id, {count} from patients")), None);
+        let ward = "(select name from wards where wards.id = visits.ward_id)";
+        assert_eq!(table_of_rows(&format!("select id, {ward} from visits")), Some("visits"));
+    }
 
     #[test]
     fn the_fields_that_a_statement_writes_are_found() {
