@@ -40,8 +40,9 @@ async fn an_mcp_server_returns_only_stand_ins() {
     };
     let tools = json!([
         {"name": "query", "outputSchema": {}, "description": "Example: 123-45-6789", "inputSchema": {"properties": {
-            "dob": {"enum": ["1980-05-15"]}, "ward": {"enum": ["north"]}, "description": {"type": "string"}}}},
-        {"name": "list_tables", "outputSchema": {}},
+            "dob": {"enum": ["1980-05-15"]}, "ward": {"enum": ["north"]}, "description": {"type": "string"},
+            "ssn": {"$ref": "#/$defs/Name"}}, "$defs": {"Name": {"enum": ["Smith"]}}}},
+        {"name": "list_tables", "outputSchema": {}, "description": "Ask help@clinic.example"},
         {"name": "list_and_save", "annotations": {"readOnlyHint": false}},
         {"name": "save", "annotations": {"readOnlyHint": false}},
         {"name": "add_note", "annotations": {"destructiveHint": true}},
@@ -53,6 +54,7 @@ async fn an_mcp_server_returns_only_stand_ins() {
         &[json!({"id": "ID", "result": {"tools": tools}})],
     );
     assert_eq!(listed.matches("outputSchema").count(), 1, "{listed}");
+    assert!(listed.contains("help@clinic.example"), "{listed}");
     assert!(listed.contains("north") && listed.contains("Example: "), "{listed}");
     assert!(request("resources/read", json!(1), json!({}), &[]).contains("could return personal data"));
     assert!(request("ping", json!(1.5), json!({}), &[]).contains("as its id"));
@@ -88,7 +90,7 @@ async fn an_mcp_server_returns_only_stand_ins() {
     assert!(call("add_note", smith, text("[]")).contains(r#""isError":false"#));
     assert!(call("add_note", smith, text("Saved for Smith")).contains(r#""isError":false"#));
     assert!(call("add_note", smith, text("Failed: 0, inserted: 3")).contains(r#""isError":false"#));
-    assert!(call("add_note", smith, text("Failed: no such table")).contains(r#""isError":true"#));
+    assert!(call("add_note", smith, text("Failed: 403 Forbidden")).contains(r#""isError":true"#));
     assert!(call("query", "", json!({"content": [{"text": "null"}]})).contains(r#""text":"null""#));
     assert!(call("list_tables", "", text("John Smith.md")).contains(&format!("{smith}.md")));
     for (result, expected) in [

@@ -292,7 +292,8 @@ impl ToolDataFilter {
                 if let Some(error) = message.get_mut("error") {
                     self.hide_echoes(error);
                 }
-                let tokenized = tokenize_definitions(&mut message, &self.session, &self.issued);
+                let tokenized =
+                    tokenize_definitions(&mut message, |tool| self.is_plain(tool), &self.session, &self.issued);
                 match self.runtime.block_on(tokenized) {
                     Ok(()) => encode_line(&message),
                     Err(error) => {
@@ -480,7 +481,13 @@ impl ToolDataFilter {
 /// Returns whether `text` begins like "Failed: 0, inserted: 3", and so says that a part of a write may have succeeded.
 fn counts_failures(text: &str) -> bool {
     text.split_once([':', '=']).is_some_and(|(word, rest)| {
-        ["failed", "errors"].contains(&&*word.to_lowercase()) && rest.trim_start().starts_with(char::is_numeric)
+        // In "Failed: 403 Forbidden", the number is no count.
+        let count = rest.split([',', ';', '.', '\n']).next().unwrap_or_default();
+        ["failed", "errors"].contains(&&*word.to_lowercase())
+            && count
+                .trim()
+                .parse::<u32>()
+                .is_ok_and(|failures| failures == 0 || rest[count.len()..].contains(char::is_numeric))
     })
 }
 

@@ -1,5 +1,7 @@
 //! Keeps personal data out of the definitions of a server's tools, which some servers build from their records.
 
+use std::collections::HashSet;
+
 use serde_json::Value;
 use symbolon_cli_common::failure::Error;
 use symbolon_data::{Session, SharedStandIns};
@@ -10,35 +12,52 @@ const DESCRIPTIONS: [&str; 3] = ["instructions", "description", "title"];
 const VALUES: [&str; 5] = ["enum", "const", "default", "example", "examples"];
 
 /// Treats the descriptions and the values in the result of a `message` like a prompt. An argument that is named after a
-/// personal field loses its values, because the run may not know them.
+/// personal field loses its values, because the run may not know them. A tool that `is_plain` stays as it is, because its
+/// stand-ins would not turn back.
 pub(super) async fn tokenize_definitions(
     message: &mut Value,
+    is_plain: impl Fn(&str) -> bool,
     session: &Session,
     issued: &SharedStandIns,
 ) -> Result<(), Error> {
-    let mut pending: Vec<(&mut Value, bool)> = message
+    let mut pending: Vec<(&mut Value, bool)> = Vec::new();
+    for (name, member) in message
         .get_mut("result")
-        .map(|result| (result, false))
+        .and_then(Value::as_object_mut)
         .into_iter()
-        .collect();
+        .flatten()
+    {
+        if name != "tools" {
+            pending.push((member, has_text(name)));
+            continue;
+        }
+        let tools = member.as_array_mut().into_iter().flatten();
+        for tool in tools.filter(|tool| !tool["name"].as_str().is_some_and(&is_plain)) {
+            if let Some(schema) = tool.get_mut("inputSchema") {
+                remove_personal_values(schema, session);
+            }
+            pending.push((tool, false));
+        }
+    }
     while let Some((value, is_text)) = pending.pop() {
         match value {
             Value::String(text) if is_text => *text = session.tokenize_text(text, issued).await?,
+            Value::Number(number) if is_text => {
+                let text = number.to_string();
+                let shown = session.tokenize_text(&text, issued).await?;
+                if shown != text {
+                    *value = shown.into();
+                }
+            }
             Value::Array(items) => pending.extend(items.iter_mut().map(|item| (item, is_text))),
             Value::Object(members) => {
                 for (name, member) in members {
-                    if name != "properties" || is_text {
-                        pending.push((
-                            member,
-                            is_text || DESCRIPTIONS.contains(&&**name) || VALUES.contains(&&**name),
-                        ));
-                        continue;
-                    }
-                    for (name, schema) in member.as_object_mut().into_iter().flatten() {
-                        if session.with_rules(|rules| rules.have_identity_in(name)) {
-                            remove_values(schema);
-                        }
-                        pending.push((schema, false));
+                    // An argument can be called `description`.
+                    if name == "properties" && !is_text {
+                        let arguments = member.as_object_mut().into_iter().flatten();
+                        pending.extend(arguments.map(|(_, schema)| (schema, false)));
+                    } else {
+                        pending.push((member, is_text || has_text(name)));
                     }
                 }
             }
@@ -48,18 +67,50 @@ pub(super) async fn tokenize_definitions(
     Ok(())
 }
 
-/// Removes the values from the `schema` of one argument, and from those of its items and alternatives.
-fn remove_values(schema: &mut Value) {
+fn has_text(name: &str) -> bool {
+    DESCRIPTIONS.contains(&name) || VALUES.contains(&name)
+}
+
+/// Removes the values of the personal arguments in a tool's `schema`, and of the definitions to which they refer.
+fn remove_personal_values(schema: &mut Value, session: &Session) {
+    let (mut pending, mut references) = (vec![&mut *schema], Vec::new());
+    while let Some(value) = pending.pop() {
+        let arguments = value.get_mut("properties").and_then(Value::as_object_mut);
+        for (name, argument) in arguments.into_iter().flatten() {
+            if session.with_rules(|rules| rules.have_identity_in(name)) {
+                remove_values(argument, &mut references);
+            }
+        }
+        match value {
+            Value::Array(items) => pending.extend(items),
+            Value::Object(members) => pending.extend(members.values_mut()),
+            _ => {}
+        }
+    }
+    let mut followed = HashSet::new();
+    while let Some(pointer) = references.pop() {
+        if let Some(definition) = schema.pointer_mut(&pointer).filter(|_| followed.insert(pointer)) {
+            remove_values(definition, &mut references);
+        }
+    }
+}
+
+/// Removes the values from the `schema` of one argument, and from those of its items and alternatives. Adds the pointers in
+/// their `$ref` to `references`.
+fn remove_values(schema: &mut Value, references: &mut Vec<String>) {
     match schema {
-        Value::Array(items) => items.iter_mut().for_each(remove_values),
+        Value::Array(items) => items.iter_mut().for_each(|item| remove_values(item, references)),
         Value::Object(members) => {
             members.retain(|name, _| !VALUES.contains(&name.as_str()));
+            let pointer = members.get("$ref").and_then(|link| link.as_str()?.strip_prefix('#'));
+            references.extend(pointer.map(str::to_owned));
+            for name in ["items", "anyOf", "allOf", "oneOf"] {
+                if let Some(inner) = members.get_mut(name) {
+                    remove_values(inner, references);
+                }
+            }
             // Without their values, several alternatives would match.
             members.remove("oneOf");
-            let inner = members
-                .iter_mut()
-                .filter(|(name, _)| ["items", "anyOf", "allOf"].contains(&name.as_str()));
-            inner.for_each(|(_, inner)| remove_values(inner));
         }
         _ => {}
     }
