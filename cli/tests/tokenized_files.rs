@@ -233,6 +233,21 @@ async fn a_spelling_that_an_erasure_has_missed_is_not_revealed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_kept_id_is_not_revealed_if_its_usual_spelling_is_forbidden() {
+    let world = World::with_rule_set("--store").await;
+    world.expect_exit(0, "symbolon allow billing-bot --read data/research/values --expires 1d");
+    let reveal = "symbolon --identity bot data reveal research padded.csv";
+    let hide = r"printf 'id,name\n081,Ada\n' | symbolon data hide research - > padded.csv";
+    world.expect_output(0, &format!("{hide}; {reveal}"), "Ada");
+
+    let usual = r"printf 'id,name\n81,Ada\n' | symbolon data hide research - | tail -1 | cut -d- -f2";
+    let key = format!("data/research/people/{}", world.expect_exit(0, usual).trim());
+    let forbid = format!(r#"forbid(principal is Agent, action, resource == Secret::"{key}");"#);
+    crate::import_order::apply(&world, "opt-out", &forbid);
+    world.expect_output(4, reveal, "may not read");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_further_table_belongs_to_the_patient_whom_it_names() {
     let world = World::with_rule_set("").await;
     fs::write(world.path("drugs.csv"), "id,patient_id,name\n1,12345,Metformin\n").unwrap();

@@ -136,11 +136,12 @@ async fn check_related_people(
     let id = values
         .get(&person.to_string())
         .or_else(|| values.get(&person.integer()));
-    let is_unusual = id.is_some_and(|id| usual_spelling(id).is_some());
+    // A kept id is not stored, so any of its spellings could be the usual one.
+    let may_be_unusual = id.is_none_or(|id| usual_spelling(id).is_some());
     for other in Relation::Spelling.find(client, rule_set, person).await? {
         match people.read(other).await {
             // The user may be permitted to read this person's key, but not that of a rare spelling.
-            Err(error) if is_unusual || !matches!(error.code, Code::Denied | Code::ApprovalMissing) => {
+            Err(error) if may_be_unusual || !matches!(error.code, Code::Denied | Code::ApprovalMissing) => {
                 return Err(error);
             }
             _ => {}
