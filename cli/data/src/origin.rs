@@ -84,7 +84,7 @@ impl Origin {
     /// Plans a record of the response, and relates it to the people whom the request names.
     pub(crate) fn plan(&self, record: Record, tokenizer: &mut Tokenizer) -> Document {
         let Topic { ids, owner, subject } = self.topic.get_or_init(|| self.find_topic(tokenizer));
-        let mut document = tokenizer.plan_response(record, owner.as_ref());
+        let mut document = tokenizer.plan_response(record, owner.as_ref(), self.has_failed);
         let has_things = owner
             .as_ref()
             .is_some_and(|owner| owner.evidence == Evidence::UnknownOwner)
@@ -141,9 +141,7 @@ impl Origin {
                 Some((String::new(), Evidence::UnknownOwner))
             }
             // Doctors have ids of their own.
-            (_, None)
-                if has_only_staff(&subject) || !ids.is_empty() && subject.rsplit('/').take(1).any(has_only_staff) =>
-            {
+            (_, None) if has_only_staff(&subject) || !ids.is_empty() && ends_with_staff(&subject) => {
                 Some((String::new(), Evidence::Staff))
             }
             ([], None) if !is_summary(&subject) => Some((String::new(), Evidence::ListOfPeople)),
@@ -203,4 +201,10 @@ fn is_summary(subject: &str) -> bool {
     words
         .iter()
         .any(|word| ["stats", "count", "counts", "summary"].contains(&word.as_str()))
+}
+
+/// Returns whether `path` is like `/patients/doctors`. `/patients/same-doctor` returns patients.
+fn ends_with_staff(path: &str) -> bool {
+    let segment = path.rsplit('/').next().unwrap_or_default();
+    has_only_staff(segment) && field_words(segment).len() == 1
 }

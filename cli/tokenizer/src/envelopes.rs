@@ -157,7 +157,10 @@ pub(crate) fn has_things(name: &str) -> bool {
 
 /// Returns whether a member of this name lists things that exist apart from any patient.
 fn is_catalogue(name: &str) -> bool {
-    ["drugs", "medications", "meds", "products", "vaccines"].contains(&&*normalize(name))
+    const LISTS: &str = "allergies conditions diagnoses drugs exams immunizations labs medications meds problems procedures \
+                         products surgeries symptoms tests treatments vaccinations vaccines";
+    let name = normalize(name);
+    LISTS.split(' ').any(|list| list == name)
 }
 
 /// Returns whether a ward or a doctor has people in a member of this name.

@@ -16,7 +16,7 @@ impl Planner<'_> {
             rule.is_some_and(|rule| !rule.keeps_values() && !rule.is_free_text())
         };
         if !is_outside_records
-            || place.failure.is_none() && !place.name.is_empty()
+            || place.failure.is_none() && !(self.is_error && place.name.is_empty())
             || !members.iter().all(|(_, value)| has_messages(value))
             || !members.iter().any(|(name, _)| is_personal(name))
         {

@@ -210,6 +210,12 @@ impl KnownPerson {
         self.has_family_name |= part.map_or_else(is_whole, |part| part == NamePart::Family && !is_initial(name));
     }
 
+    /// Returns whether a folded `name` of several words is from a field for surnames.
+    fn is_surname(&self, name: &str) -> bool {
+        let mut values = self.values.iter();
+        values.any(|(class, value)| *class == ValueClass::NamePart(NamePart::Family) && value == name)
+    }
+
     /// Returns whether `name` has only the words of a first name or a surname, which relatives and strangers share.
     fn is_only_one_part(&self, name: &str) -> bool {
         let mut parts = self
@@ -374,7 +380,8 @@ impl KnownValues {
                 ValueClass::NamePart(part) => (ValueClass::Name, Some(part)),
                 class => (class, None),
             };
-            let value = if class.is_name() {
+            // In a patient's own name, `DO` is more likely a surname.
+            let value = if class.is_name() && (class != ValueClass::Name || person.is_none()) {
                 without_credentials(value)
             } else {
                 value
@@ -488,7 +495,9 @@ impl KnownValues {
                     let mut matches = Vec::new();
                     find(word, *class, &mut matches);
                     // In Dutch or Spanish notes, the small word of "van Dijk" is in every sentence.
-                    let is_particle = PARTICLES.contains(&word) && !value.ends_with(word);
+                    let is_particle = PARTICLES.contains(&word)
+                        && !value.ends_with(word)
+                        && (!value.starts_with(word) || known.is_surname(value));
                     matches.retain(|found| !is_particle || text[found.range.clone()] != *word);
                     matches.truncate((REPLACEMENTS_MAX + 1).saturating_sub(names.len()));
                     names.append(&mut matches);

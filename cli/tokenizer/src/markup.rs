@@ -117,9 +117,19 @@ impl Markup {
 }
 
 fn code_in_markdown(text: &str) -> Vec<Range<usize>> {
-    let events = Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter();
-    let code = events.filter(|(event, _)| matches!(event, Event::Code(_) | Event::Start(Tag::CodeBlock(_))));
-    code.map(|(_, range)| range).collect()
+    // MkDocs indents the paragraphs of an admonition, which other programs take for code.
+    let has_admonitions = text
+        .lines()
+        .any(|line| line.starts_with("!!! ") || line.starts_with("???"));
+    let is_code = |event: &Event<'_>| match event {
+        Event::Start(Tag::CodeBlock(kind)) => kind.is_fenced() || !has_admonitions,
+        event => matches!(event, Event::Code(_)),
+    };
+    let events = Parser::new_ext(text, Options::ENABLE_TABLES | Options::ENABLE_FOOTNOTES).into_offset_iter();
+    events
+        .filter(|(event, _)| is_code(event))
+        .map(|(_, range)| range)
+        .collect()
 }
 
 /// Returns `value` with entities for the signs that Markdown would take for an entity, or at the start of a line for a

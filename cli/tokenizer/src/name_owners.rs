@@ -71,7 +71,7 @@ impl NamePart {
     pub(crate) fn of_field(field: &str) -> Option<Self> {
         let field = normalize(field);
         let has = |words: &[&str]| words.iter().any(|word| field.contains(word));
-        let is_given = has(&["first", "given", "forename", "nickname", "vorname"]);
+        let is_given = has(&["first", "given", "forename", "nickname", "vorname"]) && !has(&["firstsurname"]);
         match (is_given, has(&["last", "family", "surname", "maiden", "nachname"])) {
             (true, false) => Some(Self::Given),
             (false, true) => Some(Self::Family),

@@ -353,7 +353,7 @@ impl<'a> Planner<'a> {
         owners
     }
 
-    /// Returns the stored people whose ids a record has in lists.
+    /// Returns the stored people whose ids a record has in lists, or in a field that may be its own key instead.
     pub(crate) fn add_listed_people(&mut self, fields: &PersonFields<'_, '_>) -> Vec<usize> {
         let stores_people = self.keys.stores_people();
         // The names in such a record are stored under the whole list, where an erasure must find them.
@@ -369,17 +369,17 @@ impl<'a> Planner<'a> {
                 false => self.list_members.extend(pairs),
             }
         }
-        let ids = fields.listed_ids.iter().filter(|id| stores_people && is_person_id(id));
+        let ids = fields.listed_ids.iter().chain(&fields.doubtful_id);
+        let ids = ids.filter(|id| stores_people && is_person_id(id));
         ids.map(|id| self.add_person(id)).collect()
     }
 
     /// Returns the stored person who may be a relative: one with an `id` and a surname at `place`, in somebody's record.
     /// No list has all words for relatives, so only those for staff are exempt.
     pub(crate) fn add_possible_relative(&mut self, fields: &PersonFields<'_, '_>, place: Place<'_>) -> Option<usize> {
-        let (id, _) = fields
-            .own_ids
-            .first()
-            .filter(|_| fields.has_personal_name && fields.has_only_plain_id())?;
+        let (id, rule) = fields.own_ids.first().filter(|_| fields.has_only_plain_id())?;
+        // No drug has a person's UUID by chance, so any name suffices.
+        (fields.has_personal_name || fields.has_name && !is_named_id(&rule.field)).then_some(())?;
         let is_inside_record = place.person.is_some() && !place.is_fhir && !is_role_at_work(place.name);
         (is_inside_record && self.keys.stores_people() && is_person_id(id)).then(|| self.add_person(id))
     }

@@ -175,7 +175,9 @@ pub(crate) fn find_labelled_names(
 fn is_shorthand(address: &str) -> bool {
     static SHORTHAND: LazyLock<Regex> = LazyLock::new(|| {
         let rate_or_time = "(?i:[0-9]{1,4}(?:l|lpm|ml|cc|mg|am|pm|h)|q?hs|q?am|q?pm|night|noon|bedtime|rest)";
-        crate::compile(&format!(r"(?-u)@{rate_or_time}\.([A-Z][a-z]+|min|prn|po|daily)$"))
+        crate::compile(&format!(
+            r"(?-u)^(?:[A-Za-z0-9%+-]|\.[0-9])+@{rate_or_time}\.([A-Z][a-z]+|min|prn|po|daily)$"
+        ))
     });
     let ending = SHORTHAND.captures(address).and_then(|parts| parts.get(1));
     ending.is_some_and(|ending| !["Com", "Org", "Net", "Edu", "Gov"].contains(&ending.as_str()))

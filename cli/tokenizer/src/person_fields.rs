@@ -101,6 +101,8 @@ pub(crate) struct PersonFields<'v, 'r> {
     /// The ids in person fields that have a list, and in columns such as `spouse.id`.
     /// The record needs their keys, although it is not theirs.
     pub(crate) listed_ids: Vec<&'v str>,
+    /// The value of a field such as `uuid`, if that could be either the record's key or its person's.
+    pub(crate) doubtful_id: Option<&'v str>,
     unclaimed_ids: Vec<UnclaimedId<'v>>,
     /// The name and the value of a field without a rule that a join has renamed, such as `id_1`.
     renamed_id: Option<(&'v str, &'v str)>,
@@ -129,8 +131,9 @@ pub(crate) struct PersonFields<'v, 'r> {
 
 impl<'v, 'r> PersonFields<'v, 'r> {
     pub(crate) fn collect(members: impl Iterator<Item = Member<'v, 'r>>, version: KeyVersion) -> Self {
-        let (mut fields, mut last_own_id) = (Self::default(), None);
+        let (mut fields, mut last_own_id, mut has_other_key) = (Self::default(), None, false);
         for member @ (name, rule, value) in members {
+            has_other_key |= is_named_id(name) && rule.is_none_or(|rule| !rule.names_person());
             fields.unclaimed_ids.extend(UnclaimedId::of(member));
             if rule.is_none_or(|rule| rule.kind == Kind::Remove) {
                 fields.unruled_names.push(name);
@@ -208,6 +211,10 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 }
                 false => fields.named_ids.push((id, rule)),
             }
+        }
+        // Beside the record's `id`, a `uuid` may be that of its person.
+        if has_other_key && fields.named_ids.is_empty() && !fields.has_birthday && !fields.has_personal_name {
+            fields.doubtful_id = fields.own_ids.first().map(|(id, _)| *id);
         }
         fields
     }

@@ -71,6 +71,8 @@ pub(crate) struct Planner<'a> {
     pub(crate) requested_people: Option<ImpliedOwner>,
     /// Whether the record is from an API or a tool, and not from a file.
     pub(crate) is_response: bool,
+    /// Whether the response has the status of an error.
+    pub(crate) is_error: bool,
     /// The stored people whose ids have appeared outside any record. The enclosing object needs their keys.
     pub(crate) mentioned_people: Vec<usize>,
 }
@@ -152,6 +154,7 @@ impl<'a> Planner<'a> {
             outer_owner: None,
             requested_people: None,
             is_response: false,
+            is_error: false,
             has_typed_patient: false,
             mentioned_people: Vec::new(),
         }
@@ -392,7 +395,7 @@ impl<'a> Planner<'a> {
         let has_type = type_name(&object).inspect(|name| self.path.push(name)).is_some();
         self.resource_count += u32::from(is_resource);
         let is_whole_record = is_resource || !place.is_fhir || place.name == "entry";
-        let earlier_mentions = self.mentioned_people.len();
+        let (earlier_mentions, earlier_appearances) = (self.mentioned_people.len(), self.appearances.len());
         // Another spelling is meant for an element or a column, as `location` is.
         let removes_type = |rule: &Arc<Rule>| rule.kind == Kind::Remove && type_name(&object) == Some(&rule.field);
         let is_removed = has_type && self.rules.for_path(&self.path).is_some_and(removes_type);
@@ -413,11 +416,14 @@ impl<'a> Planner<'a> {
         }
         if is_removed {
             self.mentioned_people.truncate(earlier_mentions);
+            // Its people must not pass for the owners of the values beside it, but their erasure still applies to those.
+            self.appearances.truncate(earlier_appearances);
             self.notices.add_removed("(records)");
-            return if is_resource || place.is_item {
-                Part::LeftOut
-            } else {
-                Part::Removed
+            return match part {
+                _ if is_resource || place.is_item => Part::LeftOut,
+                Part::Record(people, _) => Part::record(people, Part::Removed),
+                Part::LeftOut => Part::LeftOut,
+                _ => Part::Removed,
             };
         }
         let mut people = match is_whole_record {

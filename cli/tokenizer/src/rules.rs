@@ -437,7 +437,7 @@ impl Rules {
     pub fn cover_only_patients(&self) -> bool {
         let rules = self
             .iter()
-            .filter(|rule| rule.names_person() && !rule.is_plain_person_id());
+            .filter(|rule| rule.names_person() && !is_named_id(&rule.field));
         let mut kinds = rules.map(|rule| kind_of_people(&rule.field)).peekable();
         kinds.peek().is_some() && kinds.all(|kind| kind == Some("patient"))
     }

@@ -154,7 +154,10 @@ impl<'a> StandInWriter<'a> {
             };
             let is_unpaired = self.is_unpaired_list(part) && !name.printable().is_some_and(is_page_list);
             let value = match is_map_of_records || is_entry {
-                _ if is_map_by_id && self.is_id_of_lost_record(name) && self.is_plain_item(part) => None,
+                _ if is_map_by_id && self.is_id_of_lost_record(name) && self.is_plain_item(part) => {
+                    self.tokenizer.notices.add_removed("(unnamed)");
+                    None
+                }
                 _ if is_unpaired => self.render_unpaired_list(part, name.printable()),
                 true => self.render_item(part).unwrap_or_default(),
                 false => self.render(part)?,
@@ -444,7 +447,7 @@ impl<'a> StandInWriter<'a> {
                 }
             }
             Kind::Reference | Kind::Canonical => self.reference(field, person).ok_or(NoticeKind::WrongForm)?,
-            Kind::Query => self.query("", value).ok_or(NoticeKind::WrongForm)?,
+            Kind::Query => self.query("", value, person).ok_or(NoticeKind::WrongForm)?,
             Kind::Uuid => self.tokenizer.keys.uuid(value.trim_start_matches("urn:uuid:")),
             Kind::Oid => self.tokenizer.keys.oid(value.trim_start_matches("urn:oid:")),
             Kind::Text | Kind::Label | Kind::Term => match self.free_text(field, person)? {
@@ -614,7 +617,7 @@ impl<'a> StandInWriter<'a> {
             // A type alone occurs only in a request's URL. Elsewhere, the word could be a name.
             "" => (field.rule.field.rsplit('.').next() == Some("url")).then(|| resource_type.to_owned()),
             query => {
-                let shown = self.query(resource_type, query).filter(|_| field.is_fhir);
+                let shown = self.query(resource_type, query, person).filter(|_| field.is_fhir);
                 let shown = shown.unwrap_or_else(|| self.identifier(query, StandInKind::Token));
                 Some(format!("{resource_type}?{shown}"))
             }
@@ -640,18 +643,18 @@ impl<'a> StandInWriter<'a> {
         }
     }
 
-    /// Returns whether `text` has no known value and no pattern, and so would stay in a resource that describes no person.
-    fn is_harmless_label(&mut self, text: &str) -> bool {
-        self.prompt_text(text).is_ok_and(|shown| shown == text)
+    /// Returns whether `text` has no known value, no pattern, and no word of the name of its record's `person`.
+    fn is_harmless_label(&mut self, text: &str, person: Option<&Arc<Person>>) -> bool {
+        self.error_text(text, person).is_ok_and(|shown| shown == text)
     }
 
     /// Replaces the values in the query of a conditional reference to a resource of this type.
-    fn query(&mut self, resource_type: &str, query: &str) -> Option<String> {
+    fn query(&mut self, resource_type: &str, query: &str, person: Option<&Arc<Person>>) -> Option<String> {
         let is_new_set = self.tokenizer.keys.version() == KeyVersion::Two;
         let is_public = Definition::of_resource(resource_type).is_some_and(|definition| definition.is_public);
         rewrite_query(query, is_new_set, |name, value| match value.strip_prefix("Patient/") {
             // A hospital keeps its name, and a doctor's has a token that is nobody's.
-            None if is_new_set && is_public && name == "name" && self.is_harmless_label(value) => {
+            None if is_new_set && is_public && name == "name" && self.is_harmless_label(value, person) => {
                 utf8_percent_encode(value, RESERVED).to_string()
             }
             None if is_new_set && resource_type == "Practitioner" && ["name", "family", "given"].contains(&name) => {

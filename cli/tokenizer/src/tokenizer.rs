@@ -282,16 +282,17 @@ impl Tokenizer {
 
     /// Matches the values of a record with their rules.
     pub fn plan(&mut self, record: Record) -> Document {
-        self.plan_response(record, None)
+        self.plan_response(record, None, false)
     }
 
     /// Does the same for the response to a request that may have asked for the things of one person, their `owner`.
-    pub fn plan_response(&mut self, mut record: Record, owner: Option<&ImpliedOwner>) -> Document {
+    /// `is_error` says whether it has the status of an error.
+    pub fn plan_response(&mut self, mut record: Record, owner: Option<&ImpliedOwner>, is_error: bool) -> Document {
         if let Record::Verbatim(text) | Record::Json(_, Layout::Event(text)) = &mut record {
             *text = self.hide_echoes(text);
         }
         let mut planner = Planner::new(&self.rules, &self.keys, &mut self.notices);
-        planner.is_response = self.serves_prompts;
+        (planner.is_response, planner.is_error) = (self.serves_prompts, is_error);
         match owner {
             Some(request)
                 if matches!(

@@ -393,3 +393,26 @@ fn a_key_called_uuid_yields_to_the_patient_as_an_id_does() {
         assert_eq!(run_with(fields, &["v1", "v2"]).json(&json!(visits)), json!([]));
     }
 }
+
+#[test]
+fn a_removed_object_neither_ends_an_erasure_nor_lends_its_key() {
+    let mut run = run_with("id=person; name=name; code=keep; Patient=remove; Doctor=remove", &["5"]);
+    for record in [
+        json!({"code": "B20", "about": {"object": "Patient", "id": 7, "name": "Ann Lee"}}),
+        json!({"code": "B20", "name": "Ann Lee", "team": [{"object": "Doctor", "id": 5}]}),
+    ] {
+        assert_eq!(run.hide(&record.to_string()), "", "{record}");
+    }
+}
+
+#[test]
+fn a_uuid_that_may_be_a_persons_needs_their_key() {
+    let mut run = run_with("uuid=person; id=id; name=name; dob=birthday; code=keep", &["v"]);
+    for inner in [
+        json!({"uuid": "u", "name": "Ann Lee", "code": "B20"}),
+        json!({"id": 1, "uuid": "u", "code": "B20"}),
+    ] {
+        let shown = run.hide(&json!({"uuid": "v", "dob": "1980-05-15", "matches": [inner]}).to_string());
+        assert!(shown.contains("dob") && !shown.contains("B20"), "{shown}");
+    }
+}

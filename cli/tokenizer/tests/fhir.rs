@@ -668,3 +668,19 @@ fn the_name_in_a_removed_patient_is_still_replaced_elsewhere() {
         "HIV of _"
     );
 }
+
+#[test]
+fn a_conditional_reference_keeps_a_hospitals_name_but_not_the_patients() {
+    let [mut run, _] = both_runs(false);
+    for (name, expected) in [
+        ("General+Hospital", "General%20Hospital"),
+        ("Quux%20Family%20Trust", "_"),
+    ] {
+        let shown = run.json(
+            &json!({"resourceType": "Patient", "id": "1", "name": [{"family": "Quux"}],
+            "managingOrganization": {"reference": format!("Organization?name={name}")}}),
+        );
+        let reference = shown["managingOrganization"]["reference"].as_str().unwrap();
+        assert_eq!(blank(reference), format!("Organization?name={expected}"));
+    }
+}

@@ -766,3 +766,15 @@ fn a_list_in_a_cell_or_a_wrapped_token_is_not_misread_when_it_is_revealed() {
         );
     }
 }
+
+#[test]
+fn an_indented_paragraph_of_a_footnote_or_an_admonition_is_no_code() {
+    use symbolon_tokenizer::{Markup, TokenizedFile};
+    let token = "TKN-vmdinaeltzj6-fd6deq";
+    let values = [(token.to_owned(), "<b>".to_owned())].into();
+    for start in ["[^1]: Note", "!!! note"] {
+        let mut file = TokenizedFile::decode(format!("{start}\n\n    {token}\n").as_bytes()).unwrap();
+        file.markup = Some(Markup::Markdown);
+        assert!(file.reveal(&values).unwrap().bytes.ends_with(b"&lt;b>\n"), "{start}");
+    }
+}

@@ -69,7 +69,8 @@ impl Run {
             reader.push(chunk, chunk.is_empty())?;
             let mut text = String::new();
             while let Some(record) = reader.next_record(&|cell| self.tokenizer.header_score(cell))? {
-                let (document, mut stand_ins) = (self.tokenizer.plan(record), Vec::new());
+                let document = self.tokenizer.plan_response(record, None, self.lookups.is_error);
+                let mut stand_ins = Vec::new();
                 let outcome = self.tokenizer.tokenize(&document, &self.lookups, &mut stand_ins);
                 reader.write(&document, &outcome, &mut text);
                 self.issued.remember(stand_ins);

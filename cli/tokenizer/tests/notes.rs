@@ -490,7 +490,7 @@ fn degrees_particles_and_shorthand_are_neither_names_nor_addresses() {
         ("DO NOT RESUSCITATE, says Roe", "DO NOT RESUSCITATE, says _"),
         ("last van de knie, zegt Van Dijk", "last van de knie, zegt _ _"),
         ("O2@2L.No distress, 10mg@hs.prn", "O2@2L.No distress, 10mg@hs.prn"),
-        ("bo@163.com, bo@night.Org, bo@o2.Pl", "_, _, _"),
+        ("bo@163.com, bo@night.Org, bo@o2.Pl, bo.li@24h.Fr", "_, _, _, _"),
     ] {
         let shown = run.json(&json!({"id": 1, "name": "Jan van Dijk", "doctor_name": "Jane Roe, DO", "note": note}));
         assert_eq!(blank(shown["note"].as_str().unwrap()), expected);
@@ -515,4 +515,13 @@ fn a_part_of_a_name_does_not_open_the_notes_of_a_person_who_may_have_been_forgot
     let others: String = (10_000..80_000).map(|id| format!("{id},Ann Lee,\n")).collect();
     let shown = run.hide(&format!("id,name,note\n1,Zed Quux,\n{others}1,Zed,Mr Quux\n"));
     assert!(!shown.contains("Quux"));
+}
+
+#[test]
+fn a_name_that_looks_like_a_particle_or_a_degree_is_replaced() {
+    let mut run = Run::new("id=person; name=name; note=text");
+    for (id, (name, note)) in (1..).zip([("Della Smith", "della called"), ("Thi Lan, DO", "Do called")]) {
+        let shown = run.json(&json!({"id": id, "name": name, "note": note}));
+        assert_eq!(blank(shown["note"].as_str().unwrap()), "_ called");
+    }
 }

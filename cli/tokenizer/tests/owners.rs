@@ -126,7 +126,7 @@ fn things_of_seven(run: &mut Run, response: &str) -> String {
     };
     let document = run
         .tokenizer
-        .plan_response(Value::parse(response).unwrap().into(), Some(&owner));
+        .plan_response(Value::parse(response).unwrap().into(), Some(&owner), false);
     match run.tokenizer.tokenize(&document, &run.lookups, &mut Vec::new()) {
         Outcome::Shown(value) => blank(&value.to_json()),
         Outcome::LeftOut => String::new(),
@@ -204,7 +204,7 @@ fn a_visit_of_one_of_several_requested_people_is_not_taken_for_a_person() {
             evidence: Evidence::UnknownOwner,
         };
         let visit = Value::parse(r#"{"id":101,"code":"B20"}"#).unwrap();
-        let mut document = run.tokenizer.plan_response(visit.into(), Some(&owner));
+        let mut document = run.tokenizer.plan_response(visit.into(), Some(&owner), false);
         document.attribute_to(&["8", "7"].map(str::to_owned), true, run.tokenizer.keys());
         assert!(matches!(
             run.tokenizer.tokenize(&document, &run.lookups, &mut Vec::new()),

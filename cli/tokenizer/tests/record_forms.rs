@@ -32,7 +32,7 @@ fn answer(run: &mut Run, (id, evidence): (&str, Evidence), record: &serde_json::
     let (record, id) = (Value::parse(&record.to_string()).unwrap(), id.to_owned());
     let document = run
         .tokenizer
-        .plan_response(record.into(), Some(&ImpliedOwner { id, evidence }));
+        .plan_response(record.into(), Some(&ImpliedOwner { id, evidence }), false);
     match run.tokenizer.tokenize(&document, &run.lookups, &mut Vec::new()) {
         Outcome::Shown(value) => Some(serde_json::from_str(&value.to_json()).unwrap()),
         Outcome::LeftOut => None,

@@ -72,7 +72,7 @@ fn the_things_of_a_named_person_are_theirs_whatever_their_own_ids_are() {
             evidence: Evidence::Things,
         };
         let record = Value::parse(&response.to_string()).unwrap().into();
-        let document = run.tokenizer.plan_response(record, Some(&owner));
+        let document = run.tokenizer.plan_response(record, Some(&owner), false);
         let Outcome::Shown(shown) = run.tokenizer.tokenize(&document, &run.lookups, &mut Vec::new()) else {
             panic!("the allergies were left out");
         };

@@ -12,9 +12,13 @@ fn the_errors_of_a_form_name_their_fields_and_are_no_record() {
     for stores_people in [false, true] {
         let fields = rules("id=person; last_name=name; dob=birthday");
         let mut run = Run::with_keys(fields, stores_people, KeyVersion::Two);
-        assert_eq!(run.json(&errors), expected);
         assert_eq!(run.json(&json!({"errors": errors}))["errors"], expected);
+        run.lookups.is_error = true;
+        assert_eq!(run.json(&errors), expected);
     }
+    let success = json!({"diagnosis": ["type 2 diabetes"], "address": ["12 rue de la paix"]});
+    let shown = Run::new("diagnosis=keep; address=alias").json(&success);
+    assert_eq!(shown["diagnosis"], success["diagnosis"]);
 }
 
 #[test]

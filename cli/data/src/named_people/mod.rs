@@ -470,6 +470,7 @@ mod tests {
             "/visits.json",
             "/patients/7/visits.csv",
             "/patients/7/VisitSet",
+            "/collections/visits/records",
             "/visits/patient",
             "/Visits(1)",
             "get_visit_history",
@@ -483,7 +484,7 @@ mod tests {
         for subject in ["/patients/7", "/patients/7/children", "getPatientByMrn"] {
             assert!(evidence_for_owner(subject, true).is_none(), "{subject}");
         }
-        for subject in ["/patients/7/summary", "/patients/7/hba1c"] {
+        for subject in ["/patients/7/summary", "/patients/7/hba1c", "/study/records"] {
             assert!(evidence_for_owner(subject, true) == Some(Evidence::Weak), "{subject}");
         }
         assert!(evidence_for_owner(&subject_of("/patient/records"), true) == Some(Evidence::Weak));

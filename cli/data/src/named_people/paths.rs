@@ -20,7 +20,7 @@ const OPERATIONS: [&str; 14] = [
 ];
 
 /// The words that select some of the things whose name they follow.
-const SELECTING_WORDS: &str = "current filter get history items last latest lookup many open overdue past pending records rows \
+const SELECTING_WORDS: &str = "current filter get history last latest lookup many open overdue past pending rows \
  select set today tool upcoming v1 v2 v3 view";
 /// The extensions that say in which format, or by which program, a path is answered.
 const EXTENSIONS: [&str; 7] = [".csv", ".tsv", ".ndjson", ".jsonl", ".php", ".aspx", ".jsp"];
@@ -46,15 +46,17 @@ pub(crate) fn evidence_for_owner(subject: &str, names_people: bool) -> Option<Ev
     let words = segments
         .flat_map(field_words)
         .take_while(|word| !["by", "for", "of"].contains(&&**word));
-    let (mut evidence, mut is_general) = (Some(Evidence::Weak), false);
+    let (mut evidence, mut is_general, mut is_plural) = (Some(Evidence::Weak), false, false);
     for word in words {
         let has_things = evidence == Some(Evidence::Things);
         if Evidence::of_name(&word) == Evidence::Things {
-            is_general = is_word_for_any_record(&word);
+            (is_general, is_plural) = (is_word_for_any_record(&word), word.ends_with('s'));
         }
         evidence = match &*word {
             // `/visits/latest` and `/visits/patient/7` return visits.
             word if has_things && SELECTING_WORDS.split(' ').any(|other| other == word) => evidence,
+            // So does `/visits/records`, but `/study/records` may return people.
+            "items" | "records" if has_things && is_plural && !is_general => evidence,
             "patient" if has_things && names_people => evidence,
             // So does `/visits/overdue`. If it returns people after all, those with a name stay people.
             word if has_things && !is_general && !names_people && !is_word_for_person(word) => evidence,

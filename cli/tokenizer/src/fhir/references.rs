@@ -76,18 +76,23 @@ impl<'a> Reference<'a> {
 }
 
 /// Returns the query of a conditional reference with its values replaced. `replace` gets each parameter's name and its
-/// decoded value. The system of an identifier stays, so that the reference still finds its resource. If
-/// it `keeps_oids`, that includes a bare OID.
+/// decoded value. The system of an identifier stays, so that the reference still finds its resource. For a
+/// new rule set, that includes a bare OID.
 pub(crate) fn rewrite_query(
     query: &str,
-    keeps_oids: bool,
+    is_new_set: bool,
     mut replace: impl FnMut(&str, &str) -> String,
 ) -> Option<String> {
     let rewrite_parameter = |parameter: &str| {
         let (name, value) = parameter.split_once('=').filter(|(name, _)| is_identifier(name))?;
-        let value = percent_decode_str(value).decode_utf8().ok()?;
+        // A name has no plus sign, unlike a phone number.
+        let value = match is_new_set && name == "name" {
+            true => value.replace('+', " "),
+            false => value.to_owned(),
+        };
+        let value = percent_decode_str(&value).decode_utf8().ok()?;
         let is_system = |system: &str| {
-            let is_oid = keeps_oids
+            let is_oid = is_new_set
                 && ["1.", "2."].iter().any(|root| system.starts_with(root))
                 && system.matches('.').count() > 1
                 && system.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
