@@ -233,7 +233,14 @@ impl PersonHistory {
                 timestamp_json(time_ms)
             }
         };
-        let name = |name: &str| name.rsplit('/').next().filter(|_| is_table).unwrap_or(name).to_owned();
+        // This leaves `billing/bot` of `spiffe://acme/agent/billing/bot`.
+        let name = |name: &str| {
+            name.splitn(5, '/')
+                .last()
+                .filter(|_| is_table)
+                .unwrap_or(name)
+                .to_owned()
+        };
         let describe = |release, reason| match reason {
             Reason::Policy(id) => match granting_change(&self.changes, release, id) {
                 Some(change) => format!(
