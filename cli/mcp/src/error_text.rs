@@ -12,12 +12,12 @@ const VOCABULARY: &str = "a aborted access aggregate allowed already ambiguous a
     deadlock delete denied detected did directory does duplicate empty end error exceeded exception execute executing \
     execution exist exists expected expired failed failure field file for forbidden foreign format found from function given \
     group has have id in incorrect input insert integer internal invalid is it json key large limit locked lost malformed \
-    many match method missing mode more must name near no none not null number object of on one only open operation \
+    many match method missing mode more must name near neither never no none nor not nothing null number object of on one only open operation \
     operator or out outside parameter parameters parse path patient permission permitted person please property queries query \
     range rate read record refused relation request requests required resource response restricted result results retry row \
     rows schema select server service sql statement string such supported syntax table than that the this time timed \
     timeout timestamp to too tool transaction try type unable unauthorized unavailable undefined unexpected unique unknown \
-    unsupported update used user valid validating validation value values violates was with withdrawn without write wrong";
+    unless unsupported update used user valid validating validation value values violates was with withdrawn without write wrong";
 
 /// Cuts `error` where it could begin to quote a value, and omits the words that could be one. Data tokens stay.
 pub(super) fn without_values(error: &str) -> String {
@@ -76,6 +76,7 @@ mod tests {
                 "no such user: zoë 山田, xTKN-aaaaaaaaaaaa",
                 "no such user: …, …TKN-aaaaaaaaaaaa",
             ),
+            ("Never retry this request", "Never retry this request"),
             ("duplicate key (name)=(Smith)", "duplicate key …"),
         ] {
             assert_eq!(without_values(error).split(" (symbolon").next(), Some(expected));
