@@ -263,6 +263,7 @@ async fn a_further_table_belongs_to_the_patient_whom_it_names() {
 async fn data_add_says_what_would_not_join_or_have_no_effect() {
     let world = World::with_rule_set("").await;
     let patients = r#"[{"uuid":"p7","last_name":"Lee"},{"uuid":"v1","patient_uuid":"p7","code":"K"}]"#;
+    let drugs = r#"[{"id":7,"name":"Ann Lee","dob":"1980-05-15"},{"id":8,"patient_id":7,"name":"Aspirin"}]"#;
     let users = r#"{"users":[{"id":"u1","name":"Ann Lee"}],"sessions":[{"id":"s1","user_id":"u1"}]}"#;
     for (number, (sample, options, status, expected)) in (1..).zip([
         (
@@ -291,6 +292,13 @@ async fn data_add_says_what_would_not_join_or_have_no_effect() {
             "no element gendr",
         ),
         (patients, "--rule uuid=person", 0, r#""patient_uuid" = "person""#),
+        (drugs, "--rule id=person", 0, r#""patient_id" = "person"#),
+        (
+            "id,patient_id,dob\n1,7,1980-05-15\n",
+            "--rule id=person",
+            0,
+            "erasing that patient leaves the record",
+        ),
         (users, "--rule id=person", 0, r#""user_id" = "person""#),
     ]) {
         fs::write(world.path("sample"), sample).unwrap();

@@ -5,7 +5,7 @@ use std::io::IsTerminal as _;
 use symbolon_cli_common::confirmation::read_answer;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, say};
-use symbolon_tokenizer::field_names::may_have_other_ids;
+use symbolon_tokenizer::field_names::{is_word_for_patient, may_have_other_ids, precedes_person};
 use symbolon_tokenizer::proposal::{Guess, PersonQuestion, Sample, SampleField};
 use symbolon_tokenizer::{Rule, Rules, is_general_key};
 
@@ -17,7 +17,7 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rul
     for question in sample.person_questions() {
         let person = match sample
             .reference_to_people(&question, rules)
-            .filter(|_| !has_chosen_person)
+            .filter(|_| !has_chosen_person || sample.has_table_of_people())
         {
             Some(field) => Some(field.name.clone()),
             None => choose_person(sample, &question, rules)?,
@@ -82,6 +82,11 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rul
         if kind.starts_with("id") && field.may_refer_to_other_person() {
             say(&printable(&format!(
                 "note: {name} will not join with the people's own ids; if it has those, add --rule '{name}=person other'"
+            )));
+        }
+        if kind.starts_with("id") && is_word_for_patient(&name) && precedes_person(&name) {
+            say(&printable(&format!(
+                "warning: {name} does not say whose record it is, so erasing that patient leaves the record; if it should, add --rule '{name}=person'"
             )));
         }
         let earlier_person = earlier_rules

@@ -379,6 +379,12 @@ fn write(format: &str, date: Date) -> String {
 
 /// Returns whether `text` would be a date if the day and the month of `format` changed places.
 pub(crate) fn is_swapped_date(text: &str, format: &str) -> bool {
+    if let [year, month, day] = *text.get(..10).unwrap_or_default().split('-').collect::<Vec<_>>()
+        && year.len() == 4
+        && !format.starts_with("YYYY-DD")
+    {
+        return is_date(&format!("{year}-{day}-{month}"), None);
+    }
     let swapped = format
         .split("DD")
         .map(|part| part.replace("MM", "DD"))

@@ -312,7 +312,8 @@ impl Part {
     /// Returns what remains of a document from which everything was removed.
     pub(crate) fn empty_value(&self) -> Value {
         match self {
-            Self::Array { .. } => Value::Array(Vec::new()),
+            // An empty list would say that there are no allergies.
+            Self::Array { items, .. } => Value::Array(vec![Value::Null; items.len()]),
             Self::Record(_, record) => record.empty_value(),
             _ => Value::Object(Vec::new()),
         }

@@ -24,7 +24,7 @@ const WRAPPERS: [&str; 10] = [
 /// The members that have the content of a message.
 const CONTENTS: [&str; 7] = ["result", "_source", "body", "data", "payload", "doc", "response"];
 /// The members in which some APIs keep all fields of a record but its id.
-const FIELD_GROUPS: [&str; 5] = ["_source", "attributes", "fields", "properties", "doc"];
+pub(crate) const FIELD_GROUPS: [&str; 5] = ["_source", "attributes", "fields", "properties", "doc"];
 /// The words for the institutions that can stand beside their patients.
 const INSTITUTIONS: [&str; 8] = [
     "hospital",
@@ -357,8 +357,9 @@ impl Planner<'_> {
             if !fields.has_alias && FIELD_GROUPS.contains(&name.as_str()) {
                 let inner = self.person_fields_in(name, value);
                 // The `id` of a person's own record may be theirs too.
-                let is_foreign_key =
-                    |(id, rule): &RuledId<'_, '_>| !id.is_empty() && normalize(&rule.field) == "patientid";
+                let is_foreign_key = |(id, rule): &RuledId<'_, '_>| {
+                    !id.is_empty() && ["patientid", "patient"].contains(&&*normalize(&rule.field))
+                };
                 // GeoJSON numbers its features, whatever the ids in their `properties` are.
                 let is_other_id = |(id, _): &RuledId<'_, '_>| fields.own_ids.iter().all(|(own_id, _)| own_id != id);
                 if inner.is_some_and(|inner| match inner.has_birthday || inner.has_name {

@@ -235,7 +235,7 @@ impl StandInWriter<'_> {
                             Replacement::ShortEcho(_) | Replacement::PossibleEcho(_)
                         ))
                 });
-                findings.retain(|finding| !self.is_town_in_shown_text(text, finding.range.clone()));
+                findings.retain(|finding| !self.is_part_of_shown_text(text, finding));
                 findings.retain(|finding| !is_stand_in(finding) && !self.is_kept_number(text, finding.range.clone()));
             }
             // The number may be a stand-in of another process, which would take new digits for real, but refuses a token.
@@ -288,17 +288,24 @@ impl StandInWriter<'_> {
     /// Remembers a kept `text` such as "St. Louis encephalitis", a part of which a prompt would otherwise lose.
     pub(crate) fn remember_shown_text(&mut self, text: &str) {
         let shown_texts = &mut self.tokenizer.shown_texts;
-        if text.len() <= SHOWN_TEXT_BYTES_MAX && text.contains([' ', '_']) && shown_texts.get(text).is_none() {
+        if text.len() <= SHOWN_TEXT_BYTES_MAX && text.contains([' ', '_', '-', '/']) && shown_texts.get(text).is_none()
+        {
             shown_texts.insert(text.to_owned(), (), text.len() + size_of::<String>());
         }
     }
 
-    /// Returns whether `range` is somebody's town inside such a text, which the program passes on as a string of JSON.
-    fn is_town_in_shown_text(&self, text: &str, range: Range<usize>) -> bool {
-        if !self.lookups.is_from_program || !self.tokenizer.known_values.is_town(&text[range.clone()]) {
+    /// Returns whether `finding` is somebody's town or id inside such a text, which the program passes on as a string of
+    /// JSON. The code `29463-7` has nothing to do with the visit 29463.
+    fn is_part_of_shown_text(&self, text: &str, finding: &Finding) -> bool {
+        let (range, found) = (&finding.range, &text[finding.range.clone()]);
+        let is_id = matches!(
+            finding.replacement,
+            Replacement::Field(Kind::Id | Kind::IntegerId | Kind::Person(_) | AMBIGUOUS_ID, _)
+        ) && (found.len() <= KEPT_DIGITS_MAX && is_number(found) || found.contains("://"));
+        if !self.lookups.is_from_program || !is_id && !self.tokenizer.known_values.is_town(found) {
             return false;
         }
-        let string = widen(text, &range, SHOWN_TEXT_BYTES_MAX, |byte| *byte != b'"');
+        let string = widen(text, range, SHOWN_TEXT_BYTES_MAX, |byte| *byte != b'"');
         let Some((before, value)) = text.get(..string.start).zip(text.get(string.clone())) else {
             return false;
         };

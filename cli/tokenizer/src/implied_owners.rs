@@ -6,7 +6,7 @@ use crate::field_names::{embedded_subject, is_subject_of_record, is_word_for_per
 use crate::json::{Value, is_identifier};
 use crate::keys::KeyVersion;
 use crate::owners::Owners;
-use crate::person_fields::{is_named_id, is_own_key, single_id};
+use crate::person_fields::{PersonFields, is_named_id, is_own_key, single_id};
 use crate::person_ids::{id_in_link, is_person_id};
 use crate::planner::Planner;
 use crate::record_forms::has_grouped_identity;
@@ -228,6 +228,30 @@ impl Planner<'_> {
             evidence: Evidence::NestedPatient,
         })
         .filter(|_| self.keys.version() == KeyVersion::Two || self.keys.stores_people())
+    }
+
+    /// Returns the owners of an object whose stated type, such as `prescriptions`, says that its `name` is no person's.
+    pub(crate) fn owners_of_typed_thing(
+        &mut self,
+        type_name: &str,
+        members: &[(String, Value)],
+        fields: &PersonFields<'_, '_>,
+        nested_subject: Option<&ImpliedOwner>,
+    ) -> Option<Owners> {
+        let may_be_person = fields.has_birthday || fields.has_personal_name || fields.has_unclaimed_patient();
+        if !has_things(type_name) || !fields.has_only_plain_id() || may_be_person || self.has_inner_identity(members) {
+            return None;
+        }
+        let owner = nested_subject.or(self.outer_owner.as_ref());
+        let id = owner.map(|owner| owner.id.clone()).filter(|id| !id.is_empty());
+        Some(Owners {
+            people: id.iter().map(|id| self.add_person(id)).collect(),
+            has_record_ids: true,
+            is_thing: true,
+            is_implied: id.is_some() && nested_subject.is_none(),
+            is_certain: id.is_some(),
+            ..Owners::default()
+        })
     }
 
     /// Corrects the `owner` of an object for the personal values deeper inside it, as in the `attributes` of JSON:API.

@@ -13,7 +13,7 @@ use symbolon_crypto::secret::Secret;
 use unicode_normalization::{UnicodeNormalization as _, is_nfc};
 
 use crate::numbers::NumberCipher;
-use crate::person_ids::id_in_link;
+use crate::person_ids::id_in_own_link;
 
 /// The text with which every data token begins.
 const PREFIX: &str = "TKN-";
@@ -157,7 +157,7 @@ impl Keys {
 
     /// Returns the id in a person field that has a link. With earlier keys, the link itself is the id.
     pub(crate) fn linked_id<'a>(&self, value: &'a str) -> Option<&'a str> {
-        (self.version == KeyVersion::Two).then(|| id_in_link(value))?
+        (self.version == KeyVersion::Two).then(|| id_in_own_link(value))?
     }
 
     /// Returns the person with this id, with the key that they have if none is stored.

@@ -8,8 +8,8 @@ use crate::birthdays::find_birthday;
 use crate::csv::SEPARATORS;
 use crate::keys::{Person, PersonToken};
 use crate::name_matches::{
-    continued_names, find_with_other_punctuation, joins_two_names, split_at_fields, without_middle_names,
-    without_overlaps,
+    continued_names, find_single_characters, find_with_other_punctuation, find_with_umlauts, joins_two_names,
+    split_at_fields, without_middle_names, without_overlaps,
 };
 use crate::name_owners::NamePart;
 use crate::numbers::{digits_of, find_regrouped, without_country_code};
@@ -505,7 +505,12 @@ impl KnownValues {
             }
             let to_finding = |range| Finding::new(range, known.replacement(*class));
             match class {
-                ValueClass::Name => names.extend(find_with_other_punctuation(value, &folded, text).map(to_finding)),
+                ValueClass::Name => {
+                    let ranges = find_with_other_punctuation(value, &folded, text)
+                        .chain(find_with_umlauts(value, text))
+                        .chain(find_single_characters(value, text));
+                    names.extend(ranges.map(to_finding));
+                }
                 ValueClass::Birthday => {
                     let ranges = find_birthday(value, &folded.text).filter_map(|range| folded.original(range));
                     others.extend(ranges.take(REPLACEMENTS_MAX + 1).map(to_finding));
@@ -620,7 +625,8 @@ impl KnownValues {
         }
         let split = |Finding { range, replacement, .. }| {
             // An address can have several lines, but a name must not join two rows of a table.
-            let joins_rows = text[range.clone()].contains('\n') && text[..range.start].ends_with(SEPARATORS);
+            let joins_rows = text[range.clone()].contains('\n')
+                && (text[..range.start].ends_with(SEPARATORS) || joins_two_names(text, range.clone()));
             let parts = match plain_ranges.contains(&range) && !text[range.clone()].contains('\t') && !joins_rows {
                 true => vec![range],
                 false => split_at_fields(text, range),

@@ -8,7 +8,9 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use crate::REPLACEMENTS_MAX;
-use crate::text::{Finding, FoldedText, Replacement, continues_word};
+use crate::csv::SEPARATORS;
+use crate::text::{Finding, FoldedText, Replacement, continues_word, fold, is_unspaced, words};
+use crate::value_forms::without_umlauts;
 
 /// What lies between two neighbouring fields: the label of a part of a name, the syntax of JSON, XML, HL7 or a table, or
 /// the markup around a word.
@@ -101,18 +103,51 @@ pub(crate) fn joins_two_names(text: &str, range: Range<usize>) -> bool {
     let words = text[range.clone()]
         .split_whitespace()
         .filter(|word| word.contains(char::is_alphabetic));
-    text[range.clone()].contains(|sign: char| ",;|\n>#+/".contains(sign) || sign.is_ascii_digit())
-        && words.count() == 2
-        && is_name(
-            text[..range.start]
-                .strip_suffix(' ')
-                .and_then(|before| before.rsplit(is_gap).next()),
-        )
-        && is_name(
-            text[range.end..]
-                .strip_prefix(' ')
-                .and_then(|after| after.split(is_gap).next()),
-        )
+    let (before, name, after) = (&text[..range.start], &text[range.clone()], &text[range.end..]);
+    let follows_name = is_name(before.strip_suffix(' ').and_then(|before| before.rsplit(is_gap).next()));
+    let precedes_name = is_name(after.strip_prefix(' ').and_then(|after| after.split(is_gap).next()));
+    let is_joined = match name.contains('\n') {
+        // The last cell of a row can have a surname alone.
+        true if before.ends_with(SEPARATORS) => true,
+        _ => follows_name && precedes_name,
+    };
+    is_joined && name.contains(|sign: char| ",;|\n>#+/".contains(sign) || sign.is_ascii_digit()) && words.count() == 2
+}
+
+/// Finds the words with an umlaut that a folded `name` writes with two letters, as Mueller does Müller.
+pub(crate) fn find_with_umlauts<'a>(name: &'a str, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
+    static WORD: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"\p{L}*[äöüÄÖÜ]\p{L}*"));
+    let may_match = ["ae", "oe", "ue"].iter().any(|letters| name.contains(letters)) && !text.is_ascii();
+    let matches = WORD.find_iter(if may_match { text } else { "" });
+    let is_in_name = move |word: &regex::Match<'_>| {
+        let spelling = fold(&without_umlauts(word.as_str()));
+        words(name).any(|own| own == spelling)
+    };
+    matches
+        .filter(is_in_name)
+        .map(|word| word.range())
+        .take(REPLACEMENTS_MAX + 1)
+}
+
+/// Finds the Chinese, Japanese or Korean parts of `name` that have one character. Inside a longer word, that is ordinary
+/// text, unless a form of address follows.
+pub(crate) fn find_single_characters<'a>(name: &'a str, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
+    const ADDRESSES: &str = "さん さま くん ちゃん 様 氏 君 殿 先生 女士 小姐 太太 患者 某 씨 님 환자";
+    let is_kana = |sign: char| matches!(sign, '\u{3040}'..='\u{30ff}');
+    let continues = move |sign: char| is_unspaced(sign) && !is_kana(sign);
+    let parts = name.split([' ', ',', '^']);
+    let parts =
+        parts.filter(move |part| part.len() < name.len() && part.chars().count() == 1 && part.starts_with(continues));
+    let matches = parts.flat_map(move |part| text.match_indices(part));
+    let is_name = move |range: &Range<usize>| {
+        let after = &text[range.end..];
+        ADDRESSES.split(' ').any(|address| after.starts_with(address))
+            || !after.starts_with(is_unspaced) && !text[..range.start].ends_with(continues)
+    };
+    matches
+        .map(|(start, part)| start..start + part.len())
+        .filter(is_name)
+        .take(REPLACEMENTS_MAX + 1)
 }
 
 /// Returns findings that cover all `matches`, and do not overlap. A name whose words are closer together wins, and another

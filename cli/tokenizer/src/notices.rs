@@ -29,6 +29,8 @@ pub enum NoticeKind {
     Placeholder,
     /// The value is a birthday in UTC whose local day may be the next one, which cannot be seen without its time.
     EasternMidnight,
+    /// The value is only a year or a month, so it can change places with an exact date in another record.
+    PartialDate,
     /// The value may repeat another person's short value that the program has written, or equal it by chance.
     PossibleEcho,
     /// The value is a kept number that equals an id or a phone number of its person.
@@ -83,6 +85,9 @@ impl NoticeKind {
             Self::EasternMidnight => {
                 "took birthdays at their day in UTC, although their time is midnight further east, so ages may be a day too \
                  high; export as plain dates the field"
+            }
+            Self::PartialDate => {
+                "moved years or months from their last day, so they can seem to follow a death or another date within them"
             }
             Self::PossibleEcho => "removed values that may repeat a name or an id that the program has written",
             Self::KnownNumber => "removed numbers that equal an id or a phone number of their patient",

@@ -19,7 +19,7 @@ use crate::notices::NoticeKind;
 use crate::person_fields::{PersonFields, is_named_id};
 use crate::person_ids::{has_thousands, id_in_link, ids_in_cell, is_person_id};
 use crate::planner::{Place, Planner, type_name};
-use crate::record_forms::FormVerdict;
+use crate::record_forms::{FormVerdict, field_names};
 use crate::rules::{Kind, Rule, normalize};
 
 /// The people of an object or a row.
@@ -197,6 +197,11 @@ impl<'a> Planner<'a> {
         let is_in_wrapper = !place.is_in_own_record && !place.has_certain_person && !has_other_owner(place.name);
         let has_own_person = fields.has_personal_name && is_in_wrapper && self.keys.version() == KeyVersion::Two;
         let is_owned = place.person.is_some() && !is_person && !has_own_person;
+        if let Some(type_name) = stated_type.filter(|_| !is_owned && !is_person)
+            && let Some(owners) = self.owners_of_typed_thing(type_name, members, &fields, nested_subject)
+        {
+            return Some(owners);
+        }
         let outer_owner = self
             .outer_owner
             .as_ref()
@@ -252,12 +257,11 @@ impl<'a> Planner<'a> {
             return Some(Owners::of_envelope());
         }
         let is_named_person = is_person && !has_only_staff(place.name)
-            || nested_subject.is_some_and(|subject| subject.evidence != Evidence::Weak);
+            || !fields.has_name && nested_subject.is_some_and(|subject| subject.evidence != Evidence::Weak);
         if place.person.is_none() && !is_named_person && self.needs_form(&fields) {
             let is_record = place.is_item || is_wrapper(place.name) || place.name == "result";
             let may_be_part = !is_record || nested_subject.is_some() || self.has_inner_identity(members);
-            let names = members.iter().map(|(name, _)| name.as_str());
-            let names = names.filter(|name| is_identifier(name)).collect();
+            let names = field_names(members).filter(|name| is_identifier(name)).collect();
             match self.judge_form(&names, &fields, implied_owner.as_ref(), may_be_part) {
                 FormVerdict::Undecided => {}
                 FormVerdict::Thing(owners) => return Some(owners),
@@ -315,6 +319,11 @@ impl<'a> Planner<'a> {
         };
         let is_own_record =
             fields.has_birthday || fields.has_personal_name || fields.has_name && fields.patient_key().is_none();
+        // In a table of drugs, `name` is the drug's. It must not pass for the patient's, whose notes would then be shown.
+        owners.is_thing = self.keys.version() == KeyVersion::Two
+            && fields.has_name
+            && !(fields.named_ids.is_empty() || fields.has_birthday || fields.has_personal_name)
+            && (fields.has_id || self.rules.have_name_parts());
         let mut ids = fields.named_ids;
         if ids.is_empty() {
             ids = if fields.own_ids.is_empty() {

@@ -174,7 +174,8 @@ pub(crate) fn find_labelled_names(
 /// a domain, and an ordinary word in place of its ending.
 fn is_shorthand(address: &str) -> bool {
     static SHORTHAND: LazyLock<Regex> = LazyLock::new(|| {
-        let rate_or_time = "(?i:[0-9]{1,4}(?:l|lpm|ml|cc|mg|am|pm|h)|q?hs|q?am|q?pm|night|noon|bedtime|rest)";
+        let rate_or_time =
+            "(?i:[0-9]{1,4}(?:l|lpm|ml|cc|mg|am|pm|h)|[0-2][0-9][0-5][05]|q?hs|q?am|q?pm|night|noon|bedtime|rest)";
         crate::compile(&format!(
             r"(?-u)^(?:[A-Za-z0-9%+-]|\.[0-9])+@{rate_or_time}\.([A-Z][a-z]+|min|prn|po|daily)$"
         ))

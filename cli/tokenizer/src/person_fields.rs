@@ -12,7 +12,7 @@ use crate::field_words::has_id_abbreviation;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken};
 use crate::name_owners::has_other_owner;
-use crate::person_ids::{ids_in_cell, is_person_id, is_placeholder_id, is_rounded};
+use crate::person_ids::{ids_in_cell, is_indirect_link, is_person_id, is_placeholder_id, is_rounded};
 use crate::rules::{Kind, Rule, normalize};
 
 /// The words for the people whose ids are most likely those of the rule set.
@@ -112,7 +112,7 @@ pub(crate) struct PersonFields<'v, 'r> {
     pub(crate) rounded: Option<&'r Rule>,
     /// The rule of a person field whose value cannot be read, or is a token already.
     pub(crate) unreadable: Option<&'r Rule>,
-    has_id: bool,
+    pub(crate) has_id: bool,
     pub(crate) has_kept_value: bool,
     /// Whether a name may be that of the record's person.
     pub(crate) has_name: bool,
@@ -186,7 +186,8 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             };
             fields.listed_ids.extend(ids_in_cell(id));
             // A copy that is tokenized again would give an erased person a new id.
-            if version == KeyVersion::Two && id.starts_with("TKN-") && id.parse::<PersonToken>().is_ok() {
+            let is_token = version == KeyVersion::Two && id.starts_with("TKN-") && id.parse::<PersonToken>().is_ok();
+            if is_token || is_indirect_link(id) {
                 fields.unreadable = Some(rule);
             }
             let is_missing = version == KeyVersion::Two && is_placeholder_id(id);

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use percent_encoding::percent_decode_str;
 use regex::Regex;
 
-use crate::field_names::precedes_person;
+use crate::field_names::{is_word_for_person, precedes_person};
 use crate::implied_owners::Evidence;
 use crate::numbers::digits_of;
 use crate::rules::{Kind, Rule};
@@ -146,6 +146,50 @@ pub fn id_in_link(link: &str) -> Option<&str> {
     (is_link && precedes_person(name) && !is_nested && is_id).then_some(id)
 }
 
+/// Returns the id in the link that a person field has. That may also be OData's `/Patients(7)`, `/patients?id=7`, or a part
+/// of the person's record, such as `/patients/7/profile`.
+pub(crate) fn id_in_own_link(link: &str) -> Option<&str> {
+    static PATIENT: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(r"(?i-u)/patients?(?:\('?([\w.@-]+)'?\)|/?\?id=([\w.@-]+)$|/([\w.@-]*\d[\w.@-]*)/)")
+    });
+    let id_in_other_form = || {
+        let parts = PATIENT.captures(Some(link).filter(|link| is_single_link(link))?)?;
+        let mut later_segments = link[parts.get(0)?.end()..].split(['/', '(', '?']);
+        let id = parts.iter().skip(1).flatten().next()?;
+        (!later_segments.any(is_word_for_person)).then_some(id.as_str())
+    };
+    id_in_link(link).or_else(id_in_other_form)
+}
+
+/// Returns whether `link` leads to a patient without having their id, as `/visits/1/patient` does.
+pub(crate) fn is_indirect_link(link: &str) -> bool {
+    is_single_link(link) && link.trim_end_matches('/').to_ascii_lowercase().ends_with("/patient")
+}
+
+fn is_single_link(text: &str) -> bool {
+    (text.starts_with('/') || text.starts_with("http")) && !text.contains(LIST_SEPARATORS) && !text.contains(' ')
+}
+
+/// Returns the id inside `ObjectId(65a1…)` or `UUID("…")`, as MongoDB's tools write it.
+fn id_in_constructor(text: &str) -> Option<&str> {
+    let (name, id) = text.strip_suffix(')')?.split_once('(')?;
+    let id = id.trim_matches(['"', '\'']);
+    (["ObjectId", "UUID", "NumberLong"].contains(&name) && !id.is_empty()).then_some(id)
+}
+
+/// Returns the 18 characters with which Salesforce's API writes the `id` that its reports write with 15. The last three
+/// say which letters are capitals.
+fn long_salesforce_id(id: &str) -> Option<String> {
+    const SIGNS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ012345";
+    let bytes = id.as_bytes();
+    let is_short_id = bytes.len() == 15 && bytes.get(6) == Some(&b'0') && bytes.iter().all(u8::is_ascii_alphanumeric);
+    let suffix = bytes.chunks(5).filter_map(|chunk| {
+        let bits = chunk.iter().rev();
+        SIGNS.get(bits.fold(0, |sum, byte| 2 * sum + usize::from(byte.is_ascii_uppercase())))
+    });
+    is_short_id.then(|| id.chars().chain(suffix.copied().map(char::from)).collect())
+}
+
 /// Returns the ids in a cell that has a list, such as `7;8`, `7, 8`, `7 8`, `[7]` or R's `c(7, 8)`.
 pub fn ids_in_cell(text: &str) -> Vec<&str> {
     let vector = text.strip_prefix("c(").or(text.strip_prefix('('));
@@ -242,7 +286,10 @@ pub fn usual_spelling(id: &str) -> Option<String> {
         [only] if id.ends_with([']', '}', ')']) => only,
         _ => id,
     };
-    let id = id_in_link(id).or_else(|| id_in_spreadsheet(id)).unwrap_or(id);
+    let id = id_in_own_link(id)
+        .or_else(|| id_in_spreadsheet(id))
+        .or_else(|| id_in_constructor(id))
+        .unwrap_or(id);
     let id = &*percent_decode_str(id).decode_utf8().unwrap_or(id.into());
     let has_letters = id.contains(|sign: char| sign.is_alphanumeric() && !sign.is_ascii_digit());
     let digits = digits_of(id);
@@ -254,7 +301,7 @@ pub fn usual_spelling(id: &str) -> Option<String> {
     } else if id.contains('@') {
         id.to_lowercase()
     } else if is_mixed_case && id.len() >= CASE_SENSITIVE_CHARS_MIN {
-        id.to_owned()
+        long_salesforce_id(id).unwrap_or_else(|| id.to_owned())
     } else {
         let is_separator = |sign| digits.len() >= GROUPED_DIGITS_MIN && " -./".contains(sign);
         let unpadded =
@@ -270,7 +317,7 @@ pub fn unpadded_spelling(id: &str) -> Option<String> {
     let unpadded = id_inside.strip_prefix('0')?.trim_start_matches('0');
     let spelling = usual_spelling(unpadded).unwrap_or_else(|| unpadded.to_owned());
     let differs = match unpadded.chars().next()? {
-        '0'..='9' => usual_spelling(id)? != spelling,
+        '0'..='9' => usual_spelling(id).filter(|usual| !usual.starts_with(id))? != spelling,
         // In a long id or in an email address, the zero is no padding.
         first => {
             let is_random = unpadded.len() >= CASE_SENSITIVE_CHARS_MIN - 1 && unpadded.contains(char::is_lowercase);
@@ -327,7 +374,7 @@ mod tests {
             (uuid, None),
             ("1001", None),
             ("1-23", None),
-            ("0035g00000AbCdE", None),
+            ("0035g00000AbCdEAAV", None),
         ] {
             assert_eq!(usual_spelling(id).as_deref(), expected, "{id}");
         }

@@ -458,7 +458,9 @@ impl<'a> Planner<'a> {
         let referenced_patient = reference.and_then(|text| self.patient_at(text)).map(str::to_owned);
         let names_thing = place.is_fhir && self.leads_to_thing(&object, place.name);
         let confirmed_member = definition.and_then(|_| FhirPlace::confirmed_member(&object));
-        let may_be_code = confirmed_member.is_some() || definition.is_some() && object.member("display").is_some();
+        let may_be_code = confirmed_member.is_some()
+            || definition.is_some()
+                && (object.member("display").is_some() || ["tag", "security"].contains(&place.name));
         let has_local_code = may_be_code && FhirPlace::is_local_code(&object);
         let Value::Object(mut members) = object else {
             return Part::Removed;

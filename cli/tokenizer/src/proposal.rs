@@ -15,6 +15,7 @@ use crate::field_names::{
 use crate::field_words::field_words;
 use crate::json::{Scalar, Value, is_identifier};
 use crate::known_values::is_code_or_date;
+use crate::numbers::digits_of;
 use crate::person_fields::{is_named_id, is_renamed_id, key_of_reference, single_id, without_key_word};
 use crate::planner::type_name;
 use crate::reader::Record;
@@ -39,6 +40,8 @@ pub struct Sample {
     type_names: HashSet<String>,
     /// The positions of the fields that could say whose record it is, for each form of record that has any.
     candidates: Vec<Vec<usize>>,
+    /// Those of these forms that have a birthday.
+    forms_with_birthday: HashSet<Vec<usize>>,
     /// The positions of the fields of each name.
     positions: HashMap<String, Vec<usize>>,
     /// For a form of record that has no such candidate: the position of its `id`, and the name of its other id.
@@ -309,6 +312,13 @@ impl Sample {
                 positions.push(*position);
             }
         }
+        if self.candidates.len() < FIELDS_MAX
+            && scalars
+                .iter()
+                .any(|(_, name, _)| kind_by_name(name) == Some("birthday"))
+        {
+            self.forms_with_birthday.insert(positions.clone());
+        }
         if !positions.is_empty() && !self.candidates.contains(&positions) && self.candidates.len() < FIELDS_MAX {
             self.candidates.push(positions);
         }
@@ -378,15 +388,22 @@ impl Sample {
                 .is_some_and(is_subject_of_record)
                 && field.rule(rules).is_none()
         };
-        let has_birthday = |field: &SampleField| kind_by_name(&normalize(&field.name)) == Some("birthday");
+        let mut forms = self.forms_with_birthday.iter();
+        let has_birthday = forms.any(|form| question.0.iter().all(|position| form.contains(position)));
         let (references, others): (Vec<_>, Vec<_>) =
             self.candidates_of(question).partition(|field| is_reference(field));
         match (&*references, &*others) {
-            ([reference], [id]) if id.rule(rules)?.is_plain_person_id() && !self.fields.iter().any(has_birthday) => {
-                Some(*reference)
-            }
+            ([reference], [id]) if id.rule(rules)?.is_plain_person_id() && !has_birthday => Some(*reference),
             _ => None,
         }
+    }
+
+    /// Returns whether the people have records of their own in the sample, whose only candidate is an `id`.
+    pub fn has_table_of_people(&self) -> bool {
+        let is_id = |position: usize| self.fields.get(position).is_some_and(|field| is_named_id(&field.name));
+        self.candidates
+            .iter()
+            .any(|form| matches!(**form, [position] if is_id(position)))
     }
 
     /// Makes the candidate with this name the person of the records in `question`, and the others ids.
@@ -577,7 +594,7 @@ impl SampleField {
         }
         let name = normalize(&self.name);
         let is_number = |value: &str| {
-            !value.contains(char::is_alphabetic) && (5..20).contains(&value.bytes().filter(u8::is_ascii_digit).count())
+            !value.contains(char::is_alphabetic) && (5..20).contains(&digits_of(value).trim_start_matches('0').len())
         };
         let is_decimal = |value: &str| value.contains('.') && crate::json::is_number(value);
         let last_word_is = |words: &[&str]| {

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::envelopes::FIELD_GROUPS;
 use crate::field_names::{is_plain_name, is_word_for_person, names_person, personal_kind};
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Value, is_identifier};
@@ -176,10 +177,20 @@ impl SampledForms {
             PersonSign::None
         };
         // The other names in an object may be values, which must not be stored with the rules.
-        let names = members.iter().map(|(name, _)| name.trim());
+        let names = field_names(members).map(str::trim);
         let names = names.filter(|name| is_row || is_identifier(name));
         self.0.insert((sign, names.map(str::to_owned).collect()));
     }
+}
+
+/// Returns the names of a record's `members`, and those in a group such as `attributes`. Without the latter, all records
+/// of JSON:API or HubSpot would have the same form.
+pub(crate) fn field_names(members: &[(String, Value)]) -> impl Iterator<Item = &str> {
+    let grouped = members.iter().flat_map(|(name, value)| match value {
+        Value::Object(fields) if FIELD_GROUPS.contains(&name.as_str()) => &fields[..],
+        _ => &[],
+    });
+    members.iter().chain(grouped).map(|(name, _)| name.as_str())
 }
 
 /// Returns whether a field with this name and kind has a birthday or a surname.

@@ -217,6 +217,11 @@ fn rest_of_key(after: &str) -> Option<&str> {
     (end.trim_start().starts_with(':') && find_tokens(rest).next().is_none()).then_some(rest)
 }
 
+/// Returns `text` without the line break that an email in quoted-printable can have anywhere.
+fn without_soft_break(text: &str) -> &str {
+    text.strip_prefix("=\n").or(text.strip_prefix("=\r\n")).unwrap_or(text)
+}
+
 /// Skips a line break at the start of `text`, and the indentation or the quotation that follows it.
 fn without_line_break(text: &str) -> &str {
     match text.starts_with(['\r', '\n']) {
@@ -274,9 +279,11 @@ impl Revealer<'_> {
             let token = &text[range.clone()];
             // A name's token whose end is damaged begins with the token of the person's id.
             let is_damaged = token.matches('-').count() == 1
-                && text[range.end..]
+                && without_soft_break(&text[range.end..])
                     .strip_prefix('-')
-                    .is_some_and(|rest| without_line_break(rest).starts_with(char::is_alphanumeric));
+                    .is_some_and(|rest| {
+                        without_line_break(without_soft_break(rest)).starts_with(char::is_alphanumeric)
+                    });
             match self.values.get(&in_original_case(token)).filter(|_| !is_damaged) {
                 Some(value) if self.is_json => {
                     let rest_of_key = rest_of_key(&text[range.end..]);

@@ -9,7 +9,9 @@ use serde::Deserialize;
 use crate::csv::KNOWN_COLUMN_SCORE;
 use crate::dates::{Shift, is_valid_format};
 use crate::fhir::{Definition, FHIR_RULES, VERSION_ELEMENTS, released_rules};
-use crate::field_names::{is_foreign_key, is_kept_by_accident, is_plain_name, kind_of_people, precedes_person};
+use crate::field_names::{
+    is_foreign_key, is_kept_by_accident, is_plain_name, kind_of_people, personal_kind, precedes_person,
+};
 use crate::json::is_identifier;
 use crate::keys::KeyVersion;
 use crate::name_owners::{NamePart, is_name_of_other};
@@ -561,11 +563,31 @@ impl Rules {
         names.iter().map(|name| rule_for(name).cloned()).collect()
     }
 
-    /// Returns the longest rule that ends `path`.
+    /// Returns the longest rule that ends `path`. The rule that keeps any `value` or `code` yields to a personal parent, as
+    /// in `ssn.value` and `zip.code`.
     pub(crate) fn for_path(&self, path: &FieldPath) -> Option<&Arc<Rule>> {
-        path.starts
-            .iter()
-            .map(|start| &path.letters[*start..])
+        let rule = self.longest_rule(&path.letters, &path.starts)?;
+        let (Kind::Keep, [earlier @ .., parent_start, start]) = (rule.kind, &*path.starts) else {
+            return Some(rule);
+        };
+        let (parent, name) = (&path.letters[*parent_start..*start], &path.letters[*start..]);
+        if !matches!(name, "value" | "code") || !rule.field.eq_ignore_ascii_case(name) || self.is_fhir {
+            return Some(rule);
+        }
+        let parent_rule = self.longest_rule(&path.letters[..*start], path.starts.get(..=earlier.len())?);
+        // Platelets have a number too.
+        let kind_by_name = || personal_kind([parent, ""]).filter(|_| !parent.ends_with("number"));
+        match parent_rule.map(|rule| rule.kind).or_else(kind_by_name) {
+            None | Some(Kind::Keep) => Some(rule),
+            Some(kind) if name == "code" && !matches!(kind, Kind::Alias | Kind::Number) => Some(rule),
+            Some(_) => parent_rule,
+        }
+    }
+
+    /// Returns the longest rule for the end of `letters` that begins at one of the `starts`.
+    fn longest_rule(&self, letters: &str, starts: &[usize]) -> Option<&Arc<Rule>> {
+        let names = starts.iter().map(|start| &letters[*start..]);
+        names
             .filter(|name| name.len() <= self.longest_name)
             .find_map(|name| self.by_name.get(name))
     }

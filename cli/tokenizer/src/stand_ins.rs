@@ -384,8 +384,13 @@ impl<'a> StandInWriter<'a> {
             self.tokenizer.shown_numbers.insert(value.to_owned(), (), 1);
         }
         let text = match field.kind {
-            Kind::Keep if field.is_fhir && person.is_some_and(|person| self.is_known_number(&field.value, person)) => {
+            Kind::Keep if field.is_fhir && person.is_some_and(|person| self.is_known_number(field, person)) => {
                 return Err(NoticeKind::KnownNumber);
+            }
+            // A parameter can have the name of a file.
+            Kind::Keep if field.is_fhir && field.rule.field == "contentType" && value.contains(';') => {
+                let has_no_name = |part: &&str| !part.to_ascii_lowercase().contains("name");
+                value.split(';').take_while(has_no_name).collect::<Vec<_>>().join(";")
             }
             Kind::Keep if field.is_fhir && VERSION_ELEMENTS.contains(&&*field.rule.field) => self.version(value),
             // An error has a message where a record has the value.
@@ -413,6 +418,13 @@ impl<'a> StandInWriter<'a> {
                     self.tokenizer
                         .notices
                         .add(NoticeKind::EasternMidnight, &field.rule.field);
+                }
+                if shift == Shift::Earlier
+                    && version == KeyVersion::Two
+                    && matches!(value.len(), 4 | 7)
+                    && field.rule.date_format.is_none()
+                {
+                    self.tokenizer.notices.add(NoticeKind::PartialDate, &field.rule.field);
                 }
                 shift.apply_to_text(value, field.rule.date_format.as_deref(), person, version)?
             }
@@ -468,16 +480,20 @@ impl<'a> StandInWriter<'a> {
         Ok(field.value.with_same_type(text))
     }
 
-    /// Returns whether `value` is a JSON number that equals a long id or a phone number of `person`, as in a form's answer.
-    fn is_known_number(&self, value: &Scalar, person: &Person) -> bool {
-        let digits = value.canonical();
-        matches!(value, Scalar::Literal(_))
-            && digits.len() >= COUNTER_DIGITS_MAX
-            && digits.bytes().all(|byte| byte.is_ascii_digit())
+    /// Returns whether `field` has a long id or a phone number of `person`: as a JSON number, as in a form's answer, or in a
+    /// hospital's own code.
+    fn is_known_number(&self, field: &Field, person: &Person) -> bool {
+        let value = field.value.canonical();
+        let may_be_number = match field.value {
+            Scalar::Literal(_) => value.bytes().all(|byte| byte.is_ascii_digit()),
+            Scalar::Text(_) => field.has_local_code && field.rule.field == "code" && value.contains(char::is_numeric),
+        };
+        may_be_number
+            && value.len() >= COUNTER_DIGITS_MAX
             && !self
                 .tokenizer
                 .known_values
-                .find_for_person(person.token(), digits, Kind::Text)
+                .find_for_person(person.token(), value, Kind::Term)
                 .is_empty()
     }
 

@@ -34,10 +34,7 @@ pub(crate) fn other_spellings((class, value): &(ValueClass, String)) -> Vec<(Val
 /// Returns the other ways in which notes write a value.
 pub(crate) fn other_forms(class: ValueClass, value: &str) -> Vec<String> {
     match class {
-        _ if class.is_name() && !value.is_ascii() => {
-            let name = value.to_lowercase();
-            vec![name.replace('ä', "ae").replace('ö', "oe").replace('ü', "ue")]
-        }
+        _ if class.is_name() && !value.is_ascii() => vec![without_umlauts(value)],
         ValueClass::Alias | ValueClass::Town if value.contains('\n') => {
             // The name of a town can be an ordinary word.
             let lines = value.lines().map(str::trim).filter(|line| line.contains(' '));
@@ -70,6 +67,14 @@ pub(crate) fn other_forms(class: ValueClass, value: &str) -> Vec<String> {
         ValueClass::Birthday => possible_days(value),
         _ => other_forms_of_number(class, value),
     }
+}
+
+/// Returns `name` in lower case, with two letters for each umlaut.
+pub(crate) fn without_umlauts(name: &str) -> String {
+    name.to_lowercase()
+        .replace('ä', "ae")
+        .replace('ö', "oe")
+        .replace('ü', "ue")
 }
 
 /// Returns whether `value` is a short code of capitals and digits that begins with a letter.

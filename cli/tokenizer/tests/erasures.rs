@@ -416,3 +416,27 @@ fn a_uuid_that_may_be_a_persons_needs_their_key() {
         assert!(shown.contains("dob") && !shown.contains("B20"), "{shown}");
     }
 }
+
+#[test]
+fn an_erasure_covers_the_spellings_of_mongodb_salesforce_and_odata() {
+    for (spelling, id) in [
+        ("ObjectId(65a1b2c3d4e5f60718293a4b)", "65a1b2c3d4e5f60718293a4b"),
+        ("001A0000006Vm9r", "001A0000006Vm9rIAC"),
+        ("https://clinic.example/odata/Patients(7)", "7"),
+        ("/patients/7/versions/2", "7"),
+        ("/patients?id=7", "7"),
+    ] {
+        assert_eq!(usual_spelling(spelling), usual_spelling(id).or(Some(id.to_owned())));
+    }
+    assert_ne!(usual_spelling("/patients/7/children/8").as_deref(), Some("7"));
+    let link = "/visits/1/patient";
+    let mut run = run_with("patient=person; code=keep", &[link]);
+    assert_eq!(run.hide(&json!({"patient": link, "code": "B20"}).to_string()), "");
+}
+
+#[test]
+fn the_key_of_a_visit_in_a_django_fixture_is_no_persons() {
+    let mut run = run_with("pk=person; patient=person; code=keep", &["1"]);
+    let shown = run.json(&json!([{"pk": 2, "fields": {"patient": 1, "code": "E11"}}]));
+    assert_eq!(shown[0]["fields"]["code"], "E11");
+}

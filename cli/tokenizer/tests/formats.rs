@@ -119,7 +119,7 @@ fn a_record_beyond_the_limit_is_refused_before_it_ends() {
 fn json_keeps_its_lines_and_what_clients_expect_of_an_empty_page() {
     let input =
         "\u{feff}{\"data\":[],\"name\":null,\"x\":null}\r\n\r\n[{\"x\":1}] {\n\"ward\":[\"a\\\"}\",\"\\ud83d\"]}";
-    let expected = "{\"data\":[],\"name\":null}\n[]\n{\n  \"ward\": [\n    \"a\\\"}\",\n    null\n  ]\n}\n";
+    let expected = "{\"data\":[],\"name\":null}\n[null]\n{\n  \"ward\": [\n    \"a\\\"}\",\n    null\n  ]\n}\n";
     assert_eq!(hide_text(input).unwrap(), expected);
 }
 
@@ -777,4 +777,19 @@ fn an_indented_paragraph_of_a_footnote_or_an_admonition_is_no_code() {
         file.markup = Some(Markup::Markdown);
         assert!(file.reveal(&values).unwrap().bytes.ends_with(b"&lt;b>\n"), "{start}");
     }
+}
+
+#[test]
+fn a_token_that_an_email_has_wrapped_is_not_taken_for_the_id() {
+    let values = [("TKN-vmdinaeltzj6".to_owned(), "600123".to_owned())].into();
+    for text in ["TKN-vmdinaeltzj6-=\nfd6deq", "TKN-vmdinaeltzj6=\r\n-fd6deq"] {
+        let file = symbolon_tokenizer::TokenizedFile::decode(text.as_bytes()).unwrap();
+        assert_eq!(file.reveal(&values).unwrap().bytes, text.as_bytes());
+    }
+}
+
+#[test]
+fn a_quoted_note_may_end_with_a_dose_and_commas() {
+    let table = "id,ward,note\n1,3,\"Prescribed:\n10mg,oral,daily\"\n";
+    assert_eq!(Run::new("id=person keep; ward=keep; note=keep").hide(table), table);
 }

@@ -567,3 +567,38 @@ fn a_removed_type_takes_only_its_own_object_away() {
     let shown = run.json(&json!({"id": 7, "code": "A", "source": {"object": "card", "code": "B"}}));
     assert!(shown["code"] == "A" && shown["source"].is_null(), "{shown}");
 }
+
+#[test]
+fn a_kept_value_or_code_yields_to_its_personal_parent() {
+    let mut run = Run::new("id=person; name=name; ssn=number; value=keep; code=keep");
+    let lab = json!({"code": "2345-7", "value": 5.4});
+    let shown = run.json(
+        &json!({"id": 1, "name": {"value": "Ann Meier"}, "ssn": {"value": "123-45-6789"},
+        "zip": {"code": "01970"}, "lab": lab}),
+    );
+    let text = shown.to_string();
+    assert!(
+        ["Meier", "123-45-6789", "01970"]
+            .iter()
+            .all(|value| !text.contains(value)),
+        "{text}"
+    );
+    assert_eq!(shown["lab"], lab);
+}
+
+#[test]
+fn a_list_without_a_rule_keeps_its_length_and_a_year_gets_a_notice() {
+    let mut run = Run::with_keys(rules("id=person; day=date"), false, KeyVersion::Two);
+    assert_eq!(run.json(&json!(["Penicillin"])), json!([null]));
+    run.json(&json!({"id": 1, "day": "2020"}));
+    let notices = run.tokenizer.take_notices();
+    assert!(notices.iter().any(|notice| notice.kind == NoticeKind::PartialDate));
+}
+
+#[test]
+fn an_iso_date_can_have_its_day_and_month_the_other_way_round() {
+    let mut run = Run::new("id=person; day=date");
+    run.hide("id,day\n1,2025-01-03\n1,2025-28-03\n");
+    let (_, counts) = run.tokenizer.fields_with_wrong_forms().next().unwrap();
+    assert!(counts.swapped == 1 && !counts.is_confirmed);
+}

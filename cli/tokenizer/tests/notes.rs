@@ -525,3 +525,27 @@ fn a_name_that_looks_like_a_particle_or_a_degree_is_replaced() {
         assert_eq!(blank(shown["note"].as_str().unwrap()), "_ called");
     }
 }
+
+#[test]
+fn the_name_of_a_drug_does_not_open_its_patients_notes() {
+    let fields = "id=id; patient_id=person; name=name; note=text";
+    let mut run = Run::with_keys(rules(fields), false, KeyVersion::Two);
+    let shown = run.hide("id,patient_id,name,note\n1,7,Insulin glargine,Ann Meier injects it\n");
+    assert!(!shown.contains("Meier"), "{shown}");
+}
+
+#[test]
+fn a_name_is_found_with_its_umlauts_and_as_one_character() {
+    let mut run = Run::new("id=person; name=name; note=text");
+    for (id, (name, note, expected)) in (1..).zip([
+        ("Juergen Mueller", "Jürgen Müller übt", "_ _ übt"),
+        ("Joe Doe", "do not give, Größe", "do not give, Größe"),
+        ("森 翔", "森さんは森林へ", "_さんは森林へ"),
+        ("高 伟", "高先生有高血压", "_先生有高血压"),
+        ("김 민수", "김 환자", "_ 환자"),
+        ("Ann Lee", "2mg@0800.Then stop", "2mg@0800.Then stop"),
+    ]) {
+        let shown = run.json(&json!({"id": id, "name": name, "note": note}));
+        assert_eq!(blank(shown["note"].as_str().unwrap()), expected);
+    }
+}

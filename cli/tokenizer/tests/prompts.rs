@@ -260,3 +260,26 @@ fn a_kept_diagnosis_reaches_the_model_although_it_has_somebodys_town() {
         assert!(ask(&mut run, text).contains("TKN-"), "{text}");
     }
 }
+
+#[test]
+fn a_kept_code_reaches_the_model_although_it_begins_with_an_id() {
+    let mut run = Run::new("id=person; name=name; visit_id=id; code=keep");
+    run.lookups.is_from_program = true;
+    run.json(&json!({"id": 1, "name": "Ann Lee", "visit_id": "29463"}));
+    let result = run.json(&json!({"code": "29463-7"})).to_string();
+    assert_eq!(ask(&mut run, &result), result);
+    assert!(ask(&mut run, "visit 29463").contains("TKN-"));
+}
+
+#[test]
+fn the_end_of_one_line_and_the_start_of_the_next_are_nobodys_name() {
+    let mut run = Run::new("id=person; first_name=name; last_name=name");
+    let john = run.json(&json!({"id": 7, "first_name": "John", "last_name": "Smith"}));
+    for text in ["Allergic: Bob Smith\nJohn Doe is not", "Pan,5 mg,Smith\nJohn Doe,50 mg"] {
+        let shown = ask(&mut run, text);
+        assert!(
+            shown.contains('\n') && !shown.contains(john["id"].as_str().unwrap()),
+            "{shown}"
+        );
+    }
+}

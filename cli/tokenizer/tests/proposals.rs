@@ -234,3 +234,11 @@ fn only_the_persons_own_birth_is_a_birthday_and_only_another_id_is_no_persons() 
         "id=person; dob=birthday; member_id=person"
     );
 }
+
+#[test]
+fn a_padded_number_that_is_too_short_to_encrypt_is_an_id() {
+    assert_eq!(
+        propose("patient_id,account_number\n1,0001234\n"),
+        "patient_id=person; account_number=id"
+    );
+}

@@ -137,3 +137,31 @@ fn a_result_and_an_appointment_do_not_get_the_token_of_the_patient_with_their_id
     let appointment = json!({"id": 9, "patient_name": "Ann Lee"});
     assert_eq!(answer(&mut run, ("", Evidence::UnknownOwner), &appointment), None);
 }
+
+#[test]
+fn the_fields_in_a_group_belong_to_the_form() {
+    let contact = json!({"id": 1, "properties": {"name": "Ann Lee", "dob": "1980-05-15"}});
+    let ticket = json!({"id": 1, "properties": {"name": "Refill", "code": "B20"}});
+    let mut run = Run::with_keys(rules_for(json!([contact, ticket])), true, KeyVersion::Two);
+    run.release("1");
+    assert!(answer(&mut run, ("", Evidence::Weak), &contact).is_some());
+    assert!(answer(&mut run, ("", Evidence::Weak), &ticket).is_none());
+}
+
+#[test]
+fn a_drug_with_a_name_belongs_only_to_the_patient_inside_it() {
+    let patient = json!({"data": {"type": "patients", "id": 7}});
+    for drug in [
+        json!({"id": 8, "name": "Aspirin", "dose": 5, "day": "2026-03-01", "patient": {"id": 7}}),
+        json!({"type": "drugs", "id": 8, "attributes": {"name": "Aspirin"}, "relationships": {"patient": patient}}),
+    ] {
+        assert!(
+            answer(&mut clinic(&["7"]), ("", Evidence::Weak), &drug).is_some(),
+            "{drug}"
+        );
+        assert!(
+            answer(&mut clinic(&["8"]), ("", Evidence::Weak), &drug).is_none(),
+            "{drug}"
+        );
+    }
+}

@@ -275,13 +275,21 @@ impl<'a> Planner<'a> {
     pub(crate) fn leads_to_thing(&self, object: &Value, name: &str) -> bool {
         const THINGS: &str = "medicationReference itemReference productReference specimen reasonReference manufacturer \
                               result condition conditionReference diagnosisReference procedureReference problem addresses \
-                              hasMember goal";
+                              hasMember goal supportingInfo supportingInformation basedOn partOf encounter context derivedFrom \
+                              detail complicationDetail request device report study imagingStudy replaces prescription \
+                              priorPrescription authorizingPrescription outcomeReference usedReference detectedIssue \
+                              assessment basis implicated manipulated order referral episodeOfCare appointment";
         let is_thing = |text: &str| {
             self.bundled_things.contains(text)
                 || self.contained_things.contains(text)
                 || Reference::parse(text).is_some_and(|other| other.leads_to_thing())
         };
-        text_of(object, "reference").is_some_and(is_thing) || THINGS.split(' ').any(|thing| thing == name)
+        let reference = text_of(object, "reference");
+        // Some of these elements can refer to anything.
+        let is_person = reference
+            .and_then(Reference::parse)
+            .is_some_and(|other| other.leads_to_person());
+        reference.is_some_and(is_thing) || !is_person && THINGS.split(' ').any(|thing| thing == name)
     }
 
     /// Returns the id of the patient to whom `reference` leads.
@@ -517,6 +525,9 @@ fn hides_its_patient(resource: &Value, definition: Option<&Definition>) -> bool 
 /// Returns whether `value`, the member `name` of a resource, refers to somebody who may be a patient by other means than
 /// their id.
 fn has_unresolved_patient(name: &str, value: &Value) -> bool {
+    /// The elements that say what a resource is about.
+    const TOPICS: &str = "about appointment basedOn claim context derivedFrom encounter focus implicated partOf reasonReference \
+                          request resource response securityContext target what";
     match value {
         Value::Array(items) => items.iter().any(|item| has_unresolved_patient(name, item)),
         Value::Object(members) => {
@@ -531,7 +542,7 @@ fn has_unresolved_patient(name: &str, value: &Value) -> bool {
                 .map_or(["for", "actor", "entity", "what", "target"].contains(&name), |type_| {
                     type_ == "Patient"
                 });
-            let is_in_record = ["encounter", "target"].contains(&name)
+            let is_in_record = TOPICS.split(' ').any(|topic| topic == name)
                 && reference
                     .and_then(Reference::parse)
                     .is_some_and(|other| !other.leads_outside_records() && !other.leads_to_patient());

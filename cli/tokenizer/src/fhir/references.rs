@@ -58,6 +58,11 @@ impl<'a> Reference<'a> {
         self.type_name().is_some_and(is_type_of_things)
     }
 
+    /// Returns whether it names one that is.
+    pub(crate) fn leads_to_person(&self) -> bool {
+        self.type_name().is_some_and(|name| !is_type_of_things(name))
+    }
+
     pub(crate) fn leads_to_public_type(&self) -> bool {
         self.type_name()
             .and_then(Definition::of_resource)
