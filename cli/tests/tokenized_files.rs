@@ -248,6 +248,18 @@ async fn a_kept_id_is_not_revealed_if_its_usual_spelling_is_forbidden() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn both_lengths_of_a_salesforce_id_are_erased_together() {
+    let world = World::with_rule_set("--store").await;
+    let shown = world.expect_exit(
+        0,
+        r"symbolon data erase research 001A0000006Vm9r --yes >/dev/null 2>&1
+        symbolon data erase research 0035g00000AbCdEAAV --yes >/dev/null 2>&1
+        printf 'id,diagnosis\n001A0000006Vm9rIAC,B20\n0035g00000AbCdE,B20\n7,E11\n' | symbolon data hide research -",
+    );
+    assert!(shown.contains("E11") && !shown.contains("B20"), "{shown}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_further_table_belongs_to_the_patient_whom_it_names() {
     let world = World::with_rule_set("").await;
     fs::write(world.path("drugs.csv"), "id,patient_id,name\n1,12345,Metformin\n").unwrap();

@@ -206,5 +206,6 @@ fn is_summary(subject: &str) -> bool {
 /// Returns whether `path` is like `/patients/doctors`. `/patients/same-doctor` returns patients.
 fn ends_with_staff(path: &str) -> bool {
     let segment = path.rsplit('/').next().unwrap_or_default();
-    has_only_staff(segment) && field_words(segment).len() == 1
+    let is_comparison = |word: &String| ["same", "shared", "other", "common"].contains(&word.as_str());
+    has_only_staff(segment) && !field_words(segment).iter().any(is_comparison)
 }

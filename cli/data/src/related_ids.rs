@@ -9,7 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use symbolon_cli_common::failure::Error;
 use symbolon_client::Client;
 use symbolon_tokenizer::json::Scalar;
-use symbolon_tokenizer::{Document, Keys, PersonToken, unpadded_spelling, usual_spelling};
+use symbolon_tokenizer::{Document, Keys, PersonToken, long_salesforce_id, unpadded_spelling, usual_spelling};
 use symbolon_wire::Code;
 
 use crate::RuleSet;
@@ -210,7 +210,8 @@ async fn spellings_of_id(
     let usual = usual_spelling(id).unwrap_or_else(|| id.to_owned());
     let mut people = vec![keys.person_token(id), keys.person_token(&usual)];
     people.dedup();
-    people.extend(unpadded_spelling(id).map(|unpadded| keys.person_token(&unpadded)));
+    let others = unpadded_spelling(id).into_iter().chain(long_salesforce_id(&usual));
+    people.extend(others.map(|other| keys.person_token(&other)));
     let padded = (usual.len()..=PADDED_DIGITS_MAX).map(|width| format!("{usual:0>width$}"));
     for other in padded.chain([usual.to_lowercase(), usual.to_uppercase()]) {
         let person = keys.person_token(&other);

@@ -11,7 +11,8 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::waiting::Waiting;
 use symbolon_client::Client;
 use symbolon_tokenizer::{
-    Markup, PersonToken, RECORD_BYTES_MAX, RevealedFile, TokenizedFile, find_tokens, is_name_token, usual_spelling,
+    Markup, PersonToken, RECORD_BYTES_MAX, RevealedFile, TokenizedFile, find_tokens, is_name_token, long_salesforce_id,
+    usual_spelling,
 };
 use symbolon_wire::Code;
 
@@ -137,7 +138,7 @@ async fn check_related_people(
         .get(&person.to_string())
         .or_else(|| values.get(&person.integer()));
     // A kept id is not stored, so any of its spellings could be the usual one.
-    let may_be_unusual = id.is_none_or(|id| usual_spelling(id).is_some());
+    let may_be_unusual = id.is_none_or(|id| usual_spelling(id).or_else(|| long_salesforce_id(id)).is_some());
     for other in Relation::Spelling.find(client, rule_set, person).await? {
         match people.read(other).await {
             // The user may be permitted to read this person's key, but not that of a rare spelling.

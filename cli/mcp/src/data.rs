@@ -481,13 +481,14 @@ impl ToolDataFilter {
 /// Returns whether `text` begins like "Failed: 0, inserted: 3", and so says that a part of a write may have succeeded.
 fn counts_failures(text: &str) -> bool {
     text.split_once([':', '=']).is_some_and(|(word, rest)| {
+        let after = rest.trim_start().trim_start_matches(char::is_numeric);
+        let count = rest
+            .trim_start()
+            .strip_suffix(after)
+            .and_then(|digits| digits.parse::<u32>().ok());
         // In "Failed: 403 Forbidden", the number is no count.
-        let count = rest.split([',', ';', '.', '\n']).next().unwrap_or_default();
         ["failed", "errors"].contains(&&*word.to_lowercase())
-            && count
-                .trim()
-                .parse::<u32>()
-                .is_ok_and(|failures| failures == 0 || rest[count.len()..].contains(char::is_numeric))
+            && count.is_some_and(|count| count == 0 || after.contains(char::is_numeric))
     })
 }
 

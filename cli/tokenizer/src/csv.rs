@@ -12,7 +12,7 @@ use crate::json::{Value, is_identifier};
 use crate::numbers::digits_of;
 use crate::person_fields::is_named_id;
 use crate::rules::normalize;
-use crate::units::starts_with_unit;
+use crate::units::is_dose;
 use crate::{COLUMNS_MAX, Error};
 
 /// The score of a cell that is the name of a known field.
@@ -506,11 +506,9 @@ impl Table {
             let mut values = last_line.split(self.separator);
             *position >= 2
                 && values.clone().all(|value| !value.starts_with(' '))
-                && values.next().is_some_and(|id| {
-                    id.contains(char::is_numeric)
-                        && !id.contains(' ')
-                        && !starts_with_unit(id.trim_start_matches(char::is_numeric))
-                })
+                && values
+                    .next()
+                    .is_some_and(|id| id.contains(char::is_numeric) && !id.contains(' ') && !is_dose(id))
                 && values.any(|value| value.starts_with(char::is_alphabetic))
         };
         let mut swallowing = cells.iter().enumerate().filter(|cell| has_rows(*cell));

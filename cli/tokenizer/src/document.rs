@@ -11,7 +11,7 @@ use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, Keys, PersonToken};
 use crate::known_values::ValueClass;
 use crate::notices::Notice;
-use crate::person_ids::{is_person_id, unpadded_spelling, upper_case_spelling, usual_spelling};
+use crate::person_ids::{is_person_id, long_salesforce_id, unpadded_spelling, upper_case_spelling, usual_spelling};
 use crate::rules::{Kind, Rule, normalize};
 
 /// The words of which the names of the fields that describe a page of records consist.
@@ -71,6 +71,7 @@ impl Document {
             let upper_case = usual.as_ref().and_then(|usual| upper_case_spelling(id, usual));
             upper_case
                 .into_iter()
+                .chain(long_salesforce_id(usual.as_ref().unwrap_or(id)))
                 .chain(unpadded_spelling(id))
                 .chain(usual)
                 .map(|other| [*token, keys.person_token(&other)])

@@ -239,13 +239,31 @@ impl Planner<'_> {
         nested_subject: Option<&ImpliedOwner>,
     ) -> Option<Owners> {
         let may_be_person = fields.has_birthday || fields.has_personal_name || fields.has_unclaimed_patient();
-        if !has_things(type_name) || !fields.has_only_plain_id() || may_be_person || self.has_inner_identity(members) {
+        let is_json_api = members.iter().any(|(name, _)| name == "attributes");
+        if !is_json_api
+            || !has_things(type_name)
+            || !fields.has_only_plain_id()
+            || may_be_person
+            || self.has_inner_identity(members)
+        {
             return None;
         }
         let owner = nested_subject.or(self.outer_owner.as_ref());
         let id = owner.map(|owner| owner.id.clone()).filter(|id| !id.is_empty());
+        // A referral may be a person after all, whose erasure must apply too.
+        let is_doubtful = id.is_some() && owner.is_some_and(|owner| owner.evidence == Evidence::Weak);
+        let doubtful_ids = fields
+            .own_ids
+            .iter()
+            .map(|(id, _)| *id)
+            .filter(|id| is_doubtful && is_person_id(id));
         Some(Owners {
-            people: id.iter().map(|id| self.add_person(id)).collect(),
+            people: id
+                .as_deref()
+                .into_iter()
+                .chain(doubtful_ids)
+                .map(|id| self.add_person(id))
+                .collect(),
             has_record_ids: true,
             is_thing: true,
             is_implied: id.is_some() && nested_subject.is_none(),

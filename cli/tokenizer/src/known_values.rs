@@ -380,8 +380,11 @@ impl KnownValues {
                 ValueClass::NamePart(part) => (ValueClass::Name, Some(part)),
                 class => (class, None),
             };
-            // In a patient's own name, `DO` is more likely a surname.
-            let value = if class.is_name() && (class != ValueClass::Name || person.is_none()) {
+            // In a patient's own name, these are more likely surnames.
+            let has_surname = class == ValueClass::Name
+                && person.is_some()
+                && [", DO", ", MA"].iter().any(|end| value.ends_with(end));
+            let value = if class.is_name() && !has_surname {
                 without_credentials(value)
             } else {
                 value
@@ -497,8 +500,14 @@ impl KnownValues {
                     // In Dutch or Spanish notes, the small word of "van Dijk" is in every sentence.
                     let is_particle = PARTICLES.contains(&word)
                         && !value.ends_with(word)
-                        && (!value.starts_with(word) || known.is_surname(value));
+                        && (!value.starts_with(word) || value.contains(',') || known.is_surname(value));
                     matches.retain(|found| !is_particle || text[found.range.clone()] != *word);
+                    // "Do not resuscitate" is not about Mrs Do.
+                    let is_negation = |found: &Finding| {
+                        let next = text[found.range.end..].get(.." not".len());
+                        word == "do" && next.is_some_and(|next| next.eq_ignore_ascii_case(" not"))
+                    };
+                    matches.retain(|found| !is_negation(found));
                     matches.truncate((REPLACEMENTS_MAX + 1).saturating_sub(names.len()));
                     names.append(&mut matches);
                 }

@@ -76,7 +76,7 @@ pub use links::{ContinuedRequest, Link, page_parameter};
 pub use markup::Markup;
 pub use notices::{Notice, NoticeKind};
 pub use person_fields::is_general_key;
-pub use person_ids::{id_in_link, ids_in_cell, unpadded_spelling, usual_spelling};
+pub use person_ids::{id_in_link, ids_in_cell, long_salesforce_id, unpadded_spelling, usual_spelling};
 pub use reader::{Format, Record, RecordReader};
 pub use record_forms::{FieldList, RecordForms, SampledForms};
 pub use restore::IssuedStandIns;

@@ -174,11 +174,10 @@ pub(crate) fn find_labelled_names(
 /// a domain, and an ordinary word in place of its ending.
 fn is_shorthand(address: &str) -> bool {
     static SHORTHAND: LazyLock<Regex> = LazyLock::new(|| {
-        let rate_or_time =
-            "(?i:[0-9]{1,4}(?:l|lpm|ml|cc|mg|am|pm|h)|[0-2][0-9][0-5][05]|q?hs|q?am|q?pm|night|noon|bedtime|rest)";
-        crate::compile(&format!(
-            r"(?-u)^(?:[A-Za-z0-9%+-]|\.[0-9])+@{rate_or_time}\.([A-Z][a-z]+|min|prn|po|daily)$"
-        ))
+        let rate_or_time = "(?i:[0-9]{1,4}(?:l|lpm|ml|cc|mg|am|pm|h)|q?hs|q?am|q?pm|night|noon|bedtime|rest)";
+        let (word, dose) = ("^[A-Za-z0-9%+-]+", "[0-9][A-Za-z]*");
+        let start = format!("(?:{word}|{dose})@{rate_or_time}|{dose}@(?:[01][0-9]|2[0-4])[0-5][05]");
+        crate::compile(&format!(r"(?-u)(?:{start})\.([A-Z][a-z]+|min|prn|po|daily)$"))
     });
     let ending = SHORTHAND.captures(address).and_then(|parts| parts.get(1));
     ending.is_some_and(|ending| !["Com", "Org", "Net", "Edu", "Gov"].contains(&ending.as_str()))

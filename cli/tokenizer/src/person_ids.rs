@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use percent_encoding::percent_decode_str;
 use regex::Regex;
 
-use crate::field_names::{is_word_for_person, precedes_person};
+use crate::field_names::precedes_person;
 use crate::implied_owners::Evidence;
 use crate::numbers::digits_of;
 use crate::rules::{Kind, Rule};
@@ -150,13 +150,15 @@ pub fn id_in_link(link: &str) -> Option<&str> {
 /// of the person's record, such as `/patients/7/profile`.
 pub(crate) fn id_in_own_link(link: &str) -> Option<&str> {
     static PATIENT: LazyLock<Regex> = LazyLock::new(|| {
-        crate::compile(r"(?i-u)/patients?(?:\('?([\w.@-]+)'?\)|/?\?id=([\w.@-]+)$|/([\w.@-]*\d[\w.@-]*)/)")
+        let (id, part) = (r"[\w.@-]+", r"profile|details?|summary|demographics|versions/\d+");
+        crate::compile(&format!(
+            r"(?i-u)/patients?(?:\('?({id})'?\)|/?\?id=({id})|/({id})/(?:{part}))/?$"
+        ))
     });
     let id_in_other_form = || {
         let parts = PATIENT.captures(Some(link).filter(|link| is_single_link(link))?)?;
-        let mut later_segments = link[parts.get(0)?.end()..].split(['/', '(', '?']);
-        let id = parts.iter().skip(1).flatten().next()?;
-        (!later_segments.any(is_word_for_person)).then_some(id.as_str())
+        let id = parts.iter().skip(1).flatten().next()?.as_str();
+        Some(id).filter(|id| id.contains(char::is_numeric) || link.contains(['(', '?']))
     };
     id_in_link(link).or_else(id_in_other_form)
 }
@@ -179,7 +181,7 @@ fn id_in_constructor(text: &str) -> Option<&str> {
 
 /// Returns the 18 characters with which Salesforce's API writes the `id` that its reports write with 15. The last three
 /// say which letters are capitals.
-fn long_salesforce_id(id: &str) -> Option<String> {
+pub fn long_salesforce_id(id: &str) -> Option<String> {
     const SIGNS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ012345";
     let bytes = id.as_bytes();
     let is_short_id = bytes.len() == 15 && bytes.get(6) == Some(&b'0') && bytes.iter().all(u8::is_ascii_alphanumeric);
@@ -187,7 +189,8 @@ fn long_salesforce_id(id: &str) -> Option<String> {
         let bits = chunk.iter().rev();
         SIGNS.get(bits.fold(0, |sum, byte| 2 * sum + usize::from(byte.is_ascii_uppercase())))
     });
-    is_short_id.then(|| id.chars().chain(suffix.copied().map(char::from)).collect())
+    (is_short_id && id.contains(char::is_uppercase))
+        .then(|| id.chars().chain(suffix.copied().map(char::from)).collect())
 }
 
 /// Returns the ids in a cell that has a list, such as `7;8`, `7, 8`, `7 8`, `[7]` or R's `c(7, 8)`.
@@ -301,7 +304,7 @@ pub fn usual_spelling(id: &str) -> Option<String> {
     } else if id.contains('@') {
         id.to_lowercase()
     } else if is_mixed_case && id.len() >= CASE_SENSITIVE_CHARS_MIN {
-        long_salesforce_id(id).unwrap_or_else(|| id.to_owned())
+        id.to_owned()
     } else {
         let is_separator = |sign| digits.len() >= GROUPED_DIGITS_MIN && " -./".contains(sign);
         let unpadded =
@@ -317,7 +320,7 @@ pub fn unpadded_spelling(id: &str) -> Option<String> {
     let unpadded = id_inside.strip_prefix('0')?.trim_start_matches('0');
     let spelling = usual_spelling(unpadded).unwrap_or_else(|| unpadded.to_owned());
     let differs = match unpadded.chars().next()? {
-        '0'..='9' => usual_spelling(id).filter(|usual| !usual.starts_with(id))? != spelling,
+        '0'..='9' => usual_spelling(id)? != spelling,
         // In a long id or in an email address, the zero is no padding.
         first => {
             let is_random = unpadded.len() >= CASE_SENSITIVE_CHARS_MIN - 1 && unpadded.contains(char::is_lowercase);
@@ -374,7 +377,7 @@ mod tests {
             (uuid, None),
             ("1001", None),
             ("1-23", None),
-            ("0035g00000AbCdEAAV", None),
+            ("0035g00000AbCdE", None),
         ] {
             assert_eq!(usual_spelling(id).as_deref(), expected, "{id}");
         }

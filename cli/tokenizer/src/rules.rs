@@ -575,12 +575,24 @@ impl Rules {
             return Some(rule);
         }
         let parent_rule = self.longest_rule(&path.letters[..*start], path.starts.get(..=earlier.len())?);
-        // Platelets have a number too.
-        let kind_by_name = || personal_kind([parent, ""]).filter(|_| !parent.ends_with("number"));
-        match parent_rule.map(|rule| rule.kind).or_else(kind_by_name) {
-            None | Some(Kind::Keep) => Some(rule),
-            Some(kind) if name == "code" && !matches!(kind, Kind::Alias | Kind::Number) => Some(rule),
-            Some(_) => parent_rule,
+        // Platelets have a number too, and results can be the first or the last.
+        let is_ambiguous =
+            parent.ends_with("number") || ["first", "last", "middle", "given", "encounter"].contains(&parent);
+        let is_identity = |kind: &Kind| {
+            matches!(
+                kind,
+                Kind::Name | Kind::Alias | Kind::Number | Kind::Date(Shift::Birthday) | Kind::Person(_)
+            )
+        };
+        let kind_by_name = || personal_kind([parent, ""]).filter(|_| !is_ambiguous);
+        match parent_rule
+            .map(|rule| rule.kind)
+            .filter(is_identity)
+            .or_else(kind_by_name)
+        {
+            Some(Kind::Alias | Kind::Number) => parent_rule,
+            Some(_) if name == "value" => parent_rule,
+            _ => Some(rule),
         }
     }
 

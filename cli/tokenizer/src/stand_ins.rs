@@ -389,8 +389,17 @@ impl<'a> StandInWriter<'a> {
             }
             // A parameter can have the name of a file.
             Kind::Keep if field.is_fhir && field.rule.field == "contentType" && value.contains(';') => {
-                let has_no_name = |part: &&str| !part.to_ascii_lowercase().contains("name");
-                value.split(';').take_while(has_no_name).collect::<Vec<_>>().join(";")
+                let is_harmless = |part: &&str| {
+                    let is_parameter = part.contains('=') && part.matches('"').count() % 2 == 0;
+                    is_parameter && !part.to_ascii_lowercase().contains("name")
+                };
+                let mut parts = value.split(';');
+                parts
+                    .next()
+                    .into_iter()
+                    .chain(parts.filter(is_harmless))
+                    .collect::<Vec<_>>()
+                    .join(";")
             }
             Kind::Keep if field.is_fhir && VERSION_ELEMENTS.contains(&&*field.rule.field) => self.version(value),
             // An error has a message where a record has the value.

@@ -15,6 +15,12 @@ pub(crate) fn starts_with_unit(text: &str) -> bool {
     UNIT.is_match(text)
 }
 
+/// Returns whether `text` is like `10mg`.
+pub(crate) fn is_dose(text: &str) -> bool {
+    let unit = text.trim_start_matches(char::is_numeric);
+    unit.len() < text.len() && unit.chars().all(char::is_alphabetic) && starts_with_unit(unit)
+}
+
 /// Returns whether `text` begins with a unit that could also be an abbreviation.
 pub(crate) fn starts_with_short_unit(text: &str) -> bool {
     let word = text

@@ -1,7 +1,7 @@
 //! What remains of a document if the key of one of its people is missing.
 
 use serde_json::json;
-use symbolon_tokenizer::{KeyVersion, Rules, ids_in_cell, unpadded_spelling, usual_spelling};
+use symbolon_tokenizer::{KeyVersion, Rules, ids_in_cell, long_salesforce_id, unpadded_spelling, usual_spelling};
 
 use crate::{Run, blank, rules};
 
@@ -421,14 +421,19 @@ fn a_uuid_that_may_be_a_persons_needs_their_key() {
 fn an_erasure_covers_the_spellings_of_mongodb_salesforce_and_odata() {
     for (spelling, id) in [
         ("ObjectId(65a1b2c3d4e5f60718293a4b)", "65a1b2c3d4e5f60718293a4b"),
-        ("001A0000006Vm9r", "001A0000006Vm9rIAC"),
         ("https://clinic.example/odata/Patients(7)", "7"),
         ("/patients/7/versions/2", "7"),
         ("/patients?id=7", "7"),
     ] {
         assert_eq!(usual_spelling(spelling), usual_spelling(id).or(Some(id.to_owned())));
     }
-    assert_ne!(usual_spelling("/patients/7/children/8").as_deref(), Some("7"));
+    assert_eq!(long_salesforce_id("001A0000006Vm9r").unwrap(), "001A0000006Vm9rIAC");
+    for [first, second] in [
+        ["/patients/7/children/8", "/patients/7/children/9"],
+        ["/patients/v2/7", "/patients/v2/8"],
+    ] {
+        assert_ne!(usual_spelling(first), usual_spelling(second));
+    }
     let link = "/visits/1/patient";
     let mut run = run_with("patient=person; code=keep", &[link]);
     assert_eq!(run.hide(&json!({"patient": link, "code": "B20"}).to_string()), "");

@@ -689,7 +689,7 @@ fn a_conditional_reference_keeps_a_hospitals_name_but_not_the_patients() {
 fn tags_and_media_types_lose_the_patients_values_and_a_task_needs_its_patient() {
     let [mut run, _] = both_runs(false);
     run.json(&json!({"resourceType": "Patient", "id": "12345", "identifier": [{"value": "MR778899"}]}));
-    let attachment = json!({"contentType": "text/plain; charset=utf-8; name=Quux.txt"});
+    let attachment = json!({"contentType": "text/plain; name=Quux.txt; charset=utf-8"});
     let document = json!({"meta": {"tag": [{"code": "MR778899"}]}, "content": [{"attachment": attachment}]});
     let shown = run.json(&about_patient("DocumentReference", document)).to_string();
     assert!(
@@ -699,9 +699,12 @@ fn tags_and_media_types_lose_the_patients_values_and_a_task_needs_its_patient() 
 
     run.json(&about_patient(
         "ServiceRequest",
-        json!({"supportingInfo": [{"display": "Penicillin allergy"}]}),
+        json!({"supportingInfo": [{"display": "Penicillin allergy"}, {"display": "Mary Roe"}]}),
     ));
-    assert_eq!(run.prompt("Penicillin allergy"), "Penicillin allergy");
+    assert_eq!(
+        blank(&run.prompt("Penicillin allergy, Mary Roe")),
+        "Penicillin allergy, _"
+    );
 
     let [mut run, _] = both_runs(true);
     let task = json!({"resourceType": "Task", "focus": {"reference": "ServiceRequest/s1"}, "code": {"text": "HIV"}});

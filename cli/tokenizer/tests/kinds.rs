@@ -570,8 +570,8 @@ fn a_removed_type_takes_only_its_own_object_away() {
 
 #[test]
 fn a_kept_value_or_code_yields_to_its_personal_parent() {
-    let mut run = Run::new("id=person; name=name; ssn=number; value=keep; code=keep");
-    let lab = json!({"code": "2345-7", "value": 5.4});
+    let mut run = Run::new("id=person; name=name; ssn=number; onset=date; value=keep; code=keep");
+    let lab = json!({"code": "2345-7", "value": 5.4, "first": {"value": 6.1}, "onset": {"value": 3}});
     let shown = run.json(
         &json!({"id": 1, "name": {"value": "Ann Meier"}, "ssn": {"value": "123-45-6789"},
         "zip": {"code": "01970"}, "lab": lab}),

@@ -543,6 +543,10 @@ fn a_name_is_found_with_its_umlauts_and_as_one_character() {
         ("森 翔", "森さんは森林へ", "_さんは森林へ"),
         ("高 伟", "高先生有高血压", "_先生有高血压"),
         ("김 민수", "김 환자", "_ 환자"),
+        ("John Smith, DO", "Do not resuscitate", "Do not resuscitate"),
+        ("Tom Ray, RN", "RN gave it", "RN gave it"),
+        ("van Dijk, Jan", "dosis van 5 mg", "dosis van 5 mg"),
+        ("Ann Lee", "bo@1800.Flowers, Pt.O2@2L.Then", "_, Pt.O2@2L.Then"),
         ("Ann Lee", "2mg@0800.Then stop", "2mg@0800.Then stop"),
     ]) {
         let shown = run.json(&json!({"id": id, "name": name, "note": note}));

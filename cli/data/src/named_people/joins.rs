@@ -204,6 +204,10 @@ mod tests {
                 "select id, (select count(*) from visits v where v.patient = p.id) from patients p",
                 false,
             ),
+            (
+                "select v.id from `my-app.clinic.visits` v join `my-app.clinic.patients` p on true",
+                true,
+            ),
             ("select p.* from patients p;", false),
             ("select * from patients where id in (select v.id from visits v)", false),
             ("select patients.id from patients join visits on true", false),

@@ -471,6 +471,7 @@ mod tests {
             "/patients/7/visits.csv",
             "/patients/7/VisitSet",
             "/collections/visits/records",
+            "/patients/8/order/items",
             "/visits/patient",
             "/Visits(1)",
             "get_visit_history",

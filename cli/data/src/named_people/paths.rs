@@ -46,17 +46,17 @@ pub(crate) fn evidence_for_owner(subject: &str, names_people: bool) -> Option<Ev
     let words = segments
         .flat_map(field_words)
         .take_while(|word| !["by", "for", "of"].contains(&&**word));
-    let (mut evidence, mut is_general, mut is_plural) = (Some(Evidence::Weak), false, false);
+    let (mut evidence, mut is_general, mut is_study) = (Some(Evidence::Weak), false, false);
     for word in words {
         let has_things = evidence == Some(Evidence::Things);
         if Evidence::of_name(&word) == Evidence::Things {
-            (is_general, is_plural) = (is_word_for_any_record(&word), word.ends_with('s'));
+            (is_general, is_study) = (is_word_for_any_record(&word), word == "study");
         }
         evidence = match &*word {
             // `/visits/latest` and `/visits/patient/7` return visits.
             word if has_things && SELECTING_WORDS.split(' ').any(|other| other == word) => evidence,
             // So does `/visits/records`, but `/study/records` may return people.
-            "items" | "records" if has_things && is_plural && !is_general => evidence,
+            "items" | "records" if has_things && !is_study && !is_general => evidence,
             "patient" if has_things && names_people => evidence,
             // So does `/visits/overdue`. If it returns people after all, those with a name stay people.
             word if has_things && !is_general && !names_people && !is_word_for_person(word) => evidence,

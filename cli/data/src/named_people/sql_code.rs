@@ -14,8 +14,7 @@ pub(super) enum Dialect {
     MySql,
 }
 
-/// Returns `statement` with spaces in place of its comments, and `_` in place of each string and of each quoted name that is
-/// no single word.
+/// Returns `statement` with spaces in place of its comments, and `_` in place of each string. A quoted name becomes one word.
 pub(super) fn without_comments_and_strings(statement: &str, dialect: Dialect) -> String {
     // An unclosed part reaches to the end, so that no text is searched twice.
     const COMMON: &str = r#""[^"]*"?|`[^`]*`?|\[\w[^\[\]]*\]|--[^\n]*|(?s:/\*.*?(?:\*/|\z))"#;
@@ -23,9 +22,8 @@ pub(super) fn without_comments_and_strings(statement: &str, dialect: Dialect) ->
     static MYSQL: LazyLock<Regex> = LazyLock::new(|| compile(&format!(r"'(?s:[^'\\]|\\.)*'?|#[^\n]*|{COMMON}")));
     let replace = |captures: &Captures<'_>| {
         let part = &captures[0];
-        let content = part.trim_matches(['"', '`', '[', ']']);
         match part {
-            _ if content.chars().all(|sign| sign.is_alphanumeric() || sign == '_') => part.to_owned(),
+            _ if part.starts_with(['"', '`', '[']) => as_one_word(part),
             // An alias can be written as a string.
             _ if part.eq_ignore_ascii_case("'id'") => " id ".to_owned(),
             _ if part.starts_with(['-', '/', '#']) => " ".repeat(part.len()),
@@ -37,6 +35,14 @@ pub(super) fn without_comments_and_strings(statement: &str, dialect: Dialect) ->
         Dialect::MySql => &MYSQL,
     };
     parts.replace_all(statement, replace).into_owned()
+}
+
+/// Returns a quoted `name` with `_` in place of each byte that could not be in an unquoted one.
+fn as_one_word(name: &str) -> String {
+    let is_kept = |byte: &u8| byte.is_ascii_alphanumeric() || b".\"`[]".contains(byte);
+    name.bytes()
+        .map(|byte| if is_kept(&byte) { char::from(byte) } else { '_' })
+        .collect()
 }
 
 /// Returns `code` with spaces in place of everything between parentheses.

@@ -275,21 +275,31 @@ impl<'a> Planner<'a> {
     pub(crate) fn leads_to_thing(&self, object: &Value, name: &str) -> bool {
         const THINGS: &str = "medicationReference itemReference productReference specimen reasonReference manufacturer \
                               result condition conditionReference diagnosisReference procedureReference problem addresses \
-                              hasMember goal supportingInfo supportingInformation basedOn partOf encounter context derivedFrom \
-                              detail complicationDetail request device report study imagingStudy replaces prescription \
-                              priorPrescription authorizingPrescription outcomeReference usedReference detectedIssue \
-                              assessment basis implicated manipulated order referral episodeOfCare appointment";
+                              hasMember goal basedOn partOf encounter context complicationDetail request device report study \
+                              imagingStudy replaces prescription priorPrescription authorizingPrescription usedReference \
+                              detectedIssue order referral episodeOfCare appointment";
+        /// The elements that can refer to anything.
+        const EVIDENCE: &str = "assessment basis derivedFrom detail implicated outcomeReference supportingInfo \
+                                supportingInformation";
         let is_thing = |text: &str| {
             self.bundled_things.contains(text)
                 || self.contained_things.contains(text)
                 || Reference::parse(text).is_some_and(|other| other.leads_to_thing())
         };
+        let is_among = |names: &str| names.split(' ').any(|other| other == name);
+        // "Penicillin allergy" is no person's name.
+        let is_phrase = |text: &str| {
+            let last_word = text.rsplit_once(' ').map(|(_, word)| word);
+            text.starts_with(char::is_uppercase) && last_word.is_some_and(|word| word.starts_with(char::is_lowercase))
+        };
         let reference = text_of(object, "reference");
-        // Some of these elements can refer to anything.
-        let is_person = reference
-            .and_then(Reference::parse)
-            .is_some_and(|other| other.leads_to_person());
-        reference.is_some_and(is_thing) || !is_person && THINGS.split(' ').any(|thing| thing == name)
+        let is_person = text_of(object, "type").is_some_and(|type_name| !is_type_of_things(type_name))
+            || reference
+                .and_then(Reference::parse)
+                .is_some_and(|other| other.leads_to_person());
+        reference.is_some_and(is_thing)
+            || !is_person
+                && (is_among(THINGS) || is_among(EVIDENCE) && text_of(object, "display").is_some_and(is_phrase))
     }
 
     /// Returns the id of the patient to whom `reference` leads.
