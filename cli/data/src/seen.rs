@@ -103,6 +103,15 @@ impl PersonHistory {
                 break;
             }
         }
+        if client
+            .metadata(&rule_set.path("keys"))
+            .await
+            .is_ok_and(|keys| keys.latest > 1)
+        {
+            say(
+                "note: the keys of this rule set have changed; if that has added --store, earlier access was not logged for each person",
+            );
+        }
         let active_policies = match client.policies().await {
             Ok(policies) => Some(policies.sources),
             Err(error) if error.code == Code::Denied => None,
@@ -162,6 +171,16 @@ impl PersonHistory {
             .collect();
         if !records.is_empty() && self.changes.iter().any(|change| change.action == "destroy") {
             say("note: a program that was running could still show this person for five minutes after the erasure");
+        }
+        let last_change = self.changes.iter().rfind(|change| change.action == "applyPolicies");
+        if last_change.is_some_and(|change| {
+            self.releases
+                .iter()
+                .any(|release| release.state_index < change.state_index)
+        }) {
+            say(
+                "note: the policies have changed since. An end only says that a policy is gone: another may allow the same, and one that remains may allow less",
+            );
         }
         settings.output.list(
             &records,
