@@ -16,7 +16,7 @@ use super::definitions::tokenize_definitions;
 use super::error_text::{ERROR_CHARS_MAX, without_values};
 use super::message::{Invalid, encode_line};
 use super::rules::matches_pattern;
-use super::sql::{has_only_query, only_queries_differ};
+use super::sql::{has_only_query, has_write, only_queries_differ};
 
 /// The client's requests whose responses hold no records.
 const PROTOCOL_REQUESTS: [&str; 3] = ["ping", "logging/setLevel", "subscriptions/listen"];
@@ -163,7 +163,7 @@ impl ToolDataFilter {
                 self.session.rule_set()
             ));
         }
-        if declares_writes == Some(true) {
+        if declares_writes == Some(true) || has_write(arguments) {
             self.session
                 .check_write(&origin)
                 .map_err(|error| error.message.clone())?;

@@ -51,6 +51,20 @@ pub(super) fn has_only_query(arguments: &str) -> bool {
     })
 }
 
+/// Returns whether one of a tool's `arguments` is an SQL statement that stores values.
+pub(super) fn has_write(arguments: &str) -> bool {
+    let is_write = |text: &str| {
+        let text = text.to_ascii_lowercase();
+        let mut words = text.split_whitespace();
+        match words.next() {
+            Some("update") => words.any(|word| word == "set") && text.contains('='),
+            Some("insert" | "merge" | "replace" | "upsert") => words.take(3).any(|word| word == "into"),
+            _ => false,
+        }
+    };
+    parse(arguments).is_some_and(|arguments| arguments.values().filter_map(Value::as_str).any(is_write))
+}
+
 /// Returns whether all stand-ins in a tool's `arguments` are in a query.
 pub(super) fn only_queries_differ(arguments: &str, restored: &str) -> bool {
     let Some((arguments, restored)) = parse(arguments).zip(parse(restored)) else {
@@ -65,6 +79,13 @@ pub(super) fn only_queries_differ(arguments: &str, restored: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_statement_that_stores_values_is_a_write_in_any_tool() {
+        assert!(has_write(r#"{"query": "UPDATE visits SET status = 'x'"}"#));
+        assert!(has_write(r#"{"query": "insert or ignore into visits values (1)"}"#));
+        assert!(!has_write(r#"{"query": "Update on Ann"}"#));
+    }
 
     #[test]
     fn a_query_may_follow_a_comment_and_must_not_contain_a_write() {
