@@ -260,6 +260,17 @@ async fn both_lengths_of_a_salesforce_id_are_erased_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_later_change_of_the_rules_is_refused_if_it_could_misdirect_an_erasure() {
+    let world = World::with_rule_set("--store").await;
+    fs::write(world.path("orders.csv"), "id,user_id,amount\n1,2,5\n").unwrap();
+    let add = "symbolon data add research --replace --yes";
+    world.expect_output(2, &format!("{add} orders.csv"), "user_id=person");
+    world.expect_output(2, &format!("{add} --rule ssn=person"), "would be shown again");
+    let seen = "symbolon data rekey research; symbolon data seen research 12345";
+    world.expect_output(0, seen, "earlier access was not logged");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_further_table_belongs_to_the_patient_whom_it_names() {
     let world = World::with_rule_set("").await;
     fs::write(world.path("drugs.csv"), "id,patient_id,name\n1,12345,Metformin\n").unwrap();

@@ -205,6 +205,16 @@ fn check_person_fields(rule_set: &RuleSet, earlier: &Rules, rules: &Rules, versi
             "warning: {field} is no longer a person field, so people who were erased by it may be shown again"
         ));
     }
+    // An `id` yields to any other person field.
+    let mut own_fields = earlier.record_forms.person.names().into_iter();
+    if let Some(field) = own_fields.find(|field| rules.name_person(field) && !earlier.name_person(field)) {
+        return Err(usage(format!("{} cannot become a person field", printable(field)))
+            .because("the people's own records have it, so those who were erased by their id would be shown again")
+            .next(format!(
+                "use another name for it in one of the tables; or symbolon edit {}, and erase those people again by their new id",
+                rule_set.path("rules")
+            )));
+    }
     let Some(field) = earlier.iter().filter(is_lost).map(|rule| printable(&rule.field)).min() else {
         return Ok(());
     };

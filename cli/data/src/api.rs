@@ -128,6 +128,7 @@ impl ApiFilter {
         let mut origin = Origin::new(&self.issued, !matches!(head.method, Method::GET | Method::HEAD));
         origin.path = head.uri.path().to_owned();
         self.session.check_no_prompt(&origin.path, &body).map_err(forbidden)?;
+        self.session.check_no_mcp(&body).map_err(forbidden)?;
         let (uri, link) = self.restore_address(target, head, &mut origin)?;
         self.session
             .check_parameters(&mut origin, head.uri.query().unwrap_or_default());

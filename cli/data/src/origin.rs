@@ -141,7 +141,9 @@ impl Origin {
                 Some((String::new(), Evidence::UnknownOwner))
             }
             // Doctors have ids of their own.
-            (_, None) if has_only_staff(&subject) || !ids.is_empty() && ends_with_staff(&subject) => {
+            (_, None | Some(Evidence::Weak))
+                if has_only_staff(without_last_id(&subject)) || !ids.is_empty() && ends_with_staff(&subject) =>
+            {
                 Some((String::new(), Evidence::Staff))
             }
             ([], None) if !is_summary(&subject) => Some((String::new(), Evidence::ListOfPeople)),
@@ -208,4 +210,26 @@ fn ends_with_staff(path: &str) -> bool {
     let segment = path.rsplit('/').next().unwrap_or_default();
     let is_comparison = |word: &String| ["same", "shared", "other", "common"].contains(&word.as_str());
     has_only_staff(segment) && !field_words(segment).iter().any(is_comparison)
+}
+
+/// Returns the `/doctors` of `/doctors/8`.
+fn without_last_id(path: &str) -> &str {
+    let parts = path.trim_end_matches('/').rsplit_once('/');
+    parts
+        .filter(|(_, id)| id.contains(char::is_numeric))
+        .map_or(path, |(folder, _)| folder)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_can_ask_for_one_doctor_or_for_those_of_a_patient() {
+        for path in ["/doctors/8", "/v1/therapists/8/"] {
+            assert!(has_only_staff(without_last_id(path)), "{path}");
+        }
+        assert!(!has_only_staff(without_last_id("/doctors/8/patients")));
+        assert!(ends_with_staff("/patients/primary-doctor") && !ends_with_staff("/patients/same-doctor"));
+    }
 }

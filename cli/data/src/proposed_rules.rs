@@ -20,7 +20,12 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rul
             .filter(|_| !has_chosen_person || sample.has_table_of_people())
         {
             Some(field) => Some(field.name.clone()),
-            None => choose_person(sample, &question, rules)?,
+            None => {
+                if !has_chosen_person {
+                    check_further_table(sample, &question, rules)?;
+                }
+                choose_person(sample, &question, rules)?
+            }
         };
         sample.answer(&question, person.as_deref());
     }
@@ -119,6 +124,30 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rul
         }
     }
     Ok(())
+}
+
+/// Fails if only the rule for the people's `id` would answer `question`, for a table such as orders with a `user_id`.
+fn check_further_table(sample: &Sample, question: &PersonQuestion, rules: &Rules) -> Result<(), Error> {
+    let candidates = || sample.candidates_of(question);
+    let mut person_rules = candidates()
+        .filter_map(|field| field.rule(rules).filter(|rule| rule.names_person()))
+        .peekable();
+    let has_only_id = person_rules.peek().is_some() && person_rules.all(Rule::is_plain_person_id);
+    match candidates().find(|field| field.rule(rules).is_none()) {
+        Some(other) if has_only_id && !sample.describes_people(question) => {
+            let name = printable(&other.name);
+            Err(
+                usage(format!("it is unclear whose records those with 'id' and '{name}' are"))
+                    .because(
+                        "their id would be taken for a person's, so an erasure could remove another person's record",
+                    )
+                    .next(format!(
+                        "add --rule '{name}=person', or if their id is a person's, --rule '{name}=id'"
+                    )),
+            )
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Lists the fields beside each `id` of the `sample` in the `rules`, if those take any `id` for a person's.

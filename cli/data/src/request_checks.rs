@@ -1,5 +1,6 @@
 //! The checks that a request to an API or a tool must pass, so that it neither stores a false value nor gives away a real one.
 
+use serde::Deserialize;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::json::Members;
 use symbolon_cli_common::output::printable;
@@ -117,6 +118,24 @@ impl Session {
             true => Err(usage(
                 "this is a prompt, but its API is not known as a language model's, so the model would get real values; \
                  write --proxy openai=PATH@HOST, or set model = true in the API's description",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails if a request to an API begins a session of MCP, because its client would wait forever for answers whose ids
+    /// the rules have replaced.
+    pub(crate) fn check_no_mcp(&self, body: &[u8]) -> Result<(), Error> {
+        #[derive(Deserialize)]
+        struct Message {
+            jsonrpc: String,
+            method: String,
+        }
+        let message = serde_json::from_slice::<Message>(body);
+        let is_mcp = message.is_ok_and(|message| message.jsonrpc == "2.0" && message.method == "initialize");
+        match is_mcp && !self.with_rules(|rules| rules.have_rule_for("jsonrpc")) {
+            true => Err(usage(
+                "this API is an MCP server; use a key without a rule set, and name that with symbolon mcp add --data",
             )),
             false => Ok(()),
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use symbolon_cli_common::failure::{Error, usage};
@@ -21,6 +22,9 @@ use crate::people::{DECISION_LIFETIME, People};
 use crate::related_ids::Ids;
 use crate::rule_set::StoredKeys;
 use crate::{Finder, Origin, RuleSet, SharedStandIns, named_people};
+
+/// The time that a finder may take before its documents' people are looked up again.
+const QUICK_SEARCH_MAX: Duration = Duration::from_secs(1);
 
 /// The settings of a [`Session`].
 #[derive(Clone)]
@@ -200,7 +204,8 @@ impl Session {
             let is_other_key = |name| self.with_rules(|rules| named_people::is_other_key(name, rules));
             origin.has_other_key = members.iter().any(|(name, _)| is_other_key(name));
         }
-        subject.clone_into(&mut origin.subject);
+        let selects_people = self.with_rules(|rules| named_people::selects_own_id(&arguments, rules));
+        origin.subject = if selects_people { "people" } else { subject }.to_owned();
         Ok(restored)
     }
 
@@ -440,18 +445,7 @@ impl Session {
         self.check_open()?;
         let mut lookups = origin.lookups();
         let stores_people = self.tokenizer.lock().keys().stores_people();
-        if stores_people {
-            let ids = Ids::in_documents(documents, self.tokenizer.lock().keys());
-            for (token, decision) in ids.decide(&self.people).await? {
-                match decision {
-                    Ok(person) => drop(lookups.people.insert(token, person)),
-                    Err(refusal) => batch.refusals.push(refusal),
-                }
-            }
-        }
-        if !batch.refusals.is_empty() {
-            batch.removed_fields.insert("(records)".to_owned());
-        }
+        let mut refusals = self.look_up_people(documents, &mut lookups).await?;
         if self.options.finder.is_some() {
             let is_shown = |person| !stores_people || lookups.people.contains_key(&person);
             let version = self.tokenizer.lock().keys().version();
@@ -462,8 +456,17 @@ impl Session {
                 .chain(messages.flat_map(|document| document.messages(origin.has_failed, version)))
                 .filter(|(_, person)| person.is_none_or(is_shown));
             let texts = texts.map(|(text, _)| text.to_owned()).collect();
+            let started_at = Instant::now();
             self.find_names(texts, &mut lookups).await?;
+            // Somebody may have been erased in the meantime.
+            if started_at.elapsed() > QUICK_SEARCH_MAX {
+                refusals = self.look_up_people(documents, &mut lookups).await?;
+            }
         }
+        if !refusals.is_empty() {
+            batch.removed_fields.insert("(records)".to_owned());
+        }
+        batch.refusals.append(&mut refusals);
 
         let tokenize = |document| {
             let (mut tokenizer, mut stand_ins) = (self.tokenizer.lock(), Vec::new());
@@ -482,6 +485,22 @@ impl Session {
             batch.refusals.insert(0, explain_omission(omission));
         }
         Ok(outcomes)
+    }
+
+    /// Puts the stored people of `documents` into `lookups`, and returns why any are missing.
+    async fn look_up_people(&self, documents: &[Document], lookups: &mut Lookups) -> Result<Vec<Error>, Error> {
+        let mut refusals = Vec::new();
+        if self.tokenizer.lock().keys().stores_people() {
+            let ids = Ids::in_documents(documents, self.tokenizer.lock().keys());
+            lookups.people.clear();
+            for (token, decision) in ids.decide(&self.people).await? {
+                match decision {
+                    Ok(person) => drop(lookups.people.insert(token, person)),
+                    Err(refusal) => refusals.push(refusal),
+                }
+            }
+        }
+        Ok(refusals)
     }
 
     async fn find_names(&self, texts: Vec<String>, lookups: &mut Lookups) -> Result<(), Error> {

@@ -383,7 +383,7 @@ pub(crate) fn is_swapped_date(text: &str, format: &str) -> bool {
         && year.len() == 4
         && !format.starts_with("YYYY-DD")
     {
-        return is_date(&format!("{year}-{day}-{month}"), None);
+        return is_date(&format!("{year}-{day}-{month}{}", &text[10..]), None);
     }
     let swapped = format
         .split("DD")

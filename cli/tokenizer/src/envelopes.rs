@@ -239,7 +239,11 @@ pub(crate) fn is_error_member(name: &str) -> bool {
 
 /// Returns whether `name` is like `ValidationError`.
 pub(crate) fn is_class_of_error(name: &str) -> bool {
-    (name.ends_with("Error") || name.ends_with("Exception")) && name.bytes().all(|byte| byte.is_ascii_alphabetic())
+    const STATUSES: &str =
+        "BadRequest Conflict Forbidden MethodNotAllowed NotAuthenticated NotFound TooManyRequests Unprocessable";
+    STATUSES.split(' ').any(|status| status == name)
+        || (name.ends_with("Error") || name.ends_with("Exception"))
+            && name.bytes().all(|byte| byte.is_ascii_alphabetic())
 }
 
 /// Returns whether a client takes a response with this member for a failure.

@@ -282,7 +282,19 @@ pub(crate) fn has_own_ids(name: &str) -> bool {
 pub fn has_only_staff(name: &str) -> bool {
     let is_about_others =
         |word: &String| ["by", "for", "of", "per", "with", "without"].contains(&&**word) || is_word_for_people(word);
-    is_word_for_staff(name) && !field_words(name).iter().any(is_about_others)
+    let words = field_words(name);
+    let is_profession = |word: &String| {
+        [
+            "clinician",
+            "dentist",
+            "practitioner",
+            "provider",
+            "surgeon",
+            "therapist",
+        ]
+        .contains(&word.trim_end_matches('s'))
+    };
+    (is_word_for_staff(name) || words.last().is_some_and(is_profession)) && !words.iter().any(is_about_others)
 }
 
 /// Returns whether `name` ends with a word for doctors or nurses.

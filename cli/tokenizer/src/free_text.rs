@@ -301,7 +301,8 @@ impl StandInWriter<'_> {
         let is_id = matches!(
             finding.replacement,
             Replacement::Field(Kind::Id | Kind::IntegerId | Kind::Person(_) | AMBIGUOUS_ID, _)
-        ) && (found.len() <= KEPT_DIGITS_MAX && is_number(found) || found.contains("://"));
+        ) && (found.len() <= KEPT_DIGITS_MAX && is_number(found) || found.chars().all(char::is_alphabetic))
+            || found.contains("://");
         if !self.lookups.is_from_program || !is_id && !self.tokenizer.known_values.is_town(found) {
             return false;
         }

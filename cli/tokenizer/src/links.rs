@@ -6,7 +6,8 @@ use std::sync::Arc;
 use crate::LINK_PARAMETER;
 use crate::echoes::RestoredValue;
 use crate::json::is_identifier;
-use crate::keys::KeyVersion;
+use crate::keys::{KeyVersion, Person};
+use crate::rules::Kind;
 use crate::stand_ins::StandInWriter;
 use crate::tokenizer::StandInKind;
 
@@ -54,6 +55,21 @@ fn template_parameters(link: &str) -> Option<&str> {
 }
 
 impl StandInWriter<'_> {
+    /// Returns whether the host of `link` is named after `person`, as `annlee.example.org` is.
+    pub(crate) fn has_personal_host(&self, link: &str, person: &Person) -> bool {
+        let host = link
+            .split_once("://")
+            .and_then(|(_, rest)| rest.split(['/', ':', '?', '#']).next());
+        let host = host.filter(|host| !host.eq_ignore_ascii_case(&self.lookups.api_host));
+        host.is_some_and(|host| {
+            !self
+                .tokenizer
+                .known_values
+                .find_for_person(person.token(), host, Kind::Label)
+                .is_empty()
+        })
+    }
+
     /// Returns a link with a token in place of its path and its query. Clients check that a link begins with their base
     /// URL, so it keeps the segments that the program has sent itself.
     pub(crate) fn link(&mut self, written: &str, continues_request: bool) -> String {

@@ -45,7 +45,11 @@ const STATES: [&str; 24] = [
     "undefined",
 ];
 /// The words of which placeholders such as "No next of kin" consist. Replacing them would remove negations.
-const PLACEHOLDER_WORDS: [&str; 37] = [
+const PLACEHOLDER_WORDS: [&str; 41] = [
+    "male",
+    "female",
+    "withheld",
+    "unidentified",
     "user",
     "do",
     "use",
@@ -109,7 +113,8 @@ const CREDENTIALS: [&str; 10] = ["DO", "OD", "PA", "PA-C", "NP", "RN", "PT", "OT
 pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
     let is_placeholder_word = |word| PLACEHOLDERS.contains(&word) || PLACEHOLDER_WORDS.contains(&word);
     let could_be_placeholder = words(value).nth(1).is_some() || PLACEHOLDERS.contains(&value);
-    !is_name && (RELATIONSHIPS.contains(&value) || STATES.contains(&value))
+    ["(blank)", "(empty)", "(none)", "(unknown)", "[redacted]", "[removed]"].contains(&value)
+        || !is_name && (RELATIONSHIPS.contains(&value) || STATES.contains(&value))
         || could_be_placeholder && words(value).all(is_placeholder_word)
 }
 

@@ -258,6 +258,11 @@ impl<'a> Planner<'a> {
         }
         let is_named_person = is_person && !has_only_staff(place.name)
             || !fields.has_name && nested_subject.is_some_and(|subject| subject.evidence != Evidence::Weak);
+        if place.person.is_none() && !is_person && self.is_thing_with_surname(members, &fields, implied_owner.as_ref())
+        {
+            self.leave_out(NoticeKind::Unidentified, "id");
+            return None;
+        }
         if place.person.is_none() && !is_named_person && self.needs_form(&fields) {
             let is_record = place.is_item || is_wrapper(place.name) || place.name == "result";
             let may_be_part = !is_record || nested_subject.is_some() || self.has_inner_identity(members);
@@ -323,7 +328,7 @@ impl<'a> Planner<'a> {
         owners.is_thing = self.keys.version() == KeyVersion::Two
             && fields.has_name
             && !(fields.named_ids.is_empty() || fields.has_birthday || fields.has_personal_name)
-            && (fields.has_id || self.rules.have_name_parts());
+            && (fields.has_id || fields.has_id_of_thing || self.rules.have_name_parts());
         let mut ids = fields.named_ids;
         if ids.is_empty() {
             ids = if fields.own_ids.is_empty() {

@@ -117,7 +117,7 @@ pub(crate) fn find_labelled_names(
         let inner = format!(r#"(?:{STRING}|[^\[\]{{}}"'])*"#);
         let (colon, texts) = (r#"["']\s*:\s*"#, format!(r"{STRING}|\[{inner}\]"));
         crate::compile(&format!(
-            r#"({name}){colon}({texts}|\{{{inner}\}})|(["'](?:given|family)){colon}({texts})"#
+            r#"({name})(?:{colon}|=)({texts}|\{{{inner}\}})|(["'](?:given|family)){colon}({texts})"#
         ))
     });
     static ANY_MEMBER: LazyLock<Regex> =

@@ -9,6 +9,7 @@ use crate::field_names::{
     is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_relative, personal_kind, precedes_person,
 };
 use crate::field_words::has_id_abbreviation;
+use crate::implied_owners::Evidence;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken};
 use crate::name_owners::has_other_owner;
@@ -113,6 +114,8 @@ pub(crate) struct PersonFields<'v, 'r> {
     /// The rule of a person field whose value cannot be read, or is a token already.
     pub(crate) unreadable: Option<&'r Rule>,
     pub(crate) has_id: bool,
+    /// Whether the record has a field such as `medication_id`.
+    pub(crate) has_id_of_thing: bool,
     pub(crate) has_kept_value: bool,
     /// Whether a name may be that of the record's person.
     pub(crate) has_name: bool,
@@ -159,6 +162,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             fields.has_kept_value |= rule.keeps_values();
             let is_key = is_own_key(name, Some(rule), version);
             fields.has_id |= is_key;
+            fields.has_id_of_thing |= matches!(rule.kind, Kind::Id | Kind::IntegerId) && is_id_of_thing(name);
             fields.has_name |= rule.kind == Kind::Name && !rule.is_name_of_other;
             fields.has_alias |= matches!(rule.kind, Kind::Name | Kind::Alias);
             // Earlier releases took every object with a name for a person, and its tokens depend on that.
@@ -265,7 +269,9 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             let describes_person =
                 || self.has_name || has_unruled(Kind::Name) || has_unruled(Kind::Date(Shift::Birthday));
             match field.is_foreign_key() {
-                _ if self.has_birthday || field.id == *own_id => false,
+                _ if field.id == *own_id => false,
+                // A join can add the patient's birthday to a visit.
+                is_foreign_key if self.has_birthday => is_foreign_key && field.kind.is_none(),
                 // An allergy has a name too.
                 true => !self.has_name || field.is_undecided(),
                 false => field.is_undecided() && !describes_person(),
@@ -286,6 +292,11 @@ fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
         Some((alias, rest)) if alias.len() == 1 && is_foreign_key(rest) => rest.into(),
         _ => name.into(),
     }
+}
+
+fn is_id_of_thing(name: &str) -> bool {
+    let stem = ["id", "Id", "ID"].iter().find_map(|end| name.strip_suffix(end));
+    stem.is_some_and(|stem| Evidence::of_name(stem) == Evidence::Things)
 }
 
 /// Returns whether `items` are an id and the name that Odoo adds to it.

@@ -9,7 +9,7 @@ use crate::envelopes::{
     is_error_member, is_group_of_people, is_no_error, is_page_link, is_type_wrapper, is_wrapped_value, is_wrapper,
     reports_failure, signals_error,
 };
-use crate::fhir::{Definition, FhirPlace, imitates_resource, new_patient_in};
+use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
 use crate::field_names::{
     embedded_subject, is_foreign_key, is_other_role, is_plain_name, is_word_for_person, looks_like_field_name,
 };
@@ -20,7 +20,7 @@ use crate::known_values::ValueClass;
 use crate::links::leads_to_page;
 use crate::name_owners::{is_nested_name_of_other, is_unknown_parent};
 use crate::notices::{Notice, NoticeKind, Notices};
-use crate::person_fields::{PersonFields, is_labelled_id, is_own_key};
+use crate::person_fields::{PersonFields, is_labelled_id, is_named_id, is_own_key};
 use crate::person_ids::{id_in_link, is_null_marker, is_person_id};
 use crate::rules::{FieldPath, Kind, PersonForm, Rule, Rules};
 
@@ -303,10 +303,11 @@ impl<'a> Planner<'a> {
             _ if rule.kind == Kind::Name && value.is_boolean() => Kind::Keep,
             _ if matches!(rule.kind, Kind::Text | Kind::Link) && value.is_boolean() && !place.is_fhir => Kind::Keep,
             // This cursor ends a list, and this foreign key leads nowhere.
-            _ if matches!(rule.kind, Kind::Id | Kind::IntegerId)
+            // A thing's own id must stay too, or they would not join.
+            _ if (place.is_record_id || matches!(rule.kind, Kind::Id | Kind::IntegerId))
                 && keeps_missing_values
                 && matches!(value.as_str(), "0" | "-1")
-                && (is_cursor(&rule.field) || is_foreign_key(&rule.field)) =>
+                && (is_cursor(&rule.field) || is_foreign_key(&rule.field) || is_named_id(&rule.field)) =>
             {
                 Kind::Keep
             }
@@ -670,7 +671,10 @@ impl<'a> Planner<'a> {
         };
         let element_of = |name: &str| definition.element(name.strip_prefix('_')?);
         let extended = members.extract_if(.., |(name, _)| element_of(name).is_some());
-        let names: BTreeSet<String> = extended.map(|(name, _)| name).collect();
+        let is_missing = |(name, value): &(String, Value)| {
+            !is_not_applicable(value) || element_of(name).is_some_and(|element| element.is_required)
+        };
+        let names: BTreeSet<String> = extended.filter(is_missing).map(|(name, _)| name).collect();
         let mask_if_absent = |name: String| {
             let (element, name) = (element_of(&name)?, name.strip_prefix('_')?);
             let is_absent = members.iter().all(|(other, _)| other != name);

@@ -6,7 +6,9 @@
 use serde_json::value::RawValue;
 
 use crate::Error;
+use crate::field_names::personal_kind;
 use crate::json::{EditedJson, Node, names_and_values, parse_raw};
+use crate::rules::Kind;
 
 /// The members of a request that configure the model.
 const SETTINGS: [&str; 12] = [
@@ -145,11 +147,26 @@ impl Walker<'_, '_> {
             Node::Object(variables) if context == Context::Variables => {
                 variables
                     .into_iter()
-                    .try_for_each(|(_, value)| self.walk(value, Context::Content, depth + 1))?;
+                    .try_for_each(|(name, value)| self.walk_variable(&name, value, depth + 1))?;
             }
             Node::Object(members) => self.walk_message(members, context, depth + 1)?,
         }
         Ok(())
+    }
+
+    /// Walks a variable of a stored prompt. A name such as `last_name` says what its value is.
+    fn walk_variable(&mut self, name: &str, raw: &RawValue, depth: usize) -> Result<(), Error> {
+        if personal_kind([name, ""]) == Some(Kind::Name)
+            && let Node::Scalar(value) = Node::of(raw, depth)?
+        {
+            let label = format!("{name:?}:");
+            let replaced = (self.replace)(&format!("{label}{}", raw.get()))?;
+            if let Some(Ok(text)) = replaced.strip_prefix(&label).map(serde_json::from_str::<String>) {
+                self.edited.replace(raw, &value, text);
+                return Ok(());
+            }
+        }
+        self.walk(raw, Context::Content, depth)
     }
 
     /// Walks an object inside a text. Whether an integer is an id or a quantity depends on the name of its member.

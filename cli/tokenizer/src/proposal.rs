@@ -257,7 +257,8 @@ impl Sample {
         let is_personal = |name: &str| matches!(kind_by_name(name), Some("name" | "birthday"));
         let personal: Vec<&str> = scalars
             .iter()
-            .filter(|(_, name, _)| is_personal(name))
+            // An order has a name such as `#1001`.
+            .filter(|(_, name, value)| is_personal(name) && !(name == "name" && is_code_or_date(value)))
             .map(|(.., value)| *value)
             .collect();
         let is_named = |(position, name, _): &&(usize, String, &str)| {
@@ -282,7 +283,7 @@ impl Sample {
             && scalars.iter().all(|(_, name, _)| name == "name" || !is_personal(name));
         if (candidates.is_empty() || has_only_plain_name) && !is_thing && self.foreign_key.is_none() {
             let own_id = scalars.iter().find(|(_, name, _)| name == "id");
-            let is_other_id = |name: &&String| match has_only_plain_name {
+            let is_other_id = |name: &&String| match has_only_plain_name && self.forms_with_birthday.is_empty() {
                 true => ["visitid", "encounterid", "orderid", "admissionid", "pid"].contains(&&*normalize(name)),
                 false => may_refer_to_person(name),
             };
@@ -396,6 +397,18 @@ impl Sample {
             ([reference], [id]) if id.rule(rules)?.is_plain_person_id() && !has_birthday => Some(*reference),
             _ => None,
         }
+    }
+
+    /// Returns whether the records in `question` have a name or a birthday.
+    pub fn describes_people(&self, question: &PersonQuestion) -> bool {
+        let is_personal =
+            |field: &SampleField| matches!(kind_by_name(&normalize(&field.name)), Some("name" | "birthday"));
+        let first = self.candidates_of(question).next();
+        first.is_some_and(|first| {
+            self.fields
+                .iter()
+                .any(|field| field.parents == first.parents && is_personal(field))
+        })
     }
 
     /// Returns whether the people have records of their own in the sample, whose only candidate is an `id`.

@@ -241,6 +241,27 @@ impl Planner<'_> {
             && !(fields.has_birthday || fields.has_personal_name || fields.has_unclaimed_patient())
     }
 
+    /// Returns whether a record is an appointment or the like that has its patient's surname, but not their id.
+    pub(crate) fn is_thing_with_surname(
+        &self,
+        members: &[(String, Value)],
+        fields: &PersonFields<'_, '_>,
+        owner: Option<&ImpliedOwner>,
+    ) -> bool {
+        let forms = &self.rules.record_forms;
+        let has_only_own_id =
+            fields.has_only_plain_id() && !fields.own_ids.is_empty() && !fields.has_unclaimed_patient();
+        let is_nobodys = owner.is_none_or(|owner| owner.id.is_empty());
+        if !(self.is_response && forms.are_known() && has_only_own_id && is_nobodys && fields.has_personal_name)
+            || fields.has_birthday
+        {
+            return false;
+        }
+        let names: FieldList = field_names(members).filter(|name| is_identifier(name)).collect();
+        let asks_for_things = owner.is_some_and(|owner| owner.evidence == Evidence::UnknownOwner);
+        !forms.fit_person(&names) && (asks_for_things || forms.others.iter().any(|other| names.has_same_fields(other)))
+    }
+
     /// Compares the `names` in such a record with those that the rules list. Its request or its parent may imply an `owner`.
     /// If it `may_be_part` of something else, or has a birthday or a surname deeper inside, only the exact form of a thing counts.
     pub(crate) fn judge_form(

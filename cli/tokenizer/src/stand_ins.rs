@@ -453,6 +453,9 @@ impl<'a> StandInWriter<'a> {
             {
                 self.reference(field, person).ok_or(NoticeKind::WrongForm)?
             }
+            Kind::Link if person.is_some_and(|person| self.has_personal_host(value, person)) => {
+                self.identifier(value, StandInKind::Token)
+            }
             Kind::Link => self.link(value, field.is_page_link && field.person.is_none()),
             Kind::Canonical if value.contains(':') => {
                 match value.split_once('?').filter(|(_, query)| !query.starts_with("fhir_")) {

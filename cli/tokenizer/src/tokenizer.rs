@@ -31,6 +31,8 @@ use crate::stand_ins::{MissingKey, StandInWriter};
 
 /// The number of stand-in numbers that are recognized in prompts, and left as they are.
 const SHOWN_NUMBERS_MAX: usize = 100_000;
+/// The most values in one document whose people are certain to fit into the usual memory.
+const SMALL_DOCUMENT_FIELDS_MAX: usize = 20_000;
 /// The total length of the kept texts that are recognized in prompts, and left as they are.
 const SHOWN_TEXTS_BYTES: usize = 2 * 1024 * 1024;
 /// The number of cursors whose requests are remembered.
@@ -333,6 +335,10 @@ impl Tokenizer {
             false => Some(Arc::new(self.keys.derive_person(*token, id))),
         };
         let people: Vec<Option<Arc<Person>>> = document.people.iter().map(find_person).collect();
+        // All people of one document must be known at once.
+        if document.fields.len() > SMALL_DOCUMENT_FIELDS_MAX && !self.serves_prompts {
+            self.remember_more_people();
+        }
         // A note can precede the name, so all values are remembered first.
         if self.serves_prompts || self.rules.have_free_text() {
             self.remember_values(&document.fields, &people, lookups.is_error);
@@ -501,9 +507,11 @@ impl Tokenizer {
             // Notion has the id `title`, which is also a keyword of JSON schemas.
             Kind::Id if ["title", "name", "type", "description"].contains(&value) => return None,
             Kind::Alias => ValueClass::of_alias(&field.rule.field),
-            Kind::Id | Kind::IntegerId | Kind::Person(PersonForm::Token | PersonForm::Integer) => {
-                ValueClass::Id(field.kind, name_checksum(&field.rule.field))
-            }
+            // In FHIR, the identifiers of many results must not displace the patient's own.
+            Kind::Id | Kind::IntegerId | Kind::Person(PersonForm::Token | PersonForm::Integer) => ValueClass::Id(
+                field.kind,
+                name_checksum(&field.rule.field) ^ u16::from(field.is_fhir && field.is_about_other),
+            ),
             Kind::Number | Kind::Person(PersonForm::Number) => ValueClass::Number,
             Kind::Date(Shift::Birthday) => ValueClass::Birthday,
             _ => return None,

@@ -445,3 +445,12 @@ fn the_key_of_a_visit_in_a_django_fixture_is_no_persons() {
     let shown = run.json(&json!([{"pk": 2, "fields": {"patient": 1, "code": "E11"}}]));
     assert_eq!(shown[0]["fields"]["code"], "E11");
 }
+
+#[test]
+fn a_join_with_a_birthday_is_not_the_patient_with_the_visits_id() {
+    let mut run = run_with("id=person; dob=birthday; code=keep", &["11"]);
+    assert!(
+        !run.hide("id,patient_id,dob,code\n11,2,1970-03-02,F20\n")
+            .contains("F20")
+    );
+}

@@ -710,3 +710,34 @@ fn tags_and_media_types_lose_the_patients_values_and_a_task_needs_its_patient() 
     let task = json!({"resourceType": "Task", "focus": {"reference": "ServiceRequest/s1"}, "code": {"text": "HIV"}});
     assert_eq!(run.hide(&task.to_string()), "");
 }
+
+#[test]
+fn an_extension_turns_neither_into_an_allergy_nor_into_a_death() {
+    let [mut run, _] = both_runs(false);
+    let url = "http://hl7.org/fhir/StructureDefinition/allergyintolerance-substanceExposureRisk";
+    let allergy = about_patient("AllergyIntolerance", json!({"extension": [{"url": url}]}));
+    assert_eq!(run.hide(&allergy.to_string()), "");
+    let absent = json!({"extension": [{"valueCode": "not-applicable"}]});
+    let shown = run.json(&json!({"resourceType": "Patient", "id": "1", "_deceasedDateTime": absent}));
+    assert!(!shown.to_string().contains("deceased"), "{shown}");
+}
+
+#[test]
+fn the_identifiers_of_results_do_not_displace_the_record_number() {
+    let [mut run, _] = both_runs(false);
+    run.json(
+        &json!({"resourceType": "Patient", "id": "12345", "name": [{"family": "Smith"}],
+        "identifier": [{"value": "MR874512"}]}),
+    );
+    for number in 0..300 {
+        run.json(&about_patient(
+            "Observation",
+            json!({"identifier": [{"value": format!("ACC000{number}")}]}),
+        ));
+    }
+    let shown = run.json(&about_patient(
+        "Observation",
+        json!({"note": [{"text": "of MR874512"}]}),
+    ));
+    assert_eq!(blank(shown["note"][0]["text"].as_str().unwrap()), "of _");
+}

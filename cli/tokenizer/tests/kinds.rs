@@ -602,3 +602,21 @@ fn an_iso_date_can_have_its_day_and_month_the_other_way_round() {
     let (_, counts) = run.tokenizer.fields_with_wrong_forms().next().unwrap();
     assert!(counts.swapped == 1 && !counts.is_confirmed);
 }
+
+#[test]
+fn a_visit_with_the_id_0_still_joins() {
+    let mut run = Run::with_keys(
+        rules("id=person; patient_id=person; visit_id=id"),
+        false,
+        KeyVersion::Two,
+    );
+    let shown = run.json(&json!([{"id": 0, "patient_id": 5}, {"visit_id": 0, "patient_id": 5}]));
+    assert_eq!(shown[0]["id"], shown[1]["visit_id"]);
+}
+
+#[test]
+fn a_link_loses_a_host_that_is_named_after_its_person() {
+    let mut run = Run::new("id=person; name=name; url=link");
+    let shown = run.json(&json!({"id": 7, "name": "Ann Okafor", "url": "https://annokafor.example/"}));
+    assert_eq!(blank(shown["url"].as_str().unwrap()), "_");
+}

@@ -553,3 +553,29 @@ fn a_name_is_found_with_its_umlauts_and_as_one_character() {
         assert_eq!(blank(shown["note"].as_str().unwrap()), expected);
     }
 }
+
+#[test]
+fn neither_a_placeholder_nor_a_drug_with_its_own_key_is_the_patients_name() {
+    let fields = "medication_id=id; patient_id=person; name=name; note=text";
+    for table in [
+        "medication_id,patient_id,name,note\n1,7,Metformin,Ann Meier takes it\n",
+        "patient_id,name,note\n1,Unknown Male,Mr Meier\n2,Name withheld,Mr Meier\n3,(blank),Mr Meier\n",
+    ] {
+        let shown = Run::with_keys(rules(fields), false, KeyVersion::Two).hide(table);
+        assert!(!shown.contains("Meier"), "{shown}");
+    }
+}
+
+#[test]
+fn a_large_array_keeps_the_notes_of_all_its_people() {
+    let keys = symbolon_tokenizer::Keys::new(crate::key(0), crate::key(32), false, KeyVersion::Two);
+    let mut run = Run::new("id=person");
+    run.tokenizer = symbolon_tokenizer::Tokenizer::new(rules("id=person; name=name; note=text"), keys, false);
+    let people: Vec<_> = (0..80_000)
+        .map(|id| json!({"id": id, "name": "Ann Lee", "note": "well"}))
+        .collect();
+    assert_eq!(
+        run.hide(&json!(people).to_string()).matches("\"well").count(),
+        people.len()
+    );
+}

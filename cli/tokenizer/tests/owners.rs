@@ -27,7 +27,9 @@ fn a_new_rule_set_does_not_guess_between_an_id_and_a_field_named_after_a_person(
                     .any(|notice| notice.kind == NoticeKind::TwoIds && notice.field == field)
             );
             let patient = json!({"id": 3, field: 7, "dob": "1980-05-15", "code": "B20"});
-            assert_eq!(run.json(&patient)["code"], "B20");
+            // A foreign key without a rule may be that of a visit to which a join has added the birthday.
+            let may_be_join = ["patient", "person_id", "PatientID"].contains(&field);
+            assert_eq!(run.hide(&patient.to_string()).contains("B20"), !may_be_join, "{field}");
         }
         assert_eq!(run.hide(r#"{"id":3,"patient_id":7,"name":"Latex"}"#), "");
         for other in [json!({"mrn": 7}), json!({"patient": true}), json!({"subject": "Re:1"})] {

@@ -283,3 +283,12 @@ fn the_end_of_one_line_and_the_start_of_the_next_are_nobodys_name() {
         );
     }
 }
+
+#[test]
+fn a_name_is_found_in_a_python_object_and_in_a_variable() {
+    let mut run = Run::new("id=person; last_name=name");
+    assert!(!ask(&mut run, "Patient(age=3, last_name='Okafor')").contains("Okafor"));
+    let request = json!({"prompt": {"id": "p", "variables": {"last_name": "Okafor", "ward": "North"}}});
+    let sent = symbolon_tokenizer::prompt::rewrite(&request.to_string(), &mut |text| Ok(run.prompt(text))).unwrap();
+    assert!(!sent.contains("Okafor") && sent.contains("North"), "{sent}");
+}

@@ -242,3 +242,12 @@ fn a_padded_number_that_is_too_short_to_encrypt_is_an_id() {
         "patient_id=person; account_number=id"
     );
 }
+
+#[test]
+fn an_order_is_no_person_although_it_has_a_name() {
+    let rules = propose(r##"{"id":"o1","name":"#1001","customer":{"id":"c7","last_name":"Lee"}}"##);
+    assert!(
+        rules.starts_with("id=id;") && rules.contains("customer.id=person"),
+        "{rules}"
+    );
+}

@@ -165,3 +165,21 @@ fn a_drug_with_a_name_belongs_only_to_the_patient_inside_it() {
         );
     }
 }
+
+#[test]
+fn an_appointment_with_a_surname_is_not_the_patient_with_its_id() {
+    let mut rules = rules_for(json!({"id": 1, "last_name": "Lee", "dob": "1980-05-15"}));
+    rules.set(symbolon_tokenizer::Rule::new("last_name", "name").unwrap());
+    let mut run = Run::with_keys(rules, true, KeyVersion::Two);
+    run.release("8");
+    let request = ("", Evidence::UnknownOwner);
+    assert!(
+        answer(
+            &mut run,
+            request,
+            &json!({"id": 8, "last_name": "Roe", "day": "2026-03-01"})
+        )
+        .is_none()
+    );
+    assert!(answer(&mut run, request, &json!({"id": 8, "last_name": "Roe"})).is_some());
+}

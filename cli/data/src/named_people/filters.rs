@@ -73,7 +73,7 @@ pub(super) fn id_in_unknown_syntax(condition: &str, subject: &str, rules: &Rules
         .ends_with(['=', ':']);
     for (position, part) in parts
         .take(PARTS_MAX)
-        .take_while(|part| !is_widening(&word_of(part)))
+        .take_while(|part| !is_widening(&word_of(part)) && !["asc", "desc"].contains(&&*word_of(part).to_lowercase()))
         .enumerate()
     {
         if part.contains(char::is_numeric) {

@@ -16,22 +16,46 @@ static TABLE: LazyLock<Regex> = LazyLock::new(|| compile(r"\bfrom\s+([\w.]+)"));
 
 /// Returns whether a `request` has a query that joins the people with another table, and selects the `id` of that.
 pub(crate) fn selects_other_id(request: &Value, rules: &Rules) -> bool {
-    static QUOTED_KEYWORD: LazyLock<Regex> = LazyLock::new(|| compile(r#"["`\[](order|group|where|from)["`\]]"#));
-    static COMPARISON: LazyLock<Regex> = LazyLock::new(|| compile(r"\bdistinct\s+from\b"));
-    let has_other_id = |statement: &str, dialect| {
-        let code = without_comments_and_strings(statement, dialect).to_ascii_lowercase();
-        let code = QUOTED_KEYWORD
-            .replace_all(&code, "${1}_")
-            .replace(['"', '`', '[', ']'], "");
-        let code = COMPARISON.replace_all(&code, "=");
+    codes_in(request).any(|code| {
         let queries = queries_with_rows(&code);
         let mut selects = queries.iter().flat_map(|query| words_of(query));
-        selects.any(|words| has_id_of_joined_table(&words, rules)) || adds_column_of_people(&code, rules)
-    };
-    let mut statements = STATEMENT_NAMES
+        selects.any(|words| source_of_id(&words, rules) == Some(IdSource::OtherTable))
+            || adds_column_of_people(&code, rules)
+    })
+}
+
+/// Returns whether a `request` has a single query that joins the people with another table, and selects their own `id`.
+pub(crate) fn selects_own_id(request: &Value, rules: &Rules) -> bool {
+    codes_in(request).next().is_some_and(|code| {
+        let queries = queries_with_rows(&code);
+        let selects = queries.last().map(|query| words_of(query)).unwrap_or_default();
+        matches!(&*selects, [words] if source_of_id(words, rules) == Some(IdSource::People))
+    })
+}
+
+/// The table whose `id` a join returns.
+#[derive(PartialEq, Eq)]
+enum IdSource {
+    People,
+    OtherTable,
+}
+
+/// Returns the code of the statements in `request` as each dialect reads it, in lower case and without quoted names.
+fn codes_in(request: &Value) -> impl Iterator<Item = String> {
+    static QUOTED_KEYWORD: LazyLock<Regex> = LazyLock::new(|| compile(r#"["`\[](order|group|where|from)["`\]]"#));
+    static COMPARISON: LazyLock<Regex> = LazyLock::new(|| compile(r"\bdistinct\s+from\b"));
+    let statements = STATEMENT_NAMES
         .iter()
         .filter_map(|name| request.member(name)?.as_text());
-    statements.any(|statement| has_other_id(statement, Dialect::Standard) || has_other_id(statement, Dialect::MySql))
+    statements.flat_map(|statement| {
+        [Dialect::Standard, Dialect::MySql].map(|dialect| {
+            let code = without_comments_and_strings(statement, dialect).to_ascii_lowercase();
+            let code = QUOTED_KEYWORD
+                .replace_all(&code, "${1}_")
+                .replace(['"', '`', '[', ']'], "");
+            COMPARISON.replace_all(&code, "=").into_owned()
+        })
+    })
 }
 
 /// Returns whether `code` reads a table of things, and a subquery among its columns reads that of the people.
@@ -95,8 +119,8 @@ fn words_of(query: &str) -> Vec<Vec<&str>> {
         .collect()
 }
 
-/// Returns whether the first `id` that the `words` after a `SELECT` return is not that of the people's table among theirs.
-fn has_id_of_joined_table(words: &[&str], rules: &Rules) -> bool {
+/// Returns where the first `id` comes from that the `words` after a `SELECT` return, if they join the people's table.
+fn source_of_id(words: &[&str], rules: &Rules) -> Option<IdSource> {
     let (columns, rest) = words.split_at(words.iter().position(|word| *word == "from").unwrap_or_default());
     let owner = columns.split(|word| *word == ",").find_map(|column| match *column {
         [name] | [name, "id"] | ["on" | "all", name] | ["top", _, name] => {
@@ -115,8 +139,21 @@ fn has_id_of_joined_table(words: &[&str], rules: &Rules) -> bool {
         })
     };
     let owner = owner.and_then(|owner| owner.rsplit('.').next());
-    let table = tables().find(|(table, alias)| [Some(*table), Some(*alias)].contains(&owner));
-    table.is_some_and(|(table, _)| !rules.cover_people(table)) && tables().any(|(table, _)| rules.cover_people(table))
+    if tables().count() < 2 || !tables().any(|(table, _)| rules.cover_people(table)) {
+        return None;
+    }
+    // `max(v.id) AS id` can be anything, unlike `v.patient_id AS id`.
+    let is_computed_id = |column: &[&str]| {
+        let is_foreign_key = |name: &str| name.rsplit('.').next().is_some_and(|name| rules.cover_people(name));
+        matches!(*column, [first, .., "id"] if !["on", "all", "top"].contains(&first) && !is_foreign_key(first))
+    };
+    match tables().find(|(table, alias)| [Some(*table), Some(*alias)].contains(&owner)) {
+        Some((table, _)) if rules.cover_people(table) => Some(IdSource::People),
+        Some(_) => Some(IdSource::OtherTable),
+        None => {
+            (owner.is_none() && columns.split(|word| *word == ",").any(is_computed_id)).then_some(IdSource::OtherTable)
+        }
+    }
 }
 
 #[cfg(test)]
@@ -124,6 +161,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_join_is_known_to_select_the_id_of_the_people() {
+        let rules = Rules::parse("[fields]\nid = 'person'").unwrap();
+        for (column, expected) in [("p.id", true), ("v.id", false)] {
+            let sql = format!("select {column}, sum(v.amount) amount from patients p join visits v on true");
+            let request = Value::parse(&json!({"sql": sql}).to_string()).unwrap();
+            assert_eq!(selects_own_id(&request, &rules), expected);
+        }
+    }
 
     #[test]
     fn a_join_is_known_to_select_the_id_of_another_table() {
@@ -207,6 +254,14 @@ mod tests {
             (
                 "select v.id from `my-app.clinic.visits` v join `my-app.clinic.patients` p on true",
                 true,
+            ),
+            (
+                "select max(v.id) as id, p.dob from patients p join visits v on true",
+                true,
+            ),
+            (
+                "select v.patient_id as id, p.dob from patients p join visits v on true",
+                false,
             ),
             ("select p.* from patients p;", false),
             ("select * from patients where id in (select v.id from visits v)", false),

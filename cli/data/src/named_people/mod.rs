@@ -14,7 +14,7 @@ use symbolon_tokenizer::json::{Scalar, Value};
 use symbolon_tokenizer::{Evidence, Rules, field_words, id_in_link};
 
 use filters::{id_in_unknown_syntax, in_filter, is_syntax, is_widening};
-pub(crate) use joins::selects_other_id;
+pub(crate) use joins::{selects_other_id, selects_own_id};
 use paths::{FILLER_WORDS, without_lookup_words};
 pub(crate) use paths::{evidence_for_owner, in_path, subject_of};
 pub(crate) use statements::{STATEMENT_NAMES, assignments, bound_values};
@@ -103,8 +103,11 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
             [name] | [name, "id" | "_id" | "pk"] if is_person(name) => {
                 let (operator, list) = values.split_once(['.', ':']).unwrap_or_default();
                 match operator {
-                    "eq" | "in" => list.split(',').for_each(|id| add(id, &mut named)),
-                    _ if is_widening(operator) || operator == "is" => add(OTHER_PEOPLE, &mut named),
+                    _ if values.starts_with('{') => in_filter(&format!("{{{name}:{values}}}"), path, rules, &mut named),
+                    "eq" | "in" | "$eq" | "$in" => list.split(',').for_each(|id| add(id, &mut named)),
+                    _ if is_widening(operator) || operator == "is" || operator.starts_with('$') => {
+                        add(OTHER_PEOPLE, &mut named)
+                    }
                     _ => values.split(',').for_each(|id| add(id, &mut named)),
                 }
             }
@@ -117,12 +120,26 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
         add(OTHER_PEOPLE, ids);
     }
     if ids.is_empty() {
-        let named = parameters().filter_map(|(name, value)| match only_table(&value) {
+        let conditions = parameters().filter(|(name, _)| !name.split('[').any(is_word_for_order));
+        let named = conditions.filter_map(|(name, value)| match only_table(&value) {
             Some(_) => id_in_unknown_syntax(&value[where_clause(&value)?], path, rules),
             None => id_in_unknown_syntax(&format!("{name}={value}"), path, rules),
         });
         add_all(named.collect(), true, ids);
     }
+}
+
+/// Returns whether a parameter or a member of this name may say how to sort.
+fn is_word_for_order(name: &str) -> bool {
+    ["sort", "order", "orderby"].contains(&&*name.trim_matches(['$', '_', ']']).to_ascii_lowercase())
+}
+
+/// Returns whether a member of a condition names an operator other than equality, as `"matchMode": "notEquals"` does.
+fn is_other_operator((name, value): &(String, Value)) -> bool {
+    let is_equality =
+        |text: &str| ["=", "==", "eq", "equal", "equals", "in", "is"].contains(&&*text.to_ascii_lowercase());
+    ["type", "matchMode", "operator", "op", "condition"].contains(&name.as_str())
+        && value.as_text().is_some_and(|text| !is_equality(text))
 }
 
 /// Returns `text` with the values of OData's parameter aliases, as in `$filter=patient_id eq @p&@p=7`.
@@ -229,6 +246,13 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
                 let has_widening_setting = members.iter().any(
                     |(name, value)| matches!(value, Value::Scalar(value) if is_widening_setting(name, value.as_str())),
                 );
+                let is_condition = members
+                    .iter()
+                    .any(|(member, _)| member == "filter" || member == "value");
+                let has_widening_setting = has_widening_setting
+                    || is_condition && members.iter().any(is_other_operator) && names_people(name, parent, rules)
+                    // This can be a direction, or the patient of an order.
+                    || is_word_for_order(name) && are_flags(members);
                 for (member, value) in members {
                     let names =
                         if is_syntax(member) && !precedes_person(member) || member == "data" && precedes_person(name) {
@@ -393,6 +417,11 @@ mod tests {
                 "7 8",
             ),
             ("/patients/count?", ""),
+            (r#"/visits?filter.patient_id=$eq:7&patient_id={"$eq":8}"#, "7 8"),
+            (
+                r#"/visits?$sort[patient_id]=1&filter={"order":"patient_id DESC","limit":10}"#,
+                "",
+            ),
             ("/visits?patient_id=7&ward=3&q[m]=or", "7 "),
             ("/visits?patient_id=7&ward=3&filter_type=OR", "7 "),
             ("/visits?patient_id=7&visit_type=OR&date_op=>=", "7"),
@@ -533,6 +562,8 @@ mod tests {
                 2,
             ),
             ("find", r#"{"$or": [{"patient_id": 7}, {"ward": 3}]}"#, 2),
+            ("find", r#"{"patient_id": {"value": 7, "matchMode": "notEquals"}}"#, 2),
+            ("find", r#"{"order": {"patient_id": 1}}"#, 2),
             ("find", r#"{"exclude": {"patient_id": 7}}"#, 2),
             ("find", r#"{"after": {"patient_id": 7}}"#, 0),
             (

@@ -92,6 +92,9 @@ impl<'a> Planner<'a> {
         if self.keys.stores_people() && self.keys.version() == KeyVersion::Two && has_local_patient(&resource) {
             return self.leave_out(NoticeKind::Unidentified, "contained");
         }
+        if has_exposure_risk(&resource) {
+            return self.leave_out(NoticeKind::Modified, "extension");
+        }
         // A reference such as `#1` holds only inside its own resource.
         if place.name != "contained" {
             self.contained_patients.clear();
@@ -497,6 +500,19 @@ pub(crate) fn imitates_resource(object: &Value) -> bool {
         && !["subject", "patient", "meta", "identifier"]
             .iter()
             .any(|name| object.member(name).is_some())
+}
+
+/// Returns whether `resource` has the extension with which HL7 says that a patient may have no allergy after all.
+fn has_exposure_risk(resource: &Value) -> bool {
+    let is_risk =
+        |extension: &Value| text_of(extension, "url").is_some_and(|url| url.ends_with("substanceExposureRisk"));
+    matches!(resource.member("extension"), Some(Value::Array(extensions)) if extensions.iter().any(is_risk))
+}
+
+/// Returns whether the extensions of a `primitive` say that it cannot have a value, as a living patient's day of death.
+pub(crate) fn is_not_applicable(primitive: &Value) -> bool {
+    let says_so = |extension: &Value| text_of(extension, "valueCode") == Some("not-applicable");
+    matches!(primitive.member("extension"), Some(Value::Array(extensions)) if extensions.iter().any(says_so))
 }
 
 fn is_thing(resource: &Value) -> bool {
