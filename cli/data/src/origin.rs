@@ -216,7 +216,11 @@ fn ends_with_staff(path: &str) -> bool {
 fn without_last_id(path: &str) -> &str {
     let parts = path.trim_end_matches('/').rsplit_once('/');
     parts
-        .filter(|(_, id)| id.contains(char::is_numeric))
+        .filter(|(_, id)| {
+            // `panel-2026` is no id.
+            let start = id.split(|sign: char| !sign.is_alphabetic()).next().unwrap_or_default();
+            id.contains(char::is_numeric) && (start.len() <= 3 || start.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        })
         .map_or(path, |(folder, _)| folder)
 }
 
@@ -229,7 +233,9 @@ mod tests {
         for path in ["/doctors/8", "/v1/therapists/8/"] {
             assert!(has_only_staff(without_last_id(path)), "{path}");
         }
-        assert!(!has_only_staff(without_last_id("/doctors/8/patients")));
+        for path in ["/doctors/8/patients", "/doctors/panel-2026"] {
+            assert!(!has_only_staff(without_last_id(path)), "{path}");
+        }
         assert!(ends_with_staff("/patients/primary-doctor") && !ends_with_staff("/patients/same-doctor"));
     }
 }

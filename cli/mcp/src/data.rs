@@ -486,9 +486,16 @@ fn counts_failures(text: &str) -> bool {
             .trim_start()
             .strip_suffix(after)
             .and_then(|digits| digits.parse::<u32>().ok());
+        let has_successes = || {
+            let after = after.to_lowercase();
+            ["created", "deleted", "inserted", "succe", "updated", "written"]
+                .iter()
+                .any(|word| after.contains(word))
+                && after.contains(char::is_numeric)
+        };
         // In "Failed: 403 Forbidden", the number is no count.
         ["failed", "errors"].contains(&&*word.to_lowercase())
-            && count.is_some_and(|count| count == 0 || after.contains(char::is_numeric))
+            && count.is_some_and(|count| count == 0 || has_successes())
     })
 }
 

@@ -155,12 +155,14 @@ pub(crate) fn has_things(name: &str) -> bool {
     words.last().is_some_and(is_thing) || is_thing(&words.concat())
 }
 
-/// Returns whether a member of this name lists things that exist apart from any patient.
-fn is_catalogue(name: &str) -> bool {
-    const LISTS: &str = "allergies conditions diagnoses drugs exams immunizations labs medications meds problems procedures \
-                         products surgeries symptoms tests treatments vaccinations vaccines";
+/// Returns whether `name` is a word for things that have names of their own, and are never people, unlike visits or referrals.
+pub(crate) fn is_named_thing(name: &str) -> bool {
+    const WORDS: &str = "allergies allergy condition diagnoses diagnosis drug exam immunization lab med medication prescription \
+                         problem procedure product surgeries surgery symptom test treatment vaccination vaccine";
     let name = normalize(name);
-    LISTS.split(' ').any(|list| list == name)
+    WORDS
+        .split(' ')
+        .any(|word| word == name || name.strip_suffix('s') == Some(word))
 }
 
 /// Returns whether a ward or a doctor has people in a member of this name.
@@ -320,7 +322,7 @@ impl Planner<'_> {
                 && (self.rules.have_kind(Kind::Date(Shift::Birthday)) || self.rules.cover_only_patients())
         };
         let is_listed_thing = || {
-            is_catalogue(place.name)
+            is_named_thing(place.name)
                 && !has_subject
                 && fields.has_name
                 && !fields.has_personal_name

@@ -1,7 +1,7 @@
 //! Finds the person to whom a visit belongs if it has no person field: the one inside it, beside it, or in its request.
 
 use crate::dates::Shift;
-use crate::envelopes::{has_things, is_type_of_patients, is_wrapped_value, stated_type};
+use crate::envelopes::{has_things, is_named_thing, is_type_of_patients, is_wrapped_value, stated_type};
 use crate::field_names::{embedded_subject, is_subject_of_record, is_word_for_person, personal_kind};
 use crate::json::{Value, is_identifier};
 use crate::keys::KeyVersion;
@@ -240,7 +240,7 @@ impl Planner<'_> {
     ) -> Option<Owners> {
         let may_be_person = fields.has_birthday || fields.has_personal_name || fields.has_unclaimed_patient();
         let is_json_api = members.iter().any(|(name, _)| name == "attributes");
-        if !is_json_api
+        if !(is_json_api || is_named_thing(type_name))
             || !has_things(type_name)
             || !fields.has_only_plain_id()
             || may_be_person
@@ -251,7 +251,8 @@ impl Planner<'_> {
         let owner = nested_subject.or(self.outer_owner.as_ref());
         let id = owner.map(|owner| owner.id.clone()).filter(|id| !id.is_empty());
         // A referral may be a person after all, whose erasure must apply too.
-        let is_doubtful = id.is_some() && owner.is_some_and(|owner| owner.evidence == Evidence::Weak);
+        let is_doubtful =
+            id.is_some() && !is_named_thing(type_name) && owner.is_some_and(|owner| owner.evidence == Evidence::Weak);
         let doubtful_ids = fields
             .own_ids
             .iter()

@@ -216,7 +216,7 @@ impl KnownPerson {
         values.any(|(class, value)| *class == ValueClass::NamePart(NamePart::Family) && value == name)
     }
 
-    /// Returns whether `name` has only the words of a first name or a surname, which relatives and strangers share.
+    /// Returns whether `name` has only the words of a first name or a surname, which other people can share.
     fn is_only_one_part(&self, name: &str) -> bool {
         let mut parts = self
             .values
@@ -504,8 +504,10 @@ impl KnownValues {
                     matches.retain(|found| !is_particle || text[found.range.clone()] != *word);
                     // "Do not resuscitate" is not about Mrs Do.
                     let is_negation = |found: &Finding| {
-                        let next = text[found.range.end..].get(.." not".len());
-                        word == "do" && next.is_some_and(|next| next.eq_ignore_ascii_case(" not"))
+                        let mut next_words = text[found.range.end..].split(|sign: char| !sign.is_alphabetic());
+                        word == "do"
+                            && text[found.range.end..].starts_with(' ')
+                            && next_words.nth(1).is_some_and(|next| next.eq_ignore_ascii_case("not"))
                     };
                     matches.retain(|found| !is_negation(found));
                     matches.truncate((REPLACEMENTS_MAX + 1).saturating_sub(names.len()));

@@ -4,12 +4,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::dates::Shift;
-use crate::envelopes::is_type_wrapper;
+use crate::envelopes::{is_named_thing, is_type_wrapper};
 use crate::field_names::{
     is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_relative, personal_kind, precedes_person,
 };
 use crate::field_words::has_id_abbreviation;
-use crate::implied_owners::Evidence;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken};
 use crate::name_owners::has_other_owner;
@@ -296,7 +295,7 @@ fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
 
 fn is_id_of_thing(name: &str) -> bool {
     let stem = ["id", "Id", "ID"].iter().find_map(|end| name.strip_suffix(end));
-    stem.is_some_and(|stem| Evidence::of_name(stem) == Evidence::Things)
+    stem.is_some_and(is_named_thing)
 }
 
 /// Returns whether `items` are an id and the name that Odoo adds to it.

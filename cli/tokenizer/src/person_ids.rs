@@ -150,15 +150,18 @@ pub fn id_in_link(link: &str) -> Option<&str> {
 /// of the person's record, such as `/patients/7/profile`.
 pub(crate) fn id_in_own_link(link: &str) -> Option<&str> {
     static PATIENT: LazyLock<Regex> = LazyLock::new(|| {
-        let (id, part) = (r"[\w.@-]+", r"profile|details?|summary|demographics|versions/\d+");
+        let (id, part) = (
+            r"[\w.@-]+",
+            r"chart|demographics|details?|edit|overview|profile|record|show|summary|versions/\d+|view",
+        );
         crate::compile(&format!(
-            r"(?i-u)/patients?(?:\('?({id})'?\)|/?\?id=({id})|/({id})/(?:{part}))/?$"
+            r"(?i-u)/patients?(?:\('?({id})'?\)|/?\?id=({id})|/({id})/(?:{part}))/?(?:[?#]|$)"
         ))
     });
     let id_in_other_form = || {
         let parts = PATIENT.captures(Some(link).filter(|link| is_single_link(link))?)?;
         let id = parts.iter().skip(1).flatten().next()?.as_str();
-        Some(id).filter(|id| id.contains(char::is_numeric) || link.contains(['(', '?']))
+        Some(id).filter(|id| id.contains(char::is_numeric) || parts.get(3).is_none())
     };
     id_in_link(link).or_else(id_in_other_form)
 }

@@ -469,7 +469,16 @@ impl<'a> Planner<'a> {
         let mut parts = self.take_primitive_extensions(&mut members, definition);
         let rules: Vec<_> = members
             .iter()
-            .map(|(name, _)| self.member_place(name, definition, place))
+            .map(|(name, value)| {
+                let (rule, fhir) = self.member_place(name, definition, place);
+                let may_be_measurement = rule.filter(|_| name == "value" && !place.is_fhir);
+                (
+                    may_be_measurement
+                        .and_then(|rule| self.rules.for_measurement(value, rule))
+                        .or(rule),
+                    fhir,
+                )
+            })
             .collect();
         let is_wrapped_person = place.is_among_people && is_wrapper(place.name);
         let (is_failure, is_page_link) = (!place.is_fhir && reports_failure(&members), is_page_link(&members));

@@ -12,7 +12,7 @@ use crate::fhir::{Definition, FHIR_RULES, VERSION_ELEMENTS, released_rules};
 use crate::field_names::{
     is_foreign_key, is_kept_by_accident, is_plain_name, kind_of_people, personal_kind, precedes_person,
 };
-use crate::json::is_identifier;
+use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::KeyVersion;
 use crate::name_owners::{NamePart, is_name_of_other};
 use crate::person_fields::{is_general_key, is_named_id};
@@ -578,22 +578,31 @@ impl Rules {
         // Platelets have a number too, and results can be the first or the last.
         let is_ambiguous =
             parent.ends_with("number") || ["first", "last", "middle", "given", "encounter"].contains(&parent);
-        let is_identity = |kind: &Kind| {
-            matches!(
-                kind,
-                Kind::Name | Kind::Alias | Kind::Number | Kind::Date(Shift::Birthday) | Kind::Person(_)
-            )
-        };
         let kind_by_name = || personal_kind([parent, ""]).filter(|_| !is_ambiguous);
-        match parent_rule
-            .map(|rule| rule.kind)
-            .filter(is_identity)
-            .or_else(kind_by_name)
-        {
-            Some(Kind::Alias | Kind::Number) => parent_rule,
-            Some(_) if name == "value" => parent_rule,
-            _ => Some(rule),
+        match parent_rule.map(|rule| rule.kind).or_else(kind_by_name) {
+            None | Some(Kind::Keep) => Some(rule),
+            Some(kind) if name == "code" && !matches!(kind, Kind::Alias | Kind::Number) => Some(rule),
+            Some(_) => parent_rule,
         }
+    }
+
+    /// Returns the rule that keeps any `value`, if such a member has got its parent's `rule` but is a measurement, as in
+    /// `"onset": {"value": 3, "unit": "days"}`.
+    pub(crate) fn for_measurement(&self, value: &Value, rule: &Rule) -> Option<&Arc<Rule>> {
+        const DIGITS_MAX: usize = 4;
+        let Value::Scalar(Scalar::Literal(number)) = value else {
+            return None;
+        };
+        let is_small = number.split('.').next().is_some_and(|whole| whole.len() <= DIGITS_MAX);
+        let fits = match rule.kind {
+            Kind::Text | Kind::Date(Shift::Earlier) => true,
+            Kind::Id | Kind::IntegerId => number.contains('.'),
+            _ => false,
+        };
+        let is_inherited = !normalize(&rule.field).ends_with("value");
+        self.by_name
+            .get("value")
+            .filter(|own| own.kind == Kind::Keep && is_small && fits && is_inherited)
     }
 
     /// Returns the longest rule for the end of `letters` that begins at one of the `starts`.

@@ -390,8 +390,17 @@ impl<'a> StandInWriter<'a> {
             // A parameter can have the name of a file.
             Kind::Keep if field.is_fhir && field.rule.field == "contentType" && value.contains(';') => {
                 let is_harmless = |part: &&str| {
-                    let is_parameter = part.contains('=') && part.matches('"').count() % 2 == 0;
-                    is_parameter && !part.to_ascii_lowercase().contains("name")
+                    let name = part.split('=').next().unwrap_or_default().trim().to_ascii_lowercase();
+                    [
+                        "channels",
+                        "charset",
+                        "codecs",
+                        "fhirversion",
+                        "rate",
+                        "transfer-syntax",
+                        "version",
+                    ]
+                    .contains(&&*name)
                 };
                 let mut parts = value.split(';');
                 parts

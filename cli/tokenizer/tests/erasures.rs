@@ -424,6 +424,7 @@ fn an_erasure_covers_the_spellings_of_mongodb_salesforce_and_odata() {
         ("https://clinic.example/odata/Patients(7)", "7"),
         ("/patients/7/versions/2", "7"),
         ("/patients?id=7", "7"),
+        ("/patients/7/chart?page=2", "7"),
     ] {
         assert_eq!(usual_spelling(spelling), usual_spelling(id).or(Some(id.to_owned())));
     }

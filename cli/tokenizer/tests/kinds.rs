@@ -574,11 +574,11 @@ fn a_kept_value_or_code_yields_to_its_personal_parent() {
     let lab = json!({"code": "2345-7", "value": 5.4, "first": {"value": 6.1}, "onset": {"value": 3}});
     let shown = run.json(
         &json!({"id": 1, "name": {"value": "Ann Meier"}, "ssn": {"value": "123-45-6789"},
-        "zip": {"code": "01970"}, "lab": lab}),
+        "zip": {"code": "01970"}, "onset": {"value": "2026-03-01"}, "lab": lab}),
     );
     let text = shown.to_string();
     assert!(
-        ["Meier", "123-45-6789", "01970"]
+        ["Meier", "123-45-6789", "01970", "2026-03-01"]
             .iter()
             .all(|value| !text.contains(value)),
         "{text}"

@@ -544,6 +544,8 @@ fn a_name_is_found_with_its_umlauts_and_as_one_character() {
         ("高 伟", "高先生有高血压", "_先生有高血压"),
         ("김 민수", "김 환자", "_ 환자"),
         ("John Smith, DO", "Do not resuscitate", "Do not resuscitate"),
+        ("Linh Do", "Mrs Do noted pain", "Mrs _ noted pain"),
+        ("Ann Lee", "bo.li85@1800.Flowers, bo.ray2@rest.Health", "_, _"),
         ("Tom Ray, RN", "RN gave it", "RN gave it"),
         ("van Dijk, Jan", "dosis van 5 mg", "dosis van 5 mg"),
         ("Ann Lee", "bo@1800.Flowers, Pt.O2@2L.Then", "_, Pt.O2@2L.Then"),

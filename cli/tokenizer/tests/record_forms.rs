@@ -153,6 +153,7 @@ fn a_drug_with_a_name_belongs_only_to_the_patient_inside_it() {
     let patient = json!({"data": {"type": "patients", "id": 7}});
     for drug in [
         json!({"id": 8, "name": "Aspirin", "dose": 5, "day": "2026-03-01", "patient": {"id": 7}}),
+        json!({"__typename": "Prescription", "id": 8, "name": "Aspirin", "patient": {"id": 7}}),
         json!({"type": "drugs", "id": 8, "attributes": {"name": "Aspirin"}, "relationships": {"patient": patient}}),
     ] {
         assert!(

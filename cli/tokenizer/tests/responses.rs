@@ -1,4 +1,4 @@
-//! Responses keep what a program needs to go on: the fields that an error names, and the parameters of a link.
+//! Responses keep what a program needs to continue: the fields that an error names, and the parameters of a link.
 
 use serde_json::json;
 use symbolon_tokenizer::KeyVersion;

@@ -1,5 +1,6 @@
 //! Finds out whether an SQL query returns another table's `id` beside the columns of its people.
 
+use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use regex::Regex;
@@ -34,7 +35,7 @@ pub(crate) fn selects_own_id(request: &Value, rules: &Rules) -> bool {
 }
 
 /// The table whose `id` a join returns.
-#[derive(PartialEq, Eq)]
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum IdSource {
     People,
     OtherTable,
@@ -44,6 +45,8 @@ enum IdSource {
 fn codes_in(request: &Value) -> impl Iterator<Item = String> {
     static QUOTED_KEYWORD: LazyLock<Regex> = LazyLock::new(|| compile(r#"["`\[](order|group|where|from)["`\]]"#));
     static COMPARISON: LazyLock<Regex> = LazyLock::new(|| compile(r"\bdistinct\s+from\b"));
+    static CONVERTED_ID: LazyLock<Regex> =
+        LazyLock::new(|| compile(r"\b(?:cast|min|max)\(\s*(\w+\.id)(?:\s+as\s+\w+)?\s*\)|(\w+\.id)::\w+"));
     let statements = STATEMENT_NAMES
         .iter()
         .filter_map(|name| request.member(name)?.as_text());
@@ -53,6 +56,7 @@ fn codes_in(request: &Value) -> impl Iterator<Item = String> {
             let code = QUOTED_KEYWORD
                 .replace_all(&code, "${1}_")
                 .replace(['"', '`', '[', ']'], "");
+            let code = CONVERTED_ID.replace_all(&code, "$1$2");
             COMPARISON.replace_all(&code, "=").into_owned()
         })
     })
@@ -64,10 +68,9 @@ fn adds_column_of_people(code: &str, rules: &Rules) -> bool {
         return false;
     };
     let columns = &code[..table.start];
-    TABLE.captures_iter(columns).any(|parts| {
-        let table = parts[1].rsplit('.').next();
-        table.is_some_and(|table| rules.cover_people(table))
-    })
+    TABLE
+        .captures_iter(columns)
+        .any(|parts| rules.cover_people(last_part(&parts[1])))
 }
 
 /// Returns the query in `code`, and the subqueries whose rows it may return. In each, a subquery is replaced with its first
@@ -119,41 +122,48 @@ fn words_of(query: &str) -> Vec<Vec<&str>> {
         .collect()
 }
 
-/// Returns where the first `id` comes from that the `words` after a `SELECT` return, if they join the people's table.
+/// Returns where the `id` comes from that the `words` after a `SELECT` return, if they join the people's table. Of several
+/// such columns, a driver may keep any.
 fn source_of_id(words: &[&str], rules: &Rules) -> Option<IdSource> {
     let (columns, rest) = words.split_at(words.iter().position(|word| *word == "from").unwrap_or_default());
-    let owner = columns.split(|word| *word == ",").find_map(|column| match *column {
-        [name] | [name, "id"] | ["on" | "all", name] | ["top", _, name] => {
-            name.strip_suffix(".id").or(name.strip_suffix(".*"))
-        }
-        _ => None,
-    });
     let clause = rest
         .iter()
         .take_while(|word| !["where", "group", "order"].contains(word));
     let clause: Vec<&str> = clause.copied().chain([""]).collect();
-    let tables = || {
-        clause.windows(3).filter_map(|words| match *words {
-            ["from" | "join" | ",", table, alias] => Some((table.rsplit('.').next()?, alias)),
-            _ => None,
-        })
-    };
-    let owner = owner.and_then(|owner| owner.rsplit('.').next());
-    if tables().count() < 2 || !tables().any(|(table, _)| rules.cover_people(table)) {
-        return None;
-    }
-    // `max(v.id) AS id` can be anything, unlike `v.patient_id AS id`.
-    let is_computed_id = |column: &[&str]| {
-        let is_foreign_key = |name: &str| name.rsplit('.').next().is_some_and(|name| rules.cover_people(name));
-        matches!(*column, [first, .., "id"] if !["on", "all", "top"].contains(&first) && !is_foreign_key(first))
-    };
-    match tables().find(|(table, alias)| [Some(*table), Some(*alias)].contains(&owner)) {
-        Some((table, _)) if rules.cover_people(table) => Some(IdSource::People),
-        Some(_) => Some(IdSource::OtherTable),
-        None => {
-            (owner.is_none() && columns.split(|word| *word == ",").any(is_computed_id)).then_some(IdSource::OtherTable)
+    let (mut own_names, mut other_names, mut table_count) = (HashSet::new(), HashSet::new(), 0);
+    for words in clause.windows(3) {
+        if let ["from" | "join" | ",", table, alias] = *words {
+            let names = if rules.cover_people(last_part(table)) {
+                &mut own_names
+            } else {
+                &mut other_names
+            };
+            names.extend([last_part(table), alias]);
+            table_count += 1;
         }
     }
+    let source_of = |column: &[&str]| match *column {
+        [name] | [name, "id"] | ["on" | "all", name] | ["top", _, name]
+            if let Some(table) = name.strip_suffix(".id").or(name.strip_suffix(".*")) =>
+        {
+            match own_names.contains(last_part(table)) {
+                true => Some(IdSource::People),
+                false => other_names.contains(last_part(table)).then_some(IdSource::OtherTable),
+            }
+        }
+        // A computed id can be anything, unlike `v.patient_id AS id`.
+        [first, .., "id"] if !["on", "all", "top"].contains(&first) && !rules.cover_people(last_part(first)) => {
+            Some(IdSource::OtherTable)
+        }
+        _ => None,
+    };
+    let sources = columns.split(|word| *word == ",").filter_map(source_of);
+    sources.max().filter(|_| table_count > 1 && !own_names.is_empty())
+}
+
+/// Returns the `patients` of `clinic.patients`.
+fn last_part(name: &str) -> &str {
+    name.rsplit('.').next().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -165,7 +175,14 @@ mod tests {
     #[test]
     fn a_join_is_known_to_select_the_id_of_the_people() {
         let rules = Rules::parse("[fields]\nid = 'person'").unwrap();
-        for (column, expected) in [("p.id", true), ("v.id", false)] {
+        for (column, expected) in [
+            ("p.id", true),
+            ("cast(p.id as text) as id", true),
+            ("p.id::text id", true),
+            ("v.id", false),
+            ("p.id, v.*", false),
+            ("p.id + 1 as id", false),
+        ] {
             let sql = format!("select {column}, sum(v.amount) amount from patients p join visits v on true");
             let request = Value::parse(&json!({"sql": sql}).to_string()).unwrap();
             assert_eq!(selects_own_id(&request, &rules), expected);

@@ -120,7 +120,10 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
         add(OTHER_PEOPLE, ids);
     }
     if ids.is_empty() {
-        let conditions = parameters().filter(|(name, _)| !name.split('[').any(is_word_for_order));
+        let conditions = parameters().filter(|(name, value)| {
+            let is_direction = ["1", "-1", "asc", "desc"].contains(&&*value.to_ascii_lowercase());
+            !(is_direction && name.split('[').any(is_word_for_order))
+        });
         let named = conditions.filter_map(|(name, value)| match only_table(&value) {
             Some(_) => id_in_unknown_syntax(&value[where_clause(&value)?], path, rules),
             None => id_in_unknown_syntax(&format!("{name}={value}"), path, rules),
@@ -417,6 +420,7 @@ mod tests {
                 "7 8",
             ),
             ("/patients/count?", ""),
+            ("/items?order[patient_id]=7", "7 "),
             (r#"/visits?filter.patient_id=$eq:7&patient_id={"$eq":8}"#, "7 8"),
             (
                 r#"/visits?$sort[patient_id]=1&filter={"order":"patient_id DESC","limit":10}"#,
