@@ -702,3 +702,38 @@ async fn a_value_reaches_the_api_in_a_form_that_it_can_read_or_is_refused() {
     api.respond(JSON, br#"[{"id":9,"name":"Greg House"}]"#);
     assert!(!agent.curl("$clinic/patients/8/doctors").contains(id));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_during_a_slow_search_for_names_applies_and_a_remote_mcp_server_is_refused() {
+    const SLOW_FINDER: &str = r#"read -r greeting; echo '{"ranges": []}'; read -r text; touch searching
+        sleep 1.1; for _ in $(seq 300); do [ -e continue ] || sleep 0.1; done; echo '{"ranges": []}'"#;
+    let world = World::with_rule_set("--store --key prod/clinic").await;
+    world.expect_exit(
+        0,
+        r#"symbolon get data/research/rules --reveal | sed 's|^allow = .*|allow = ["POST /mcp"]|' > rules
+        symbolon put data/research/rules @rules"#,
+    );
+    fs::write(world.path("finder.sh"), SLOW_FINDER).unwrap();
+    let api = Api::start();
+    let proxy = format!("--proxy|clinic=prod/clinic@127.0.0.1:{}", api.port);
+    let agent = Agent::start(&world, &format!("{proxy}|--finder|sh finder.sh|--ask-every|1s"));
+    let initialize = r#"--json '{"jsonrpc":"2.0","id":1,"method":"initialize"}' $clinic/mcp"#;
+    agent.expect(initialize, ["403", "mcp add --data"]);
+
+    let head = "200 OK\r\ncontent-type: application/json";
+    api.respond(head, br#"{"id":"12345","name":"John Smith","history":"a cough"}"#);
+    agent.curl("$clinic/patient/12345 > slow-response &");
+    eventually("the search", async || world.path("searching").exists()).await;
+    api.respond(head, PATIENT.as_bytes());
+    world.expect_exit(
+        0,
+        "symbolon data erase research 12345 --yes; symbolon agent suspend billing-bot other",
+    );
+    eventually("the erasure", async || {
+        agent.curl("$clinic/patient/12345").contains("was erased")
+    })
+    .await;
+    fs::write(world.path("continue"), "").unwrap();
+    let response = || fs::read_to_string(world.path("slow-response")).unwrap();
+    eventually("the refusal", async || response().contains("was erased")).await;
+}

@@ -330,3 +330,23 @@ async fn data_add_says_what_would_not_join_or_have_no_effect() {
         world.expect_output(status, &add, expected);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn seen_shows_the_whole_name_of_an_agent_and_says_that_policies_have_changed() {
+    let world = World::with_rule_set("--store").await;
+    world.expect_exit(
+        0,
+        "symbolon agent invite spiffe://acme/agent/billing/bot --owner me --purpose bills --expires 1d --field invitation > invitation
+         symbolon join --out nested < invitation
+         symbolon --identity nested data hide research patients.csv",
+    );
+    let seen = world.expect_exit(0, "symbolon data seen research 12345");
+    assert!(
+        seen.contains("billing/bot") && !seen.contains("policies have changed"),
+        "{seen}"
+    );
+
+    let permit = r#"permit(principal is Agent, action == Action::"read", resource in Folder::"data/research");"#;
+    crate::import_order::apply(&world, "everything", permit);
+    world.expect_output(0, "symbolon data seen research 12345", "policies have changed");
+}

@@ -20,7 +20,7 @@ use symbolon_wire::Code;
 use tokio::task::yield_now;
 
 use crate::input::{Input, TableOptions};
-use crate::proposed_rules::{add_proposed_rules, add_record_forms};
+use crate::proposed_rules::{add_proposed_rules, add_record_forms, unclear_owner};
 use crate::rule_set::{StoredKeys, parse_rules};
 use crate::session::refused;
 use crate::{RuleSet, read_attached_rule_set};
@@ -357,12 +357,8 @@ fn choose_rules(add: &Add, sample: &mut Sample, existing: Option<&[u8]>) -> Resu
         .misleading_id(&rules)
         .filter(|_| !has_own_rule_for_id && !sample.is_fhir)
     {
-        return Err(usage(format!(
-            "it is unclear whose records those with 'id' and '{}' are",
-            printable(other_id)
-        ))
-        .because("their id would be taken for a person's, so an erasure could remove another person's record")
-        .next("add the person's id to those records, or name it with --rule FIELD=person, even if that is 'id'"));
+        return Err(unclear_owner(other_id)
+            .next("add the person's id to those records, or name it with --rule FIELD=person, even if that is 'id'"));
     }
     if let Some(existing) = existing.filter(|_| add.rules.is_some()) {
         announce_changes(&existing, &rules);

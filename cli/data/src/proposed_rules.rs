@@ -136,18 +136,19 @@ fn check_further_table(sample: &Sample, question: &PersonQuestion, rules: &Rules
     match candidates().find(|field| field.rule(rules).is_none()) {
         Some(other) if has_only_id && !sample.describes_people(question) => {
             let name = printable(&other.name);
-            Err(
-                usage(format!("it is unclear whose records those with 'id' and '{name}' are"))
-                    .because(
-                        "their id would be taken for a person's, so an erasure could remove another person's record",
-                    )
-                    .next(format!(
-                        "add --rule '{name}=person', or if their id is a person's, --rule '{name}=id'"
-                    )),
-            )
+            Err(unclear_owner(&other.name).next(format!(
+                "add --rule '{name}=person', or if their id is a person's, --rule '{name}=id'"
+            )))
         }
         _ => Ok(()),
     }
+}
+
+/// Returns the error for records in which either `id` or the field `other_id` could be the person's.
+pub(crate) fn unclear_owner(other_id: &str) -> Error {
+    let name = printable(other_id);
+    usage(format!("it is unclear whose records those with 'id' and '{name}' are"))
+        .because("their id would be taken for a person's, so an erasure could remove another person's record")
 }
 
 /// Lists the fields beside each `id` of the `sample` in the `rules`, if those take any `id` for a person's.

@@ -109,7 +109,8 @@ impl PersonHistory {
             .is_ok_and(|keys| keys.latest > 1)
         {
             say(
-                "note: the keys of this rule set have changed; if that has added --store, earlier access was not logged for each person",
+                "note: the keys of this rule set have changed; if that has added --store, earlier access was not logged \
+                 for each person",
             );
         }
         let active_policies = match client.policies().await {
@@ -179,7 +180,8 @@ impl PersonHistory {
                 .any(|release| release.state_index < change.state_index)
         }) {
             say(
-                "note: the policies have changed since. An end only says that a policy is gone: another may allow the same, and one that remains may allow less",
+                "note: the policies have changed since. An end only says that a policy is gone: another may allow the same, \
+                 and one that remains may allow less",
             );
         }
         settings.output.list(

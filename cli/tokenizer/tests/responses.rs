@@ -60,3 +60,13 @@ fn a_search_for_a_short_name_affects_only_its_own_response() {
         assert_eq!(run.json(&json!({"id": 8, "flag": "Low"}))["flag"], expected);
     }
 }
+
+#[test]
+fn the_class_of_an_error_is_not_a_name() {
+    let mut run = Run::with_keys(rules("id=person; name=name; code=keep"), true, KeyVersion::Two);
+    run.lookups.is_error = true;
+    for class in ["NotFound", "ValidationError"] {
+        let error = json!({"name": class, "code": 404});
+        assert_eq!(run.json(&error), error);
+    }
+}

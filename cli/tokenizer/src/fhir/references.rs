@@ -58,7 +58,7 @@ impl<'a> Reference<'a> {
         self.type_name().is_some_and(is_type_of_things)
     }
 
-    /// Returns whether it names one that is.
+    /// Returns whether the reference names a type of resource that is a person or a place.
     pub(crate) fn leads_to_person(&self) -> bool {
         self.type_name().is_some_and(|name| !is_type_of_things(name))
     }
