@@ -334,6 +334,8 @@ async fn data_add_says_what_would_not_join_or_have_no_effect() {
 #[tokio::test(flavor = "multi_thread")]
 async fn seen_shows_the_whole_name_of_an_agent_and_says_that_policies_have_changed() {
     let world = World::with_rule_set("--store").await;
+    let permit = r#"permit(principal is Agent, action, resource in Folder::"data/research");"#;
+    crate::import_order::apply(&world, "everything", permit);
     world.expect_exit(
         0,
         "symbolon agent invite spiffe://acme/agent/billing/bot --owner me --purpose bills --expires 1d --field invitation > invitation
@@ -346,7 +348,6 @@ async fn seen_shows_the_whole_name_of_an_agent_and_says_that_policies_have_chang
         "{seen}"
     );
 
-    let permit = r#"permit(principal is Agent, action == Action::"read", resource in Folder::"data/research");"#;
-    crate::import_order::apply(&world, "everything", permit);
+    crate::import_order::apply(&world, "more", &permit.replace("research", "other"));
     world.expect_output(0, "symbolon data seen research 12345", "policies have changed");
 }

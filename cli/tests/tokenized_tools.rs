@@ -90,6 +90,7 @@ async fn an_mcp_server_returns_only_stand_ins() {
     assert!(call("add_note", smith, text("[]")).contains(r#""isError":false"#));
     assert!(call("add_note", smith, text("Saved for Smith")).contains(r#""isError":false"#));
     assert!(call("add_note", smith, text("Failed: 0, inserted: 3")).contains(r#""isError":false"#));
+    assert!(call("add_note", smith, text("Failed: 2, imported: 98")).contains(r#""isError":false"#));
     assert!(call("add_note", smith, text("Failed: 403 Forbidden (request 12)")).contains(r#""isError":true"#));
     assert!(call("query", "", json!({"content": [{"text": "null"}]})).contains(r#""text":"null""#));
     assert!(call("list_tables", "", text("John Smith.md")).contains(&format!("{smith}.md")));

@@ -481,21 +481,12 @@ impl ToolDataFilter {
 /// Returns whether `text` begins like "Failed: 0, inserted: 3", and so says that a part of a write may have succeeded.
 fn counts_failures(text: &str) -> bool {
     text.split_once([':', '=']).is_some_and(|(word, rest)| {
-        let after = rest.trim_start().trim_start_matches(char::is_numeric);
-        let count = rest
-            .trim_start()
-            .strip_suffix(after)
-            .and_then(|digits| digits.parse::<u32>().ok());
-        let has_successes = || {
-            let after = after.to_lowercase();
-            ["created", "deleted", "inserted", "succe", "updated", "written"]
-                .iter()
-                .any(|word| after.contains(word))
-                && after.contains(char::is_numeric)
-        };
+        let rest = rest.trim_start();
+        let (count, after) = rest.split_at(rest.find(|sign: char| !sign.is_ascii_digit()).unwrap_or(rest.len()));
+        let has_other_count = after.trim_start().starts_with([',', ';']) && after.contains(char::is_numeric);
         // In "Failed: 403 Forbidden", the number is no count.
-        ["failed", "errors"].contains(&&*word.to_lowercase())
-            && count.is_some_and(|count| count == 0 || has_successes())
+        let is_count = |count: u32| count == 0 || has_other_count && !(400..600).contains(&count);
+        ["failed", "errors"].contains(&&*word.to_lowercase()) && count.parse().is_ok_and(is_count)
     })
 }
 

@@ -13,7 +13,7 @@ use crate::name_matches::{
 };
 use crate::name_owners::NamePart;
 use crate::numbers::{digits_of, find_regrouped, without_country_code};
-use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, is_placeholder, without_credentials};
+use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, begins_prohibition, is_placeholder, without_credentials};
 use crate::person_ids::is_person_id;
 use crate::recent::Recent;
 use crate::rules::Kind;
@@ -502,14 +502,7 @@ impl KnownValues {
                         && !value.ends_with(word)
                         && (!value.starts_with(word) || value.contains(',') || known.is_surname(value));
                     matches.retain(|found| !is_particle || text[found.range.clone()] != *word);
-                    // "Do not resuscitate" is not about Mrs Do.
-                    let is_negation = |found: &Finding| {
-                        let mut next_words = text[found.range.end..].split(|sign: char| !sign.is_alphabetic());
-                        word == "do"
-                            && text[found.range.end..].starts_with(' ')
-                            && next_words.nth(1).is_some_and(|next| next.eq_ignore_ascii_case("not"))
-                    };
-                    matches.retain(|found| !is_negation(found));
+                    matches.retain(|found| word != "do" || !begins_prohibition(text, found.range.clone()));
                     matches.truncate((REPLACEMENTS_MAX + 1).saturating_sub(names.len()));
                     names.append(&mut matches);
                 }

@@ -1,5 +1,7 @@
 //! The words that fields for personal values can have, although they identify nobody. Replacing them would damage notes.
 
+use std::ops::Range;
+
 use crate::text::words;
 
 /// The words in a name that say nothing about who has it, and that have medical meanings too.
@@ -125,4 +127,14 @@ pub(crate) fn without_credentials(name: &str) -> &str {
         start.contains(' ') && start.contains(char::is_lowercase) && CREDENTIALS.contains(end)
     };
     parts.filter(has_degree).map_or(name, |(start, _)| start)
+}
+
+/// Returns whether the word "do" at `range` is that of "Do not resuscitate", and not that of "Mrs Do not eating".
+pub(crate) fn begins_prohibition(text: &str, range: Range<usize>) -> bool {
+    let is_separator = |sign: char| !sign.is_alphabetic();
+    let (before, after) = (&text[..range.start], &text[range.end..]);
+    let previous = before.trim_end_matches([' ', '.']).rsplit(is_separator).next();
+    let next = after.strip_prefix(' ').and_then(|rest| rest.split(is_separator).next());
+    next.is_some_and(|word| word.eq_ignore_ascii_case("not"))
+        && !previous.is_some_and(|word| ["Mr", "Mrs", "Ms", "Miss"].contains(&word))
 }

@@ -9,6 +9,7 @@ use crate::field_names::{
     is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_relative, personal_kind, precedes_person,
 };
 use crate::field_words::has_id_abbreviation;
+use crate::implied_owners::Evidence;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken};
 use crate::name_owners::has_other_owner;
@@ -293,9 +294,13 @@ fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
     }
 }
 
+/// Returns whether a `name` beside this field may be that of a drug, a document or the like. Visits have no names.
 fn is_id_of_thing(name: &str) -> bool {
+    const EVENTS: [&str; 6] = ["admission", "appointment", "encounter", "referral", "stay", "visit"];
     let stem = ["id", "Id", "ID"].iter().find_map(|end| name.strip_suffix(end));
-    stem.is_some_and(is_named_thing)
+    stem.is_some_and(|stem| {
+        is_named_thing(stem) || Evidence::of_name(stem) == Evidence::Things && !EVENTS.contains(&&*normalize(stem))
+    })
 }
 
 /// Returns whether `items` are an id and the name that Odoo adds to it.

@@ -155,20 +155,26 @@ pub(crate) fn id_in_own_link(link: &str) -> Option<&str> {
             r"chart|demographics|details?|edit|overview|profile|record|show|summary|versions/\d+|view",
         );
         crate::compile(&format!(
-            r"(?i-u)/patients?(?:\('?({id})'?\)|/?\?id=({id})|/({id})/(?:{part}))/?(?:[?#]|$)"
+            r"(?i-u)/patients?(?:\('?({id})'?\)|/?\?id=({id})|/({id})/(?:{part}))/?(?:[?#&]|$)"
         ))
     });
     let id_in_other_form = || {
         let parts = PATIENT.captures(Some(link).filter(|link| is_single_link(link))?)?;
         let id = parts.iter().skip(1).flatten().next()?.as_str();
-        Some(id).filter(|id| id.contains(char::is_numeric) || parts.get(3).is_none())
+        // In `/patient/v2/chart?id=7`, the id is not in the path.
+        let has_id_in_query = link.contains("?id=") || link.contains("&id=");
+        Some(id).filter(|id| parts.get(3).is_none() || id.contains(char::is_numeric) && !has_id_in_query)
     };
     id_in_link(link).or_else(id_in_other_form)
 }
 
-/// Returns whether `link` leads to a patient without having their id, as `/visits/1/patient` does.
+/// Returns whether `link` leads to a patient whose id cannot be read from it, as with `/visits/1/patient`,
+/// `/patients?mrn=7` or `/patients/7/guardian`.
 pub(crate) fn is_indirect_link(link: &str) -> bool {
-    is_single_link(link) && link.trim_end_matches('/').to_ascii_lowercase().ends_with("/patient")
+    static PATIENT: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(r"(?i-u)/patient/*$|/patients?(?:/?\?|/[\w.@-]*\d[\w.@-]*/[a-z_-]+/?(?:[?#]|$))")
+    });
+    is_single_link(link) && PATIENT.is_match(link) && id_in_own_link(link).is_none()
 }
 
 fn is_single_link(text: &str) -> bool {

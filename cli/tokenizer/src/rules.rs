@@ -579,9 +579,12 @@ impl Rules {
         let is_ambiguous =
             parent.ends_with("number") || ["first", "last", "middle", "given", "encounter"].contains(&parent);
         let kind_by_name = || personal_kind([parent, ""]).filter(|_| !is_ambiguous);
+        let is_identity = |kind| matches!(kind, Kind::Alias | Kind::Number);
         match parent_rule.map(|rule| rule.kind).or_else(kind_by_name) {
             None | Some(Kind::Keep) => Some(rule),
-            Some(kind) if name == "code" && !matches!(kind, Kind::Alias | Kind::Number) => Some(rule),
+            Some(kind) if name == "code" && !is_identity(kind) && !kind_by_name().is_some_and(is_identity) => {
+                Some(rule)
+            }
             Some(_) => parent_rule,
         }
     }
@@ -589,20 +592,21 @@ impl Rules {
     /// Returns the rule that keeps any `value`, if such a member has got its parent's `rule` but is a measurement, as in
     /// `"onset": {"value": 3, "unit": "days"}`.
     pub(crate) fn for_measurement(&self, value: &Value, rule: &Rule) -> Option<&Arc<Rule>> {
-        const DIGITS_MAX: usize = 4;
         let Value::Scalar(Scalar::Literal(number)) = value else {
             return None;
         };
-        let is_small = number.split('.').next().is_some_and(|whole| whole.len() <= DIGITS_MAX);
+        let size = number.parse::<f64>().ok()?.abs();
         let fits = match rule.kind {
-            Kind::Text | Kind::Date(Shift::Earlier) => true,
-            Kind::Id | Kind::IntegerId => number.contains('.'),
+            Kind::Text | Kind::Link => size < 10_000.0,
+            // A larger number can be a year, and under a format any number can be a date.
+            Kind::Date(Shift::Earlier) => size < 1000.0 && rule.date_format.is_none(),
+            Kind::Id | Kind::IntegerId => size < 10_000.0 && number.contains('.'),
             _ => false,
         };
         let is_inherited = !normalize(&rule.field).ends_with("value");
         self.by_name
             .get("value")
-            .filter(|own| own.kind == Kind::Keep && is_small && fits && is_inherited)
+            .filter(|own| own.kind == Kind::Keep && fits && is_inherited)
     }
 
     /// Returns the longest rule for the end of `letters` that begins at one of the `starts`.

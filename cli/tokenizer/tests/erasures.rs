@@ -423,7 +423,7 @@ fn an_erasure_covers_the_spellings_of_mongodb_salesforce_and_odata() {
         ("ObjectId(65a1b2c3d4e5f60718293a4b)", "65a1b2c3d4e5f60718293a4b"),
         ("https://clinic.example/odata/Patients(7)", "7"),
         ("/patients/7/versions/2", "7"),
-        ("/patients?id=7", "7"),
+        ("/patients?id=7&tab=visits", "7"),
         ("/patients/7/chart?page=2", "7"),
     ] {
         assert_eq!(usual_spelling(spelling), usual_spelling(id).or(Some(id.to_owned())));
@@ -435,9 +435,15 @@ fn an_erasure_covers_the_spellings_of_mongodb_salesforce_and_odata() {
     ] {
         assert_ne!(usual_spelling(first), usual_spelling(second));
     }
-    let link = "/visits/1/patient";
-    let mut run = run_with("patient=person; code=keep", &[link]);
-    assert_eq!(run.hide(&json!({"patient": link, "code": "B20"}).to_string()), "");
+    for link in [
+        "/visits/1/patient",
+        "/patients?mrn=7",
+        "/patients/7/guardian",
+        "/patient/v2/chart?id=7",
+    ] {
+        let mut run = run_with("patient=person; code=keep", &[link]);
+        assert_eq!(run.hide(&json!({"patient": link, "code": "B20"}).to_string()), "");
+    }
 }
 
 #[test]

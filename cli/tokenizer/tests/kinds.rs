@@ -584,6 +584,15 @@ fn a_kept_value_or_code_yields_to_its_personal_parent() {
         "{text}"
     );
     assert_eq!(shown["lab"], lab);
+
+    let mut run = Run::new("id=person; zip=id; onset=date unix; note=text; value=keep; code=keep");
+    let record = json!({"id": 1, "zip": {"code": "01970"}, "onset": {"value": 1.7e18}, "note": {"value": -5.5}});
+    let shown = run.json(&record);
+    assert!(
+        shown["zip"] != record["zip"] && shown["onset"] != record["onset"],
+        "{shown}"
+    );
+    assert_eq!(shown["note"], record["note"]);
 }
 
 #[test]

@@ -544,6 +544,17 @@ fn a_name_is_found_with_its_umlauts_and_as_one_character() {
         ("高 伟", "高先生有高血压", "_先生有高血压"),
         ("김 민수", "김 환자", "_ 환자"),
         ("John Smith, DO", "Do not resuscitate", "Do not resuscitate"),
+        (
+            "Linh Do",
+            "Mrs Do not eating. MS. Do not give",
+            "Mrs _ not eating. MS. Do not give",
+        ),
+        (
+            "Ann Lee",
+            "38.5@0800.Gave, 120/80@0800.Pt",
+            "38.5@0800.Gave, 120/80@0800.Pt",
+        ),
+        ("Ann Lee", "Lantus-10u@2100.Then", "Lantus-10u@2100.Then"),
         ("Linh Do", "Mrs Do noted pain", "Mrs _ noted pain"),
         ("Ann Lee", "bo.li85@1800.Flowers, bo.ray2@rest.Health", "_, _"),
         ("Tom Ray, RN", "RN gave it", "RN gave it"),
@@ -558,9 +569,10 @@ fn a_name_is_found_with_its_umlauts_and_as_one_character() {
 
 #[test]
 fn neither_a_placeholder_nor_a_drug_with_its_own_key_is_the_patients_name() {
-    let fields = "medication_id=id; patient_id=person; name=name; note=text";
+    let fields = "medication_id=id; document_id=id; patient_id=person; name=name; note=text";
     for table in [
         "medication_id,patient_id,name,note\n1,7,Metformin,Ann Meier takes it\n",
+        "document_id,patient_id,name,note\n1,7,Discharge letter,Ann Meier went home\n",
         "patient_id,name,note\n1,Unknown Male,Mr Meier\n2,Name withheld,Mr Meier\n3,(blank),Mr Meier\n",
     ] {
         let shown = Run::with_keys(rules(fields), false, KeyVersion::Two).hide(table);

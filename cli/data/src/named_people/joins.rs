@@ -46,7 +46,9 @@ fn codes_in(request: &Value) -> impl Iterator<Item = String> {
     static QUOTED_KEYWORD: LazyLock<Regex> = LazyLock::new(|| compile(r#"["`\[](order|group|where|from)["`\]]"#));
     static COMPARISON: LazyLock<Regex> = LazyLock::new(|| compile(r"\bdistinct\s+from\b"));
     static CONVERTED_ID: LazyLock<Regex> =
-        LazyLock::new(|| compile(r"\b(?:cast|min|max)\(\s*(\w+\.id)(?:\s+as\s+\w+)?\s*\)|(\w+\.id)::\w+"));
+        LazyLock::new(|| compile(r"\bcast\(\s*(\w+\.id)\s+as\s[\w\s]+(?:\([\d,\s]*\))?\s*\)|(\w+\.id)::\w+"));
+    static ID_IN_PARENTHESES: LazyLock<Regex> =
+        LazyLock::new(|| compile(r"(\b(?:select|distinct|all)|,)\s*\(\s*(\w+\.id)\s*\)"));
     let statements = STATEMENT_NAMES
         .iter()
         .filter_map(|name| request.member(name)?.as_text());
@@ -57,6 +59,7 @@ fn codes_in(request: &Value) -> impl Iterator<Item = String> {
                 .replace_all(&code, "${1}_")
                 .replace(['"', '`', '[', ']'], "");
             let code = CONVERTED_ID.replace_all(&code, "$1$2");
+            let code = ID_IN_PARENTHESES.replace_all(&code, "$1 $2");
             COMPARISON.replace_all(&code, "=").into_owned()
         })
     })
@@ -142,23 +145,28 @@ fn source_of_id(words: &[&str], rules: &Rules) -> Option<IdSource> {
             table_count += 1;
         }
     }
-    let source_of = |column: &[&str]| match *column {
-        [name] | [name, "id"] | ["on" | "all", name] | ["top", _, name]
-            if let Some(table) = name.strip_suffix(".id").or(name.strip_suffix(".*")) =>
-        {
+    let source_of = |column: &[&str]| match *without_modifiers(column) {
+        [name] | [name, "id"] if let Some(table) = name.strip_suffix(".id").or(name.strip_suffix(".*")) => {
             match own_names.contains(last_part(table)) {
                 true => Some(IdSource::People),
                 false => other_names.contains(last_part(table)).then_some(IdSource::OtherTable),
             }
         }
         // A computed id can be anything, unlike `v.patient_id AS id`.
-        [first, .., "id"] if !["on", "all", "top"].contains(&first) && !rules.cover_people(last_part(first)) => {
-            Some(IdSource::OtherTable)
-        }
+        [first, .., "id"] if !rules.cover_people(last_part(first)) => Some(IdSource::OtherTable),
         _ => None,
     };
     let sources = columns.split(|word| *word == ",").filter_map(source_of);
     sources.max().filter(|_| table_count > 1 && !own_names.is_empty())
+}
+
+/// Returns the words of a `column` without those of `DISTINCT ON (…)` or `TOP 10 PERCENT`.
+fn without_modifiers<'a, 'w>(column: &'a [&'w str]) -> &'a [&'w str] {
+    let is_modifier = |(index, word): &(usize, &&str)| {
+        let is_limit = column[..*index].ends_with(&["top"]) && word.parse::<u64>().is_ok();
+        is_limit || ["all", "on", "top", "percent", "with", "ties"].contains(word)
+    };
+    &column[column.iter().enumerate().take_while(is_modifier).count()..]
 }
 
 /// Returns the `patients` of `clinic.patients`.
@@ -179,6 +187,9 @@ mod tests {
             ("p.id", true),
             ("cast(p.id as text) as id", true),
             ("p.id::text id", true),
+            ("cast(p.id as varchar(20)) as id", true),
+            ("top 10 p.id as id", true),
+            ("max(p.id) as id", false),
             ("v.id", false),
             ("p.id, v.*", false),
             ("p.id + 1 as id", false),
@@ -280,6 +291,10 @@ mod tests {
                 "select v.patient_id as id, p.dob from patients p join visits v on true",
                 false,
             ),
+            ("select distinct(v.id), p.dob from visits v, patients p", true),
+            ("select distinct on (p.id) v.id as id from visits v, patients p", true),
+            ("select top 10 percent v.id as id from visits v, patients p", true),
+            ("select 1 as id, p.dob from visits v, patients p", true),
             ("select p.* from patients p;", false),
             ("select * from patients where id in (select v.id from visits v)", false),
             ("select patients.id from patients join visits on true", false),

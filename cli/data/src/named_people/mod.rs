@@ -120,16 +120,21 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
         add(OTHER_PEOPLE, ids);
     }
     if ids.is_empty() {
-        let conditions = parameters().filter(|(name, value)| {
-            let is_direction = ["1", "-1", "asc", "desc"].contains(&&*value.to_ascii_lowercase());
-            !(is_direction && name.split('[').any(is_word_for_order))
-        });
+        let conditions = parameters().filter(|(name, value)| !is_sort_order(name, value));
         let named = conditions.filter_map(|(name, value)| match only_table(&value) {
             Some(_) => id_in_unknown_syntax(&value[where_clause(&value)?], path, rules),
             None => id_in_unknown_syntax(&format!("{name}={value}"), path, rules),
         });
         add_all(named.collect(), true, ids);
     }
+}
+
+/// Returns whether a parameter says how to sort. `order[patient_id]=1` may also ask for the orders of patient 1.
+fn is_sort_order(name: &str, value: &str) -> bool {
+    let (word, field) = name.split_once('[').unwrap_or((name, ""));
+    let is_direction = ["-1", "asc", "desc"].contains(&&*value.to_ascii_lowercase());
+    is_word_for_order(word) && (field.is_empty() || !word.eq_ignore_ascii_case("order"))
+        || is_direction && name.split('[').any(is_word_for_order)
 }
 
 /// Returns whether a parameter or a member of this name may say how to sort.
@@ -420,7 +425,8 @@ mod tests {
                 "7 8",
             ),
             ("/patients/count?", ""),
-            ("/items?order[patient_id]=7", "7 "),
+            ("/items?order[patient_id]=1", "1 "),
+            ("/items?sort=patient_id:1&order[patient_id]=desc", ""),
             (r#"/visits?filter.patient_id=$eq:7&patient_id={"$eq":8}"#, "7 8"),
             (
                 r#"/visits?$sort[patient_id]=1&filter={"order":"patient_id DESC","limit":10}"#,
