@@ -334,7 +334,7 @@ async fn data_add_says_what_would_not_join_or_have_no_effect() {
 #[tokio::test(flavor = "multi_thread")]
 async fn seen_shows_the_whole_name_of_an_agent_and_says_that_policies_have_changed() {
     let world = World::with_rule_set("--store").await;
-    let permit = r#"permit(principal is Agent, action, resource in Folder::"data/research");"#;
+    let permit = r#"permit(principal, action, resource in Folder::"data/research");"#;
     crate::import_order::apply(&world, "everything", permit);
     world.expect_exit(
         0,
