@@ -164,7 +164,7 @@ impl ApiFilter {
         let body = self.restore_body(head, body, &mut origin)?;
         self.note_people_in_headers(&head.headers, &mut origin);
         if origin.subject.is_empty() {
-            origin.subject = first_request.map_or_else(|| origin.api_path.clone(), |first| first.subject.clone());
+            origin.set_subject(first_request.as_ref().map_or(uri.path(), |first| &first.subject));
         }
         if origin.may_write {
             self.session.check_write(&origin).map_err(forbidden)?;
@@ -289,6 +289,7 @@ impl ApiFilter {
     fn note_people_in_form(&self, form: &str, path: &str, origin: &mut Origin) {
         self.session.with_rules(|rules| {
             named_people::in_form(form, path, rules, &mut origin.named_people);
+            origin.note_rows(named_people::RowIds::of_form(form, rules));
             let mut parameters = form_urlencoded::parse(form.as_bytes());
             origin.has_other_key |= parameters.any(|(name, _)| named_people::is_other_key(&name, rules));
         });

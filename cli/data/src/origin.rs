@@ -10,7 +10,7 @@ use symbolon_tokenizer::{
     Record, RestoredValue, StandIn, StandInKind, Tokenizer, field_words, ids_in_cell, unescape,
 };
 
-use crate::named_people::{OTHER_PEOPLE, PEOPLE_MAX, evidence_for_owner, subject_of};
+use crate::named_people::{OTHER_PEOPLE, PEOPLE_MAX, RowIds, evidence_for_owner, is_telling, subject_of};
 use crate::written_fields::{FieldChecker, UnsafeFields};
 
 /// The stand-ins that one API or server turns back.
@@ -31,8 +31,8 @@ pub struct Origin {
     pub(crate) named_people: Vec<String>,
     /// Whether the request has a parameter such as `mrn`, which is named after a person's id but is no person field.
     pub(crate) has_other_key: bool,
-    /// Whether the request has an SQL query that joins the people with another table, and selects the `id` of that.
-    pub(crate) selects_other_id: bool,
+    /// What the ids identify that the request's SQL statements return.
+    row_ids: Option<RowIds>,
     /// Whether the response has the status of an error.
     pub(crate) has_failed: bool,
     /// Whether the request can store its values.
@@ -79,6 +79,22 @@ impl Origin {
             is_error: self.has_failed,
             ..Lookups::default()
         }
+    }
+
+    /// Notes what the SQL statements in a part of the request return.
+    pub(crate) fn note_rows(&mut self, row_ids: Option<RowIds>) {
+        self.row_ids = RowIds::merge(self.row_ids.take().into_iter().chain(row_ids));
+    }
+
+    /// Sets the subject to a path or a tool, or to the table that its SQL statements read.
+    pub(crate) fn set_subject(&mut self, subject: &str) {
+        let is_general = evidence_for_owner(subject, false) == Some(Evidence::Weak);
+        self.subject = match &self.row_ids {
+            Some(RowIds::People) => "people",
+            Some(RowIds::Table(table)) if is_general && is_telling(table) => table,
+            _ => subject,
+        }
+        .to_owned();
     }
 
     /// Plans a record of the response, and relates it to the people whom the request names.
@@ -132,7 +148,7 @@ impl Origin {
             ids.push(OTHER_PEOPLE.to_owned());
         }
         let owner = match (&*ids, evidence_for_owner(&subject, !ids.is_empty())) {
-            _ if self.selects_other_id && tokenizer.keys().version() == KeyVersion::Two => {
+            _ if self.row_ids == Some(RowIds::Unclear) && tokenizer.keys().version() == KeyVersion::Two => {
                 Some((String::new(), Evidence::OtherTable))
             }
             ([id], Some(evidence)) if id != OTHER_PEOPLE => Some((id.clone(), evidence)),

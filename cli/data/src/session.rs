@@ -18,6 +18,7 @@ use symbolon_tokenizer::{
 };
 use symbolon_wire::Code;
 
+use crate::named_people::RowIds;
 use crate::people::{DECISION_LIFETIME, People};
 use crate::related_ids::Ids;
 use crate::rule_set::StoredKeys;
@@ -181,7 +182,7 @@ impl Session {
         let restored = self.restore(origin, |issued| issued.restore_json(json))?;
         self.check_fields(origin, json)?;
         let body = Value::parse(&restored)?;
-        origin.selects_other_id = self.with_rules(|rules| named_people::selects_other_id(&body, rules));
+        origin.note_rows(self.with_rules(|rules| RowIds::of_request(&body, rules)));
         origin.subject = named_people::subject_of_batch(&body).unwrap_or_default().to_owned();
         self.with_rules(|rules| named_people::in_json(&body, path, rules, &mut origin.named_people));
         Ok(restored)
@@ -197,15 +198,14 @@ impl Session {
         let restored = self.restore(origin, |issued| issued.restore_arguments(json))?;
         self.check_fields(origin, json)?;
         let arguments = Value::parse(&restored)?;
-        origin.selects_other_id = self.with_rules(|rules| named_people::selects_other_id(&arguments, rules));
+        origin.note_rows(self.with_rules(|rules| RowIds::of_request(&arguments, rules)));
         let subject = named_people::subject_of_call(tool, &arguments);
         self.with_rules(|rules| named_people::in_json(&arguments, subject, rules, &mut origin.named_people));
         if let Value::Object(members) = &arguments {
             let is_other_key = |name| self.with_rules(|rules| named_people::is_other_key(name, rules));
             origin.has_other_key = members.iter().any(|(name, _)| is_other_key(name));
         }
-        let selects_people = self.with_rules(|rules| named_people::selects_own_id(&arguments, rules));
-        origin.subject = if selects_people { "people" } else { subject }.to_owned();
+        origin.set_subject(subject);
         Ok(restored)
     }
 

@@ -40,7 +40,7 @@ pub enum Evidence {
     People,
     /// The request has asked for doctors or nurses, so that the id means nothing.
     Staff,
-    /// The request has joined the people with another table, and selected the `id` of that, so that the id means nothing.
+    /// The request has SQL whose `id` may be that of another table, so that the id means nothing.
     OtherTable,
 }
 

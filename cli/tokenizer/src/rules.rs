@@ -427,6 +427,11 @@ impl Rules {
         self.for_column(name).is_some_and(|rule| rule.names_person())
     }
 
+    /// Returns whether a column of this name is the key of its own table, as `id` is.
+    pub fn is_own_key(&self, name: &str) -> bool {
+        is_named_id(name) || is_general_key(name) && self.for_column(name).is_some_and(|rule| rule.is_plain_person_id())
+    }
+
     /// Returns whether a parameter, or the segment of a path, with this name is followed by the id of one of these rules'
     /// people. A user is not, if the person fields are all those of patients.
     pub fn cover_people(&self, name: &str) -> bool {

@@ -1,9 +1,9 @@
 //! Finds the people whom a request names, because its response can lack their ids.
 
 mod filters;
-mod joins;
 mod paths;
-mod sql_code;
+mod sql_columns;
+mod sql_rows;
 mod statements;
 
 use std::borrow::Cow;
@@ -14,11 +14,11 @@ use symbolon_tokenizer::json::{Scalar, Value};
 use symbolon_tokenizer::{Evidence, Rules, field_words, id_in_link};
 
 use filters::{id_in_unknown_syntax, in_filter, is_syntax, is_widening};
-pub(crate) use joins::{selects_other_id, selects_own_id};
 use paths::{FILLER_WORDS, without_lookup_words};
 pub(crate) use paths::{evidence_for_owner, in_path, subject_of};
+pub(crate) use sql_rows::RowIds;
 pub(crate) use statements::{STATEMENT_NAMES, assignments, bound_values};
-use statements::{in_statement, only_table, table_of_rows, where_clause};
+use statements::{in_statement, only_table, where_clause};
 
 /// The maximum number of people that one request may name.
 pub(crate) const PEOPLE_MAX: usize = 1_000;
@@ -167,7 +167,7 @@ fn without_aliases<'a>(text: &'a str, aliases: &HashMap<String, String>) -> Cow<
     result.into()
 }
 
-/// Returns the table or the path that the `arguments` of a general tool such as `execute_sql` ask for, or else the `tool`.
+/// Returns the table or the path that the `arguments` of a general tool such as `find` ask for, or else the `tool`.
 pub(crate) fn subject_of_call<'a>(tool: &'a str, arguments: &'a Value) -> &'a str {
     let (Value::Object(members), Some(Evidence::Weak)) = (arguments, evidence_for_owner(tool, false)) else {
         return tool;
@@ -179,16 +179,17 @@ pub(crate) fn subject_of_call<'a>(tool: &'a str, arguments: &'a Value) -> &'a st
         match name.as_str() {
             "table" | "table_name" | "tableName" | "collection" => Some(text.as_str()),
             "path" | "url" | "endpoint" if text.starts_with('/') => text.split('?').next(),
-            name if STATEMENT_NAMES.contains(&name) => table_of_rows(text),
             _ => None,
         }
     });
-    let is_telling = |subject: &&str| {
-        !field_words(subject.trim_end_matches(".json"))
-            .last()
-            .is_some_and(|word| is_word_for_any_record(word))
-    };
-    subject.filter(is_telling).unwrap_or(tool)
+    subject.filter(|subject| is_telling(subject)).unwrap_or(tool)
+}
+
+/// Returns whether the name of a table or a path says more than `results` or `documents` do.
+pub(crate) fn is_telling(subject: &str) -> bool {
+    !field_words(subject.trim_end_matches(".json"))
+        .last()
+        .is_some_and(|word| is_word_for_any_record(word))
 }
 
 /// Returns the first path in a batch, if all of them ask for visits or the like. The ids in its answers are then no people's.

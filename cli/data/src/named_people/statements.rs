@@ -1,18 +1,15 @@
-//! Reads whom a statement in SQL or GraphQL selects, and which table it reads. It does not parse either language, so it
+//! Reads whom a statement in SQL or GraphQL selects, and which fields it writes. It does not parse either language, so it
 //! only helps an honest program.
 
-use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::LazyLock;
 
 use regex::{Captures, Match, Regex};
+use symbolon_tokenizer::Rules;
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{Evidence, Rules};
 
 use super::filters::is_syntax;
-use super::joins::SET_OPERATORS;
-use super::sql_code::{Dialect, outermost_level, without_comments_and_strings};
-use super::{PEOPLE_MAX, add, add_all, evidence_for_owner, names_people};
+use super::{PEOPLE_MAX, add, add_all, names_people};
 
 /// The members and parameters that have a statement.
 pub(crate) const STATEMENT_NAMES: [&str; 4] = ["sql", "query", "statement", "stmt"];
@@ -49,56 +46,11 @@ pub(super) fn only_table(statement: &str) -> Option<&str> {
     Some(parts.get(1)?.as_str()).filter(|_| count_words(statement, &["from", "join"]) == 1)
 }
 
-/// Returns where the `code` of an SQL query names its only table outside subqueries, if that has visits or the like.
-pub(super) fn outer_table_of_things(code: &str) -> Option<Range<usize>> {
-    let outer = outermost_level(code);
-    let table = only_table(&outer).filter(|_| count_words(&outer, &SET_OPERATORS) == 0)?;
-    let start = table.as_ptr().addr() - outer.as_ptr().addr();
-    (evidence_for_owner(table, false) == Some(Evidence::Things)).then_some(start..start + table.len())
-}
-
 /// Returns the table that an SQL statement changes.
 fn written_table(statement: &str) -> Option<&str> {
     static TABLE: LazyLock<Regex> =
         LazyLock::new(|| compile(r#"(?i)^\s*(?:update|delete\s+from|insert\s+into)\s+(?:\S+\.)?["`\[]?(\w+)"#));
     Some(TABLE.captures(statement)?.get(1)?.as_str())
-}
-
-/// Returns the table whose rows an SQL query returns: its only one, or the first if all have visits or the like.
-pub(super) fn table_of_rows(statement: &str) -> Option<&str> {
-    // The word `FROM` inside a function or a comparison is followed by no table.
-    static OTHER_FROM: LazyLock<Regex> =
-        LazyLock::new(|| compile(r"(?i)(?:\bdistinct|\b(?:extract|substring|trim)\s*\([^()]*)\s$"));
-    static TABLE: LazyLock<Regex> = LazyLock::new(|| {
-        compile(r#"(?i)\b(?:from|join)\s+(?:[\w"`\[\]]+\.)*["`\[]?(\w+)["`\]]?(?:(?:\s+as)?(?:\s+\w+)?\s*(,))?"#)
-    });
-    static DEFINITION: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i)(\w+)\s+as\s*\("));
-    only_table(statement)
-        .or_else(|| {
-            statement.get(outer_table_of_things(&without_comments_and_strings(
-                statement,
-                Dialect::Standard,
-            ))?)
-        })
-        .or_else(|| {
-            let definitions = DEFINITION.captures_iter(statement).filter_map(|parts| parts.get(1));
-            let own_names: HashSet<&str> = definitions.map(|name| name.as_str()).collect();
-            let mut first = None;
-            for parts in TABLE.captures_iter(statement) {
-                let (start, table) = (parts.get(0)?.start(), parts.get(1)?.as_str());
-                let before = &statement[statement.ceil_char_boundary(start.saturating_sub(CONTEXT_BYTES))..start];
-                if OTHER_FROM.is_match(before) {
-                    continue;
-                }
-                let is_own = own_names.contains(table);
-                // A table after a comma is not read here.
-                if parts.get(2).is_some() || !is_own && evidence_for_owner(table, false) != Some(Evidence::Things) {
-                    return None;
-                }
-                first = first.or((!is_own).then_some(table));
-            }
-            first
-        })
 }
 
 /// Returns the GraphQL field whose arguments continue after `before`.
@@ -295,14 +247,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subquery_among_the_columns_does_not_say_which_rows_a_query_returns() {
-        let count = "(select count(*) from visits where visits.patient_id = patients.id)";
-        assert_eq!(table_of_rows(&format!("select id, {count} from patients")), None);
-        let ward = "(select name from wards where wards.id = visits.ward_id)";
-        assert_eq!(table_of_rows(&format!("select id, {ward} from visits")), Some("visits"));
-    }
-
-    #[test]
     fn the_fields_that_a_statement_writes_are_found() {
         for statement in [
             "BEGIN; UPDATE visits SET note = 'where it hurts', status = 'x' WHERE ward = 3",
@@ -316,24 +260,6 @@ mod tests {
             );
         }
         assert_eq!(assignments("SELECT last_update FROM visits WHERE status = 'x'"), None);
-    }
-
-    #[test]
-    fn a_query_returns_things_only_if_all_its_tables_have_them() {
-        for (statement, expected) in [
-            (
-                "SELECT id FROM visits WHERE EXTRACT(YEAR FROM day) = 2026",
-                Some("visits"),
-            ),
-            ("WITH x AS (SELECT * FROM visits) SELECT * FROM x", Some("visits")),
-            ("SELECT p.id FROM participants p JOIN visits v ON v.pid = p.id", None),
-            ("SELECT p.id FROM visits v, patient p", None),
-        ] {
-            assert_eq!(table_of_rows(statement), expected, "{statement}");
-        }
-        let nested = "select id from visits where patient_id in (select id from patients)";
-        assert_eq!(table_of_rows(nested), Some("visits"));
-        assert_eq!(table_of_rows(&format!("{nested} union select id from patients")), None);
     }
 
     #[test]

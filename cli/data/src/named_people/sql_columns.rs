@@ -1,0 +1,372 @@
+//! Parses SQL, and traces each column of its results back to the tables that it comes from.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use sqlparser::ast::{
+    Expr, FromTable, Ident, ObjectName, OutputClause, Query, SelectItem, SelectItemQualifiedWildcardKind, SetExpr,
+    SetOperator, Statement, TableAlias, TableFactor, TableObject, TableWithJoins, UpdateTableFromKind, Visit, Visitor,
+    WildcardAdditionalOptions,
+};
+use sqlparser::dialect::{Dialect, GenericDialect, MsSqlDialect, MySqlDialect, PostgreSqlDialect, SQLiteDialect};
+use sqlparser::parser::Parser;
+use sqlparser::tokenizer::{Token, Tokenizer};
+
+/// The name of the column that stands for all columns of a table.
+pub(super) const ALL_COLUMNS: &str = "*";
+const STATEMENT_BYTES_MAX: usize = 256 * 1024;
+/// The maximum number of names and operators. It limits the depth of the syntax tree, which is dropped recursively.
+const CODE_TOKENS_MAX: usize = 4_000;
+/// The maximum number of columns of a query. Each subquery could otherwise double it.
+const COLUMNS_MAX: usize = 1_000;
+
+/// A place from which a column gets its values.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Source {
+    /// The table's name without its schema. It is empty for a function that returns rows.
+    pub(super) table: String,
+    /// The column whose values are passed on, or `None` if they are computed.
+    pub(super) column: Option<String>,
+}
+
+/// A column of a result. Its name is in lower case.
+#[derive(Clone, Debug)]
+pub(super) struct Column {
+    pub(super) name: String,
+    pub(super) sources: BTreeSet<Source>,
+}
+
+/// A table or a subquery, under the name by which a query refers to it.
+#[derive(Clone)]
+struct Relation {
+    name: String,
+    columns: Vec<Column>,
+}
+
+/// Returns the columns of all results of the statements in `sql`, or `None` if they cannot be traced. `has_column` says
+/// whether a table is known to have a column, which decides where a name without a table belongs.
+pub(super) fn result_columns(sql: &str, has_column: &dyn Fn(&str, &str) -> bool) -> Option<Vec<Column>> {
+    let mut tracer = Tracer {
+        definitions: Vec::new(),
+        has_column,
+    };
+    let results: Option<Vec<_>> = parse(sql)?
+        .iter()
+        .map(|statement| tracer.statement(statement))
+        .collect();
+    Some(results?.concat())
+}
+
+/// Parses `sql` in the first dialect that accepts it, because a request does not say which database it is for.
+fn parse(sql: &str) -> Option<Vec<Statement>> {
+    // SQLite is first, because the others could take its `[id]` for an array, or its `"id"` for a string.
+    let dialects: [&dyn Dialect; 5] = [
+        &SQLiteDialect {},
+        &PostgreSqlDialect {},
+        &MySqlDialect {},
+        &MsSqlDialect {},
+        &GenericDialect,
+    ];
+    // Python's drivers have placeholders that no database knows.
+    let sql = Some(sql)
+        .filter(|sql| sql.len() <= STATEMENT_BYTES_MAX)?
+        .replace("%s", "0 ");
+    let is_code = |token: &&Token| {
+        !matches!(
+            token,
+            Token::Whitespace(_) | Token::Comma | Token::Number(..) | Token::SingleQuotedString(_)
+        )
+    };
+    dialects.into_iter().find_map(|dialect| {
+        let tokens = Tokenizer::new(dialect, &sql).tokenize().ok()?;
+        (tokens.iter().filter(is_code).count() <= CODE_TOKENS_MAX).then_some(())?;
+        Parser::new(dialect).with_tokens(tokens).parse_statements().ok()
+    })
+}
+
+struct Tracer<'a> {
+    /// The subqueries that `WITH` has named, with the innermost last.
+    definitions: Vec<Relation>,
+    has_column: &'a dyn Fn(&str, &str) -> bool,
+}
+
+impl Tracer<'_> {
+    fn statement(&mut self, statement: &Statement) -> Option<Vec<Column>> {
+        let (scope, returning, output) = match statement {
+            Statement::Query(query) => return self.query(query),
+            Statement::Insert(insert) => {
+                let TableObject::TableName(name) = &insert.table else {
+                    return None;
+                };
+                (vec![self.table(name)], &insert.returning, &insert.output)
+            }
+            Statement::Update(update) => {
+                let others = update.from.iter().flat_map(|from| match from {
+                    UpdateTableFromKind::BeforeSet(tables) | UpdateTableFromKind::AfterSet(tables) => tables,
+                });
+                let scope = self.scope([&update.table].into_iter().chain(others))?;
+                (scope, &update.returning, &update.output)
+            }
+            Statement::Delete(delete) => {
+                let (FromTable::WithFromKeyword(tables) | FromTable::WithoutKeyword(tables)) = &delete.from;
+                let scope = self.scope(tables.iter().chain(delete.using.iter().flatten()))?;
+                (scope, &delete.returning, &delete.output)
+            }
+            Statement::Merge(_) => return None,
+            _ => return Some(Vec::new()),
+        };
+        let items = match output {
+            Some(OutputClause::Output { select_items, .. } | OutputClause::Returning { select_items, .. }) => {
+                select_items
+            }
+            None => returning.as_deref().unwrap_or_default(),
+        };
+        self.projection(items, &scope)
+    }
+
+    fn query(&mut self, query: &Query) -> Option<Vec<Column>> {
+        let outer_count = self.definitions.len();
+        for definition in query.with.iter().flat_map(|with| &with.cte_tables) {
+            let columns = self.query(&definition.query)?;
+            self.definitions.push(with_alias(columns, Some(&definition.alias))?);
+        }
+        let columns = self.body(&query.body).filter(|_| query.pipe_operators.is_empty());
+        self.definitions.truncate(outer_count);
+        columns
+    }
+
+    fn body(&mut self, body: &SetExpr) -> Option<Vec<Column>> {
+        // A long union is a deep tree on its left side, which is therefore followed without recursion.
+        let (mut first, mut others) = (body, Vec::new());
+        while let SetExpr::SetOperation { left, op, right, .. } = first {
+            others.extend(matches!(op, SetOperator::Union).then_some(right));
+            first = left;
+        }
+        let mut columns = match first {
+            SetExpr::Select(select) => {
+                let scope = self.scope(&select.from)?;
+                self.projection(&select.projection, &scope)?
+            }
+            SetExpr::Query(query) => self.query(query)?,
+            SetExpr::Insert(statement) | SetExpr::Update(statement) | SetExpr::Delete(statement) => {
+                self.statement(statement)?
+            }
+            _ => return None,
+        };
+        for other in others {
+            let other = self.body(other).filter(|other| other.len() == columns.len())?;
+            for (column, other) in columns.iter_mut().zip(other) {
+                ((column.name == ALL_COLUMNS) == (other.name == ALL_COLUMNS)).then_some(())?;
+                column.sources.extend(other.sources);
+            }
+        }
+        Some(columns)
+    }
+
+    /// Returns the relations that a `FROM` clause joins.
+    fn scope<'t>(&mut self, tables: impl IntoIterator<Item = &'t TableWithJoins>) -> Option<Vec<Relation>> {
+        let factors = tables.into_iter().flat_map(|table| {
+            [&table.relation]
+                .into_iter()
+                .chain(table.joins.iter().map(|join| &join.relation))
+        });
+        let mut scope = Vec::new();
+        for factor in factors {
+            match factor {
+                TableFactor::Table { name, alias: None, .. } => scope.push(self.table(name)),
+                TableFactor::Table { name, alias, .. } => {
+                    scope.push(with_alias(self.table(name).columns, alias.as_ref())?)
+                }
+                TableFactor::Derived { subquery, alias, .. } => {
+                    scope.push(with_alias(self.query(subquery)?, alias.as_ref())?)
+                }
+                TableFactor::NestedJoin {
+                    table_with_joins,
+                    alias: None,
+                } => {
+                    scope.extend(self.scope(std::slice::from_ref(&**table_with_joins))?);
+                }
+                TableFactor::UNNEST { alias, .. } | TableFactor::Function { alias, .. } => scope.push(Relation {
+                    name: alias.as_ref().map(|alias| lower_case(&alias.name)).unwrap_or_default(),
+                    ..whole_table("")
+                }),
+                _ => return None,
+            }
+        }
+        Some(scope)
+    }
+
+    fn table(&self, name: &ObjectName) -> Relation {
+        let table = last_part(name);
+        let is_named = |relation: &&Relation| name.0.len() == 1 && relation.name.eq_ignore_ascii_case(table);
+        let definition = self.definitions.iter().rfind(is_named);
+        definition.cloned().unwrap_or_else(|| whole_table(table))
+    }
+
+    fn projection(&self, items: &[SelectItem], scope: &[Relation]) -> Option<Vec<Column>> {
+        let keeps_names =
+            |options: &WildcardAdditionalOptions| options.opt_replace.is_none() && options.opt_rename.is_none();
+        let mut columns = Vec::new();
+        for item in items {
+            match item {
+                SelectItem::UnnamedExpr(expr) => columns.push(Column {
+                    name: column_name(expr)
+                        .and_then(<[Ident]>::last)
+                        .map(lower_case)
+                        .unwrap_or_default(),
+                    sources: self.sources(expr, scope),
+                }),
+                SelectItem::ExprWithAlias { expr, alias } => columns.push(Column {
+                    name: lower_case(alias),
+                    sources: self.sources(expr, scope),
+                }),
+                SelectItem::Wildcard(options) if keeps_names(options) => {
+                    columns.extend(scope.iter().flat_map(|relation| relation.columns.clone()));
+                }
+                SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), options)
+                    if keeps_names(options) =>
+                {
+                    columns.extend(
+                        relations_called(last_part(name), scope)
+                            .iter()
+                            .flat_map(|relation| relation.columns.clone()),
+                    );
+                }
+                _ => return None,
+            }
+            (columns.len() <= COLUMNS_MAX).then_some(())?;
+        }
+        Some(columns)
+    }
+
+    fn sources(&self, expr: &Expr, scope: &[Relation]) -> BTreeSet<Source> {
+        if let Some(name) = column_name(expr) {
+            return self.look_up(name, scope);
+        }
+        let mut references = References::default();
+        let ControlFlow::Continue(()) = expr.visit(&mut references);
+        let mut sources: Vec<Source> = references
+            .columns
+            .iter()
+            .flat_map(|name| self.look_up(name, scope))
+            .collect();
+        sources.extend(
+            references
+                .tables
+                .iter()
+                .flat_map(|name| all_sources(&[self.table(name)])),
+        );
+        // `count(*)` describes all tables.
+        if sources.is_empty() {
+            sources.extend(all_sources(scope));
+        }
+        sources
+            .into_iter()
+            .map(|source| Source { column: None, ..source })
+            .collect()
+    }
+
+    /// Returns the sources of a column with a `name` such as `id` or `v.id`.
+    fn look_up(&self, name: &[Ident], scope: &[Relation]) -> BTreeSet<Source> {
+        let (relations, wanted) = match name {
+            [.., table, column] => (relations_called(&table.value, scope), lower_case(column)),
+            _ => (scope, name.first().map(lower_case).unwrap_or_default()),
+        };
+        let columns = || relations.iter().flat_map(|relation| &relation.columns);
+        let stated = columns().filter(|column| column.name == wanted);
+        let mut sources: BTreeSet<Source> = stated.flat_map(|column| column.sources.clone()).collect();
+        // In `json_agg(v)`, the name is that of a whole row.
+        if sources.is_empty() && name.len() == 1 && scope.iter().any(|relation| relation.name == wanted) {
+            return all_sources(relations_called(&wanted, scope));
+        }
+        let whole_tables = columns().filter(|column| column.name == ALL_COLUMNS);
+        let candidates = whole_tables.flat_map(|column| &column.sources).map(|source| Source {
+            table: source.table.clone(),
+            column: Some(wanted.clone()),
+        });
+        // A database rejects a name that two joined tables have, so one that is known to have it rules out the others.
+        let is_known = |source: &Source| (self.has_column)(&source.table, &wanted);
+        let is_joined = relations.len() > 1 && columns().all(|column| column.sources.len() == 1);
+        let is_decided = is_joined && (!sources.is_empty() || candidates.clone().any(|source| is_known(&source)));
+        sources.extend(candidates.filter(|source| !is_decided || is_known(source)));
+        sources
+    }
+}
+
+/// The names that an expression has, including those in its subqueries.
+#[derive(Default)]
+struct References {
+    columns: Vec<Vec<Ident>>,
+    tables: Vec<ObjectName>,
+}
+
+impl Visitor for References {
+    type Break = std::convert::Infallible;
+
+    fn pre_visit_relation(&mut self, name: &ObjectName) -> ControlFlow<Self::Break> {
+        self.tables.push(name.clone());
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Self::Break> {
+        self.columns.extend(column_name(expr).map(<[Ident]>::to_vec));
+        ControlFlow::Continue(())
+    }
+}
+
+/// Returns the name of the column that `expr` passes on, with another type or not.
+fn column_name(mut expr: &Expr) -> Option<&[Ident]> {
+    loop {
+        match expr {
+            Expr::Identifier(name) => return Some(std::slice::from_ref(name)),
+            Expr::CompoundIdentifier(parts) => return Some(parts),
+            Expr::Nested(inner) | Expr::Cast { expr: inner, .. } => expr = inner,
+            _ => return None,
+        }
+    }
+}
+
+/// Returns the relation of this `name`, or else the whole `scope`. SQL Server's `inserted` is such an unknown name.
+fn relations_called<'s>(name: &str, scope: &'s [Relation]) -> &'s [Relation] {
+    let relation = scope.iter().find(|relation| relation.name.eq_ignore_ascii_case(name));
+    relation.map_or(scope, std::slice::from_ref)
+}
+
+fn all_sources(relations: &[Relation]) -> BTreeSet<Source> {
+    let columns = relations.iter().flat_map(|relation| &relation.columns);
+    columns.flat_map(|column| column.sources.clone()).collect()
+}
+
+fn whole_table(table: &str) -> Relation {
+    let source = Source {
+        table: table.to_owned(),
+        column: Some(ALL_COLUMNS.to_owned()),
+    };
+    Relation {
+        name: table.to_lowercase(),
+        columns: vec![Column {
+            name: ALL_COLUMNS.to_owned(),
+            sources: BTreeSet::from([source]),
+        }],
+    }
+}
+
+/// Returns a relation with the names of its `alias`, unless that renames columns whose positions are unknown.
+fn with_alias(mut columns: Vec<Column>, alias: Option<&TableAlias>) -> Option<Relation> {
+    for (column, renamed) in columns.iter_mut().zip(alias.iter().flat_map(|alias| &alias.columns)) {
+        (column.name != ALL_COLUMNS).then_some(())?;
+        column.name = lower_case(&renamed.name);
+    }
+    let name = alias.map(|alias| lower_case(&alias.name)).unwrap_or_default();
+    Some(Relation { name, columns })
+}
+
+/// Returns the `patients` of `clinic.patients`. BigQuery quotes such a name as a whole.
+fn last_part(name: &ObjectName) -> &str {
+    let part = name.0.last().and_then(|part| part.as_ident());
+    part.and_then(|part| part.value.rsplit('.').next()).unwrap_or_default()
+}
+
+fn lower_case(name: &Ident) -> String {
+    name.value.to_lowercase()
+}

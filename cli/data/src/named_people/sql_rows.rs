@@ -1,0 +1,292 @@
+//! Decides whose ids the rows of an SQL statement have, so that a visit is not taken for the person with the same id.
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use regex::Regex;
+use symbolon_tokenizer::json::Value;
+use symbolon_tokenizer::{Evidence, Rules};
+
+use super::evidence_for_owner;
+use super::sql_columns::{ALL_COLUMNS, Column, Source, result_columns};
+use super::statements::{STATEMENT_NAMES, compile, only_table};
+
+/// What the ids in the rows of a statement identify.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum RowIds {
+    People,
+    /// The rows of another table.
+    Table(String),
+    /// The ids are computed, come from several tables, or stand beside the personal values of another table.
+    Unclear,
+}
+
+impl RowIds {
+    /// Returns what the statements among the members of a `request` return, if it has any that return rows.
+    pub(crate) fn of_request(request: &Value, rules: &Rules) -> Option<Self> {
+        let statements = STATEMENT_NAMES
+            .iter()
+            .filter_map(|name| request.member(name)?.as_text());
+        Self::merge(statements.filter_map(|sql| Self::of_statement(sql, rules)))
+    }
+
+    /// Does the same for the parameters of a query or a form.
+    pub(crate) fn of_form(form: &str, rules: &Rules) -> Option<Self> {
+        let parameters = form_urlencoded::parse(form.as_bytes());
+        let statements = parameters.filter(|(name, _)| STATEMENT_NAMES.contains(&&**name) || name == "q");
+        Self::merge(statements.filter_map(|(_, sql)| Self::of_statement(&sql, rules)))
+    }
+
+    fn of_statement(sql: &str, rules: &Rules) -> Option<Self> {
+        static READS_ROWS: LazyLock<Regex> = LazyLock::new(|| {
+            compile(r"(?is-u)\bselect\b(?u:.*)\bfrom\b|\b(?:update|into|delete)\b(?u:.*)\b(?:returning|output)\b")
+        });
+        if !READS_ROWS.is_match(sql) {
+            return None;
+        }
+        let has_column = |table: &str, column: &str| rules.cover_people(table) && rules.is_own_key(column);
+        match result_columns(sql, &has_column) {
+            Some(columns) => Self::of_columns(&columns, rules),
+            // This is GraphQL.
+            None if sql.trim_end().ends_with('}') => None,
+            // Other query languages, such as Salesforce's, only resemble SQL.
+            None => Some(only_table(sql).map_or(Self::Unclear, |table| Self::of_table(table, rules))),
+        }
+    }
+
+    fn of_columns(columns: &[Column], rules: &Rules) -> Option<Self> {
+        let is_key = |column: &&Column| column.name == ALL_COLUMNS || rules.is_own_key(&column.name);
+        let keys = columns.iter().filter(is_key).flat_map(|column| &column.sources);
+        let Some(ids) = Self::merge(keys.map(|source| Self::of_key(source, rules))) else {
+            // A column can have whole rows in JSON.
+            let sources = columns.iter().flat_map(|column| &column.sources);
+            return Self::merge(sources.map(|source| Self::of_table(&source.table, rules)));
+        };
+        let Self::Table(table) = &ids else { return Some(ids) };
+        let describes_others = |column: &Column| {
+            let mut others = column.sources.iter().filter(|source| source.table != *table);
+            others.any(|source| {
+                rules.cover_people(&source.table) || !is_key(&column) && rules.have_identity_in(&column.name)
+            })
+        };
+        Some(if columns.iter().any(describes_others) {
+            Self::Unclear
+        } else {
+            ids
+        })
+    }
+
+    fn of_key(source: &Source, rules: &Rules) -> Self {
+        match source.column.as_deref() {
+            Some(name) if name == ALL_COLUMNS || rules.is_own_key(name) => Self::of_table(&source.table, rules),
+            // As in `v.patient_id AS id`.
+            Some(name) if rules.cover_people(name) || rules.name_person(name) => Self::People,
+            _ if has_things(&source.table) => Self::Table(source.table.clone()),
+            _ => Self::Unclear,
+        }
+    }
+
+    fn of_table(table: &str, rules: &Rules) -> Self {
+        match rules.cover_people(table) {
+            true => Self::People,
+            false => Self::Table(table.to_owned()),
+        }
+    }
+
+    /// Returns what all `parts` have in common. The ids of visits and of results are alike in being no people's.
+    pub(crate) fn merge(parts: impl Iterator<Item = Self>) -> Option<Self> {
+        let mut parts: BTreeSet<Self> = parts.collect();
+        let are_alike = parts.len() <= 1
+            || parts
+                .iter()
+                .all(|part| matches!(part, Self::Table(table) if has_things(table)));
+        if are_alike {
+            parts.pop_first()
+        } else {
+            Some(Self::Unclear)
+        }
+    }
+}
+
+fn has_things(table: &str) -> bool {
+    evidence_for_owner(table, false) == Some(Evidence::Things)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn row_ids(sql: &str) -> Option<RowIds> {
+        let rules = Rules::parse("[fields]\nid = 'person'\ndob = 'birthday'").unwrap();
+        RowIds::of_request(&Value::parse(&json!({"sql": sql}).to_string()).unwrap(), &rules)
+    }
+
+    #[test]
+    fn the_ids_of_visits_are_traced_through_any_statement() {
+        for sql in [
+            "SELECT id FROM visits WHERE EXTRACT(YEAR FROM day) = 2026",
+            "WITH patients AS (SELECT * FROM visits) SELECT * FROM patients",
+            "select id, (select name from wards where wards.id = visits.ward_id) from visits",
+            "select id from visits where patient_id in (select id from patients) and day > %s",
+            "select v.id, w.floor from visits v join wards w on w.id = v.ward_id",
+            "select v.id, v.day from visits v join patients p on p.id = v.patient_id",
+            "set search_path = clinic; select [id] from visits;",
+            "select id from visits union all select id from visits_archive",
+            "update visits set seen = 1 returning id, day",
+            "select json_agg(v) from visits v join patients p on true",
+        ] {
+            assert_eq!(row_ids(sql), Some(RowIds::Table("visits".into())), "{sql}");
+        }
+        assert_eq!(row_ids("insert into visits (day) select day from patients"), None);
+        assert_eq!(row_ids("{ visits { id } }"), None);
+    }
+
+    #[test]
+    fn ids_that_cannot_be_traced_to_one_table_are_unclear() {
+        let doubled = (1..30).map(|level| format!(", t{level} as (select *, * from t{})", level - 1));
+        for sql in [
+            "select * from patients join wards on wards.id = ward_id".to_owned(),
+            "select id from visits; select id from patients".to_owned(),
+            "select id from patients union select id from visits".to_owned(),
+            "select v.id, r.dob from visits v join residents r on true".to_owned(),
+            "select doctor_id as id, dob from patients".to_owned(),
+            "select v.id from visits v !! patients p join wards".to_owned(),
+            format!(
+                "with t0 as (select * from visits) {} select * from t29",
+                doubled.collect::<String>()
+            ),
+            format!("select {}p.id as id from patients p join visits v", "1+".repeat(1_950)),
+            format!(
+                "select {}p.id as id from patients p join visits v",
+                "1+".repeat(100_000)
+            ),
+            format!("select {}p.id as id from patients p join visits v", "(".repeat(1_000)),
+        ] {
+            assert_eq!(row_ids(&sql), Some(RowIds::Unclear), "{sql:.100}");
+        }
+    }
+
+    #[test]
+    fn a_join_is_known_to_select_the_id_of_the_people() {
+        for (column, expected) in [
+            ("p.id", true),
+            ("cast(p.id as text) as id", true),
+            ("p.id::text id", true),
+            ("cast(p.id as varchar(20)) as id", true),
+            ("top 10 p.id as id", true),
+            ("max(p.id) as id", false),
+            ("distinct on (v.day) p.id", true),
+            ("v.id", false),
+            ("p.id, v.*", false),
+            ("p.id + 1 as id", false),
+        ] {
+            let sql = format!("select {column}, sum(v.amount) amount from patients p join visits v on true");
+            assert_eq!(row_ids(&sql) == Some(RowIds::People), expected, "{sql}");
+        }
+    }
+
+    #[test]
+    fn a_join_is_known_to_select_the_id_of_another_table() {
+        for (sql, expected) in [
+            (
+                "select v.id, p.last_name from visits v join patients p on p.id = v.patient_id",
+                true,
+            ),
+            (
+                "select p.last_name, v.* from patients as p join visits v using (ward)",
+                true,
+            ),
+            (
+                "select p.id, v.day from visits v join patients as p on p.id = v.patient_id",
+                false,
+            ),
+            ("select v.id as id, p.last_name from visits v, patients p;", true),
+            (
+                "select v.id from visits v join patients p on true where v.day = (select max(day) from visits)",
+                true,
+            ),
+            (
+                "select p.id from patients p union all select v.id from visits v, patients p",
+                true,
+            ),
+            (
+                "-- rows from last week, in order\nselect v.id, 'Select' from visits v, patients p",
+                true,
+            ),
+            (
+                r#"select v.id from visits v join "order" o on true join patients p on true"#,
+                true,
+            ),
+            (
+                "select extract(year from v.day), rank() over (order by 1), v.id from visits v, patients p",
+                true,
+            ),
+            (
+                "with x as (select v.id, p.dob from visits v, patients p) select * from x",
+                true,
+            ),
+            (
+                "select v.id, p.dob from (select * from visits) v join patients p on true",
+                true,
+            ),
+            (
+                "select p.id from (select * from patients) p join patients q on true",
+                false,
+            ),
+            (
+                "select * from patients where id in (select v.id from visits v, patients p)",
+                false,
+            ),
+            (
+                r#"select p.ward as "patient's ward", v.id from visits v, patients p where kind = 'er'"#,
+                true,
+            ),
+            (
+                "# each patient's visits\nselect v.id from visits v, patients p where kind = 'er'",
+                true,
+            ),
+            (
+                r"select 'it\'s', v.id from visits v, patients p where kind = 'er'",
+                true,
+            ),
+            (r"select 'C:\', v.id from visits v, patients p where kind = 'er'", true),
+            ("select p.id as 'patient', v.id as 'id' from visits v, patients p", true),
+            (
+                "select v.ward is distinct from p.ward as moved, v.id from visits v, patients p",
+                true,
+            ),
+            (
+                "select id, (select dob from patients p where p.id = v.patient) dob from visits v",
+                true,
+            ),
+            (
+                "select id, (select count(*) from visits v where v.patient = p.id) from patients p",
+                false,
+            ),
+            (
+                "select v.id from `my-app.clinic.visits` v join `my-app.clinic.patients` p on true",
+                true,
+            ),
+            (
+                "select max(v.id) as id, p.dob from patients p join visits v on true",
+                true,
+            ),
+            (
+                "select v.patient_id as id, p.dob from patients p join visits v on true",
+                false,
+            ),
+            ("select distinct(v.id), p.dob from visits v, patients p", true),
+            ("select distinct on (p.id) v.id as id from visits v, patients p", true),
+            ("select top 10 percent v.id as id from visits v, patients p", true),
+            ("select 1 as id, p.dob from visits v, patients p", true),
+            ("select p.* from patients p;", false),
+            ("select * from patients where id in (select v.id from visits v)", false),
+            ("select patients.id from patients join visits on true", false),
+            ("select id, tag from patients, unnest(tags) tag", false),
+        ] {
+            assert_eq!(row_ids(sql) != Some(RowIds::People), expected, "{sql}");
+        }
+    }
+}
