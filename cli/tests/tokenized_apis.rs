@@ -699,6 +699,20 @@ async fn a_value_reaches_the_api_in_a_form_that_it_can_read_or_is_refused() {
         agent.expect(&format!("-H '{header}' -d name={name} $clinic/notes"), expected);
     }
 
+    let insert = format!(r#"--json "{{\"sql\": \"insert into notes values (1, '{name}')\"}}" $clinic/notes"#);
+    agent.expect(&insert, ["403", "which column"]);
+    api.respond(JSON, br#"[{"id":9,"history":"well"}]"#);
+    assert!(agent.curl("$clinic/db?sql=select+id+from+patients").contains(id));
+    assert!(
+        !agent
+            .curl("$clinic/db?sql=select+*+from+patients+join+wards")
+            .contains(id)
+    );
+    api.respond(&format!("{JSON}\r\nlink: <?page=2>; rel=next"), b"[]");
+    let page = agent.curl("$clinic/patients");
+    agent.curl(&format!("$clinic/patients'{}'", after(&page, "link: <")));
+    assert!(api.take_requests().contains("GET /patients?page=2 HTTP"), "{page}");
+
     api.respond(JSON, br#"[{"id":9,"name":"Greg House"}]"#);
     assert!(!agent.curl("$clinic/patients/8/doctors").contains(id));
 }

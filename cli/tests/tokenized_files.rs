@@ -351,3 +351,16 @@ async fn seen_shows_the_whole_name_of_an_agent_and_says_that_policies_have_chang
     crate::import_order::apply(&world, "more", &permit.replace("research", "other"));
     world.expect_output(0, "symbolon data seen research 12345", "policies have changed");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_name_tokens_in_another_case_but_no_fields_of_a_file_with_names() {
+    let world = World::with_rule_set("--store").await;
+    let output = world.expect_exit(
+        0,
+        r"printf 'id,name,floor_no\n1,Ann Lee,3\n' > names.csv; printf 'id,room_no\n1,12\n' > rooms.csv
+        symbolon data hide research rooms.csv --names-from names.csv 2>&1",
+    );
+    assert!(output.contains("rule: room") && !output.contains("floor"), "{output}");
+    let reveal = "symbolon data hide research names.csv | tr A-Z a-z | symbolon data reveal research -";
+    world.expect_output(0, reveal, "restore their case");
+}

@@ -289,7 +289,7 @@ impl ApiFilter {
     fn note_people_in_form(&self, form: &str, path: &str, origin: &mut Origin) {
         self.session.with_rules(|rules| {
             named_people::in_form(form, path, rules, &mut origin.named_people);
-            origin.note_rows(named_people::RowIds::of_form(form, rules));
+            origin.note_statements_in_form(form, rules);
             let mut parameters = form_urlencoded::parse(form.as_bytes());
             origin.has_other_key |= parameters.any(|(name, _)| named_people::is_other_key(&name, rules));
         });

@@ -117,6 +117,7 @@ async fn hide_files(hide: &Hide, session: &Session) -> Result<(), Error> {
             .for_each(|note| say(&format!("note: {}: {note}", input.name)));
         if output == Output::Discarded {
             session.take_wrong_forms();
+            session.tokenizer.lock().forget_unruled_fields();
         }
         // A failed export must not pass for an empty table.
         if reader.format().is_none() {

@@ -9,6 +9,7 @@ mod api;
 mod api_response;
 mod approval_ends;
 pub mod erase;
+mod fhir_patches;
 mod finder;
 pub mod hide;
 mod input;
@@ -29,6 +30,7 @@ mod written_fields;
 
 pub use api::ApiFilter;
 pub use finder::Finder;
+pub use named_people::is_sql_write;
 pub use origin::{Origin, SharedStandIns};
 pub use people::read_key;
 pub use prompts::PromptFilter;

@@ -5,12 +5,15 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use symbolon_tokenizer::field_names::has_only_staff;
+use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
     ContinuedRequest, Document, Evidence, ImpliedOwner, IssuedStandIns, KeyVersion, Lookups, OpenRequest, PersonToken,
-    Record, RestoredValue, StandIn, StandInKind, Tokenizer, field_words, ids_in_cell, unescape,
+    Record, RestoredValue, Rules, StandIn, StandInKind, Tokenizer, field_words, ids_in_cell, unescape,
 };
 
-use crate::named_people::{OTHER_PEOPLE, PEOPLE_MAX, RowIds, evidence_for_owner, is_telling, subject_of};
+use crate::named_people::{
+    OTHER_PEOPLE, PEOPLE_MAX, RowIds, evidence_for_owner, is_graphql_request, is_telling, subject_of,
+};
 use crate::written_fields::{FieldChecker, UnsafeFields};
 
 /// The stand-ins that one API or server turns back.
@@ -31,6 +34,8 @@ pub struct Origin {
     pub(crate) named_people: Vec<String>,
     /// Whether the request has a parameter such as `mrn`, which is named after a person's id but is no person field.
     pub(crate) has_other_key: bool,
+    /// Whether the request is in GraphQL.
+    is_graphql: bool,
     /// What the ids identify that the request's SQL statements return.
     row_ids: Option<RowIds>,
     /// Whether the response has the status of an error.
@@ -81,8 +86,21 @@ impl Origin {
         }
     }
 
+    /// Notes what the statements in a JSON body, or among the arguments of a tool, return.
+    pub(crate) fn note_statements(&mut self, request: &Value, rules: &Rules) {
+        self.note_rows(RowIds::of_request(request, rules));
+        let query = request.member("query").and_then(Value::as_text);
+        self.is_graphql |= query.is_some_and(|text| is_graphql_request("query", text));
+    }
+
+    /// Does the same for a query or a form.
+    pub(crate) fn note_statements_in_form(&mut self, form: &str, rules: &Rules) {
+        self.note_rows(RowIds::of_form(form, rules));
+        self.is_graphql |= form_urlencoded::parse(form.as_bytes()).any(|(name, text)| is_graphql_request(&name, &text));
+    }
+
     /// Notes what the SQL statements in a part of the request return.
-    pub(crate) fn note_rows(&mut self, row_ids: Option<RowIds>) {
+    fn note_rows(&mut self, row_ids: Option<RowIds>) {
         self.row_ids = RowIds::merge(self.row_ids.take().into_iter().chain(row_ids));
     }
 
@@ -165,6 +183,7 @@ impl Origin {
             ([], None) if !is_summary(&subject) => Some((String::new(), Evidence::ListOfPeople)),
             ([id], None) => Some((id.clone(), Evidence::People)),
             (_, None) => Some((String::new(), Evidence::People)),
+            _ if self.is_graphql => Some((String::new(), Evidence::SeparateQueries)),
             _ => None,
         };
         let owner = owner.map(|(id, evidence)| ImpliedOwner { id, evidence });

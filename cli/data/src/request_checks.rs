@@ -89,6 +89,11 @@ impl Session {
                 printable(field)
             )));
         }
+        if origin.unsafe_fields.has_unknown_column && tokenizer.keys().version() == KeyVersion::Two {
+            return Err(usage(
+                "this write does not say which column gets the value of a stand-in; write INSERT INTO table (columns) VALUES (…), or UPDATE",
+            ));
+        }
         let is_checked = tokenizer.keys().version() == KeyVersion::Two && tokenizer.rules().have_person_numbers();
         let is_unknown =
             |id: &String| tokenizer.keys().person_shown_as(id).is_some() && !origin.restored_texts.contains(id);

@@ -12,7 +12,7 @@ use symbolon_cli_common::waiting::Waiting;
 use symbolon_client::Client;
 use symbolon_tokenizer::{
     Markup, PersonToken, RECORD_BYTES_MAX, RevealedFile, TokenizedFile, find_tokens, is_name_token, long_salesforce_id,
-    usual_spelling,
+    usual_spelling, with_usual_prefixes,
 };
 use symbolon_wire::Code;
 
@@ -60,6 +60,7 @@ pub async fn reveal(reveal: &Reveal, client: &Client) -> Result<(), Error> {
         .map(|range| &text[range])
         .filter(|token| is_name_token(token));
     let named_people: BTreeSet<PersonToken> = names.filter_map(|token| token.parse().ok()).collect();
+    let has_other_case = find_tokens(&with_usual_prefixes(text)).count() > find_tokens(text).count();
     let people = People::new(
         client.clone(),
         reveal.name.clone(),
@@ -115,6 +116,9 @@ pub async fn reveal(reveal: &Reveal, client: &Client) -> Result<(), Error> {
                 format_count(remaining_count, "token is", "tokens are")
             ));
         }
+    }
+    if has_other_case {
+        say("warning: tokens that do not begin with TKN in capitals are unchanged; restore their case first");
     }
     let other_count = failures.len().saturating_sub(1);
     match failures.into_iter().min_by_key(|error| error.code == Code::NotFound) {

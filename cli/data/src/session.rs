@@ -18,7 +18,6 @@ use symbolon_tokenizer::{
 };
 use symbolon_wire::Code;
 
-use crate::named_people::RowIds;
 use crate::people::{DECISION_LIFETIME, People};
 use crate::related_ids::Ids;
 use crate::rule_set::StoredKeys;
@@ -182,7 +181,7 @@ impl Session {
         let restored = self.restore(origin, |issued| issued.restore_json(json))?;
         self.check_fields(origin, json)?;
         let body = Value::parse(&restored)?;
-        origin.note_rows(self.with_rules(|rules| RowIds::of_request(&body, rules)));
+        self.with_rules(|rules| origin.note_statements(&body, rules));
         origin.subject = named_people::subject_of_batch(&body).unwrap_or_default().to_owned();
         self.with_rules(|rules| named_people::in_json(&body, path, rules, &mut origin.named_people));
         Ok(restored)
@@ -198,7 +197,7 @@ impl Session {
         let restored = self.restore(origin, |issued| issued.restore_arguments(json))?;
         self.check_fields(origin, json)?;
         let arguments = Value::parse(&restored)?;
-        origin.note_rows(self.with_rules(|rules| RowIds::of_request(&arguments, rules)));
+        self.with_rules(|rules| origin.note_statements(&arguments, rules));
         let subject = named_people::subject_of_call(tool, &arguments);
         self.with_rules(|rules| named_people::in_json(&arguments, subject, rules, &mut origin.named_people));
         if let Value::Object(members) = &arguments {

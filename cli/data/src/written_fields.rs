@@ -5,7 +5,8 @@ use symbolon_tokenizer::{
     RestoredValue, Tokenizer, find_tokens, is_name_token, with_plain_hyphens, with_usual_prefixes,
 };
 
-use crate::named_people::{PEOPLE_MAX, STATEMENT_NAMES, assignments, bound_values};
+use crate::fhir_patches::patched_resources;
+use crate::named_people::{PEOPLE_MAX, STATEMENT_NAMES, StoredValue, assignments, bound_values, stored_values};
 
 /// The fields that have what a search looks for.
 const SEARCH_FIELDS: [&str; 4] = ["q", "query", "search", "filter"];
@@ -20,6 +21,8 @@ pub(crate) struct UnsafeFields {
     /// A kept field that would get a real value. A later run would show that, because only this one knows that it was
     /// turned back.
     pub(crate) kept: Option<String>,
+    /// Whether SQL would store a real value without naming its column, which may be a kept one.
+    pub(crate) has_unknown_column: bool,
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
 }
@@ -61,7 +64,8 @@ impl FieldChecker<'_> {
         }
         // In FHIR, an element's type says whether it is kept, and not its name.
         if !self.restored.is_empty() && self.tokenizer.rules().writes_fhir() {
-            let mut elements = self.tokenizer.kept_elements(document).into_iter();
+            let resources = patched_resources(path, &document).into_iter().chain([document]);
+            let mut elements = resources.flat_map(|resource| self.tokenizer.kept_elements(resource));
             let element = elements.find(|(_, text)| self.has_stand_in(text));
             self.found.kept = self.found.kept.take().or(element.map(|(name, _)| name));
         }
@@ -157,11 +161,21 @@ impl FieldChecker<'_> {
     }
 
     fn check_text(&mut self, field: &str, text: &str) {
+        let (stored, has_values) = (stored_values(text), !self.restored.is_empty());
+        for StoredValue { column, text } in stored.iter().flatten().filter(|_| has_values) {
+            match column {
+                Some(column) => self.check_kept(column, text),
+                // A placeholder can have any of the request's values.
+                None => {
+                    self.found.has_unknown_column |= text.starts_with(['?', '$', ':', '@']) || self.has_stand_in(text)
+                }
+            }
+        }
         match assignments(text) {
             Some(pairs) => pairs
                 .into_iter()
                 .for_each(|(field, value)| self.check_kept(field, value)),
-            None if SEARCH_FIELDS.contains(&field) => return,
+            None if stored.is_none() && SEARCH_FIELDS.contains(&field) => return,
             None => {}
         }
         self.check_kept(field, text);
@@ -182,8 +196,8 @@ impl FieldChecker<'_> {
         if self.found.kept.is_none()
             && !self.restored.is_empty()
             && !SEARCH_FIELDS.contains(&field)
-            && self.has_stand_in(text)
             && (self.tokenizer.rules().keep_wherever_ruled(field) || field == "code" && self.tokenizer.rules().is_fhir)
+            && self.has_stand_in(text)
         {
             self.found.kept = Some(field.to_owned());
         }

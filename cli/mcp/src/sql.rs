@@ -1,6 +1,7 @@
 //! Recognizes the calls that only read, because some servers have one tool for all SQL statements.
 
 use serde_json::{Map, Value};
+use symbolon_data::is_sql_write;
 
 /// Returns whether `text` is an SQL statement that changes nothing. It is meant to catch mistakes, and not attacks.
 fn is_query(text: &str) -> bool {
@@ -51,9 +52,13 @@ pub(super) fn has_only_query(arguments: &str) -> bool {
     })
 }
 
-/// Returns whether one of a tool's `arguments` is an SQL statement that stores values.
+/// Returns whether one of a tool's `arguments` is an SQL statement that changes rows.
 pub(super) fn has_write(arguments: &str) -> bool {
     let is_write = |text: &str| {
+        if is_sql_write(text) {
+            return true;
+        }
+        // Some dialects cannot be parsed.
         let text = text.to_ascii_lowercase();
         let mut words = text.split_whitespace();
         match words.next() {
@@ -84,6 +89,7 @@ mod tests {
     fn a_statement_that_stores_values_is_a_write_in_any_tool() {
         assert!(has_write(r#"{"query": "UPDATE visits SET status = 'x'"}"#));
         assert!(has_write(r#"{"query": "insert or ignore into visits values (1)"}"#));
+        assert!(has_write(r#"{"query": "BEGIN; DELETE FROM patients WHERE id = 7"}"#));
         assert!(!has_write(r#"{"query": "Update on Ann"}"#));
     }
 

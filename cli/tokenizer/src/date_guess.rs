@@ -39,7 +39,11 @@ pub(crate) fn guess_date(kind: &str, name: &str, values: &[String]) -> Option<Gu
         }
     }
     let unambiguous_count = count(&|value| is_date(value, None));
-    for formats in FORMATS.iter().filter(|formats| names_time || **formats != ["YYYYMMDD"]) {
+    // A version such as 4.2.10 fits a format too.
+    let may_be_version =
+        name.to_lowercase().contains("version") || !is_majority(count(&|value| value.len() >= "04.02.10".len()));
+    let is_doubtful = |formats: &[&str]| formats == ["YYYYMMDD"] || may_be_version && formats.contains(&"DD.MM.YY");
+    for formats in FORMATS.iter().filter(|formats| names_time || !is_doubtful(formats)) {
         let counts: Vec<usize> = formats
             .iter()
             .map(|format| count(&|value| is_date(value, Some(format))))

@@ -61,7 +61,12 @@ pub(crate) fn is_type_wrapper(name: &str) -> bool {
     ["$oid", "$uuid", "$date", "S", "N", "BOOL"].contains(&name) || name.starts_with("$number")
 }
 
-/// Returns whether `value` is such an object.
+/// Returns whether such a member has a list or a set of DynamoDB.
+pub(crate) fn is_list_wrapper(name: &str, value: &Value) -> bool {
+    ["L", "SS", "NS"].contains(&name) && value.is_array()
+}
+
+/// Returns whether `value` is an object that only states the type of a single value.
 pub(crate) fn is_wrapped_value(value: &Value) -> bool {
     matches!(value, Value::Object(members) if matches!(&**members, [(name, _)] if is_type_wrapper(name)))
 }
@@ -79,6 +84,16 @@ pub(crate) fn unwrapped(value: &Value) -> &Value {
 /// Returns `value` as a string, if it is a token in the wrapper for another type, and a birthday in `$date` with a time.
 /// MongoDB and DynamoDB would otherwise reject them.
 pub(crate) fn with_fitting_wrapper(mut value: Value) -> Value {
+    if let Value::Object(members) = &mut value
+        && let [(name, Value::Array(items))] = &mut **members
+        && name == "NS"
+        && items
+            .iter()
+            .filter_map(Value::as_text)
+            .any(|text| text.starts_with("TKN-"))
+    {
+        "SS".clone_into(name);
+    }
     if let Value::Object(members) = &mut value
         && let [(name, content)] = &mut **members
         && let Some(text) = content.as_text().filter(|_| is_type_wrapper(name))

@@ -153,6 +153,33 @@ pub(crate) fn personal_kind([name, parent]: [&str; 2]) -> Option<Kind> {
     Kind::named(kind).filter(|kind| !matches!(kind, Kind::Keep | Kind::Link | Kind::Text))
 }
 
+/// Returns the name of a field without the ending in `last_name2`, `Passport No`, `identifiers` or `addresses`.
+pub(crate) fn stem_of(name: &str) -> &str {
+    let name = name.trim_end_matches(char::is_numeric).trim_end_matches('.');
+    let singular = name
+        .strip_suffix("es")
+        .filter(|stem| stem.ends_with("ss"))
+        .or(name.strip_suffix('s'));
+    let without_number = || {
+        ["_no", " no", "No", "_NO", " NO"]
+            .iter()
+            .find_map(|end| name.strip_suffix(end))
+    };
+    singular.or_else(without_number).unwrap_or(name)
+}
+
+/// Returns the kind of personal value that a member such as `value`, `code` or `text` has under this `parent`.
+pub(crate) fn kind_of_parent(parent: &str) -> Option<Kind> {
+    let parent = normalize(parent);
+    // Platelets have a number too, and results can be the first or the last.
+    let is_ambiguous = |name: &str| {
+        name.ends_with("number") && (name == "number" || !has_fixed_format(name))
+            || ["first", "last", "middle", "given", "encounter"].contains(&name)
+    };
+    let mut names = [&*parent, stem_of(&parent)].into_iter();
+    names.find_map(|name| personal_kind([name, ""]).filter(|_| !is_ambiguous(name)))
+}
+
 /// Returns whether a field is called `name` or the like, which says nothing about what has that name.
 pub(crate) fn is_plain_name(name: &str) -> bool {
     name == "name" || ["name", "displayname"].contains(&&*normalize(name))

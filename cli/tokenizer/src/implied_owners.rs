@@ -8,7 +8,7 @@ use crate::keys::KeyVersion;
 use crate::owners::Owners;
 use crate::person_fields::{PersonFields, is_named_id, is_own_key, single_id};
 use crate::person_ids::{id_in_link, is_person_id};
-use crate::planner::Planner;
+use crate::planner::{Place, Planner};
 use crate::record_forms::has_grouped_identity;
 use crate::rules::{Kind, normalize};
 
@@ -42,6 +42,8 @@ pub enum Evidence {
     Staff,
     /// The request has SQL whose `id` may be that of another table, so that the id means nothing.
     OtherTable,
+    /// Each member of the response's `data` answers a query of its own, as in GraphQL. The id is empty.
+    SeparateQueries,
 }
 
 impl Evidence {
@@ -68,6 +70,14 @@ impl Planner<'_> {
     pub(crate) fn is_request(&self, evidence: Evidence) -> bool {
         let request = self.requested_people.as_ref();
         self.keys.version() == KeyVersion::Two && request.is_some_and(|request| request.evidence == evidence)
+    }
+
+    /// Returns whether the members of the object at `place` have nothing to do with each other.
+    pub(crate) fn has_separate_answers(&self, place: Place<'_>) -> bool {
+        let request = self.requested_people.as_ref();
+        request.is_some_and(|request| request.evidence == Evidence::SeparateQueries)
+            && self.path.depth() == usize::from(place.name == "data")
+            && (self.keys.version() == KeyVersion::Two || self.keys.stores_people())
     }
 
     /// Returns whether the request, or a member beside the current one, names the one person whose things follow.
@@ -102,6 +112,7 @@ impl Planner<'_> {
                 let subject = match name.as_str() {
                     "_links" | "links" => fields.iter().find_map(|(name, link)| self.linked_patient(name, link)),
                     "relationships" => self.find_nested_subject(fields, is_person),
+                    "_embedded" | "expand" if is_new_set && !is_person => self.find_nested_subject(fields, is_person),
                     // JSON:API states the type of a relationship, whatever its name is.
                     name if self.keys.version() == KeyVersion::Two
                         && !is_word_for_person(name)
@@ -372,7 +383,11 @@ impl Planner<'_> {
             };
             let id = match value {
                 Value::Scalar(id) if names_person() => Some(id.canonical().to_owned()),
-                Value::Object(fields) if name == "data" => self.person_id_among(fields, accepts_plain_id),
+                Value::Object(fields)
+                    if name == "data" || name == "object" && self.keys.version() == KeyVersion::Two =>
+                {
+                    self.person_id_among(fields, accepts_plain_id)
+                }
                 value if is_wrapped_value(value) && names_person() => single_id(value).map(str::to_owned),
                 _ => None,
             };

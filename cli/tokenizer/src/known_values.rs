@@ -13,7 +13,9 @@ use crate::name_matches::{
 };
 use crate::name_owners::NamePart;
 use crate::numbers::{digits_of, find_regrouped, without_country_code};
-use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, begins_prohibition, is_placeholder, without_credentials};
+use crate::ordinary_words::{
+    CONNECTIVES, PARTICLES, TITLES, begins_prohibition, has_word_of_name, is_placeholder, without_credentials,
+};
 use crate::person_ids::is_person_id;
 use crate::recent::Recent;
 use crate::rules::Kind;
@@ -280,6 +282,17 @@ impl KnownPerson {
                     .then(|| (ValueClass::Name, [first, second].concat())),
             );
         }
+        // Yang Yang and Minji O have only one such part.
+        if let [part] = *parts
+            && self.has_given_name
+        {
+            let letters = self
+                .names()
+                .filter(|name| is_initial(name) && !["a", "i"].contains(name));
+            let others = letters.chain(self.has_family_name.then_some(part));
+            let full_names = others.flat_map(|other| [format!("{part} {other}"), format!("{other} {part}")]);
+            values.extend(full_names.map(|name| (ValueClass::Name, name)));
+        }
         // Small words on their own are ordinary text, unless they are the whole name, as Van Le is.
         if parts.iter().any(|part| !PARTICLES.contains(part)) {
             values.retain(|(_, value)| !value.split(' ').all(|word| PARTICLES.contains(&word)));
@@ -412,6 +425,15 @@ impl KnownValues {
         people.insert(token, known, weight);
     }
 
+    /// Gives `person` the values that were remembered under `token` while their key was not released.
+    pub(crate) fn assign(&mut self, token: PersonToken, person: &Arc<Person>) {
+        if let Some(known) = self.people.remove(&token) {
+            self.searcher = None;
+            let values = known.values.iter().map(|(class, value)| (*class, value.as_str()));
+            self.remember(person.token(), Some(person), values, false);
+        }
+    }
+
     /// Returns whether people were forgotten, because there were too many.
     pub(crate) fn has_forgotten(&self) -> bool {
         self.people.has_forgotten
@@ -433,7 +455,7 @@ impl KnownValues {
         self.people.get(&person).is_some_and(|known| {
             known
                 .names()
-                .any(|name| is_person_id(name) && !is_initial(name) && !is_code_or_date(name))
+                .any(|name| is_person_id(name) && has_word_of_name(name) && !is_code_or_date(name))
         })
     }
 

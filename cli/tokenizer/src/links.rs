@@ -121,6 +121,11 @@ impl StandInWriter<'_> {
             },
             false => format!("{origin}{base}/{token}"),
         };
+        // A path would take the place of the proxy's own, which the program's base URL has.
+        let shown = match shown.find('?').filter(|_| written.starts_with('?')) {
+            Some(start) if self.tokenizer.keys.version() == KeyVersion::Two => shown[start..].to_owned(),
+            _ => shown,
+        };
         match template_parameters(link)
             .filter(|_| shown.contains('?') && self.tokenizer.keys.version() == KeyVersion::Two)
         {

@@ -3,6 +3,7 @@
 use crate::envelopes::{NAME_BYTES_MAX, is_wrapper};
 use crate::field_names::{has_own_ids, is_word_for_related_person, personal_kind, precedes_person};
 use crate::field_words::field_words;
+use crate::keys::KeyVersion;
 use crate::rules::{Kind, normalize};
 
 /// The words for the things and the other people that have names in a record.
@@ -91,14 +92,32 @@ pub(crate) fn is_name_of_other(field: &str) -> bool {
     has_unknown_owner(field) || has_other_owner(field)
 }
 
-/// Returns whether a field is like `dentist_name`, and its first word is not known to mean the record's person.
+/// Returns whether a field is like `dentist_name`, `gp_surname`, `assignee.last_name` or `consultant`, and so names an owner
+/// that is not known to be the record's person.
 fn has_unknown_owner(field: &str) -> bool {
-    let start = field.strip_suffix("Name").or_else(|| {
-        let (start, end) = field.rsplit_once(['_', ' ', '-'])?;
-        end.eq_ignore_ascii_case("name").then_some(start)
-    });
-    let words = field_words(start.unwrap_or_default().rsplit('.').next().unwrap_or_default());
-    words.first().is_some_and(|word| !consists_of_own_words(word)) && personal_kind([field, ""]) != Some(Kind::Name)
+    const NAME_WORDS: [&str; 6] = ["name", "surname", "forename", "firstname", "lastname", "fullname"];
+    const ROLE_ENDINGS: [&str; 6] = ["er", "or", "ist", "ant", "ian", "ee"];
+    let is_role = |word: &str| {
+        let has_ending = word.len() > 5 && ROLE_ENDINGS.iter().any(|end| word.ends_with(end));
+        (has_ending || ["gp", "nok"].contains(&word)) && !consists_of_own_words(word)
+    };
+    let (parent, name) = field.rsplit_once('.').unwrap_or(("", field));
+    let has_owner = match &*field_words(name) {
+        [first, .., last] if NAME_WORDS.contains(&&**last) => !consists_of_own_words(first),
+        [word] => is_role(word),
+        _ => is_actor(name),
+    };
+    has_owner && personal_kind([field, ""]) != Some(Kind::Name)
+        || parent
+            .split('.')
+            .any(|word| is_actor(word) || is_role(&normalize(word)))
+}
+
+/// Returns whether the member `name` only groups the fields of its `parent`, as in `doctor.name.first`, and that may be
+/// somebody else than the record's person.
+pub(crate) fn groups_fields_of_other(name: &str, parent: &str, version: KeyVersion) -> bool {
+    GROUPS.contains(&&*normalize(name))
+        && (has_other_owner(parent) || is_actor(parent) || version == KeyVersion::Two && is_unknown_parent(parent))
 }
 
 /// Returns whether nothing says that the names in an object called `parent` are those of its record's person.

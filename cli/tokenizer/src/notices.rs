@@ -165,6 +165,11 @@ impl Notices {
         self.seen.contains_key(&kind)
     }
 
+    pub(crate) fn forget(&mut self, kind: NoticeKind) {
+        self.count -= self.seen.remove(&kind).map_or(0, |fields| fields.len());
+        self.unreported.retain(|notice| notice.kind != kind);
+    }
+
     pub(crate) fn take_removed(&mut self) -> BTreeSet<String> {
         self.removed.as_mut().map(std::mem::take).unwrap_or_default()
     }

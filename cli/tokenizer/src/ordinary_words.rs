@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::text::words;
+use crate::text::{is_unspaced, words};
 
 /// The words in a name that say nothing about who has it, and that have medical meanings too.
 pub(crate) const TITLES: [&str; 13] = [
@@ -137,4 +137,10 @@ pub(crate) fn begins_prohibition(text: &str, range: Range<usize>) -> bool {
     let next = after.strip_prefix(' ').and_then(|rest| rest.split(is_separator).next());
     next.is_some_and(|word| word.eq_ignore_ascii_case("not"))
         && !previous.is_some_and(|word| ["Mr", "Mrs", "Ms", "Miss"].contains(&word))
+}
+
+/// Returns whether a folded `name` has more than initials, and than what programs make of two missing parts, as in `NA NA`.
+pub(crate) fn has_word_of_name(name: &str) -> bool {
+    let is_marker = |word: &str| ["na", "nan", "none", "null", "undefined"].contains(&word);
+    name == "na" || name.contains(is_unspaced) || !words(name).all(is_marker)
 }

@@ -8,7 +8,9 @@ use crate::envelopes::{
     is_id_of_response, is_type_of_other_range, is_type_of_patients, is_type_wrapper, is_wrapper, stated_type,
     type_among,
 };
-use crate::field_names::{has_only_staff, is_subject_of_record, is_word_for_person, kind_of_people, personal_kind};
+use crate::field_names::{
+    has_only_staff, is_foreign_key, is_subject_of_record, is_word_for_person, kind_of_people, personal_kind, stem_of,
+};
 use crate::field_words::{field_words, has_id_abbreviation};
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Value, is_identifier};
@@ -328,7 +330,11 @@ impl<'a> Planner<'a> {
         owners.is_thing = self.keys.version() == KeyVersion::Two
             && fields.has_name
             && !(fields.named_ids.is_empty() || fields.has_birthday || fields.has_personal_name)
-            && (fields.has_id || fields.has_id_of_thing || self.rules.have_name_parts());
+            && (fields.has_id
+                || fields.has_id_of_thing
+                || self.rules.have_name_parts()
+                // The people have a table of their own, to which this one refers.
+                || self.rules.name_person("id") && fields.named_ids.iter().all(|(_, rule)| is_foreign_key(&rule.field)));
         let mut ids = fields.named_ids;
         if ids.is_empty() {
             ids = if fields.own_ids.is_empty() {
@@ -513,6 +519,7 @@ impl<'a> Planner<'a> {
             Value::Scalar(scalar) => {
                 let kind = personal_kind(names)
                     .or_else(|| personal_kind(names.map(stem_of)))
+                    .or_else(|| kind_by_ending(name))
                     .filter(|_| !matches!(scalar.canonical(), "" | "NA"));
                 let class = kind.map(|kind| match kind {
                     Kind::Name => ValueClass::Display,
@@ -544,14 +551,15 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Returns the name of a field without the ending in `last_name2`, `passport_no`, `identifiers` or `addresses`.
-fn stem_of(name: &str) -> &str {
-    let name = name.trim_end_matches(char::is_numeric);
-    let singular = name
-        .strip_suffix("es")
-        .filter(|stem| stem.ends_with("ss"))
-        .or(name.strip_suffix('s'));
-    singular.or(name.strip_suffix("_no")).unwrap_or(name)
+/// Returns the kind of a removed field such as `Previous Surname` or `Town`, for which no rule is proposed.
+fn kind_by_ending(name: &str) -> Option<Kind> {
+    let ends_with = |word: &str| {
+        name.get(name.len().saturating_sub(word.len())..)
+            .is_some_and(|end| end.eq_ignore_ascii_case(word))
+    };
+    ends_with("surname")
+        .then_some(Kind::Name)
+        .or(ends_with("town").then_some(Kind::Alias))
 }
 
 /// Returns whether the value of an unknown field is probably a phone number, an address or a record number.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part};
 use crate::envelopes::{
     Failure, are_answers, has_opaque_records, has_subjects, has_things, is_class_of_error, is_container, is_cursor,
-    is_error_member, is_group_of_people, is_no_error, is_page_link, is_type_wrapper, is_wrapped_value, is_wrapper,
-    reports_failure, signals_error,
+    is_error_member, is_group_of_people, is_list_wrapper, is_no_error, is_page_link, is_type_wrapper, is_wrapped_value,
+    is_wrapper, reports_failure, signals_error,
 };
 use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
 use crate::field_names::{
@@ -18,7 +18,7 @@ use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::{KeyVersion, Keys, PersonToken};
 use crate::known_values::ValueClass;
 use crate::links::leads_to_page;
-use crate::name_owners::{is_nested_name_of_other, is_unknown_parent};
+use crate::name_owners::{groups_fields_of_other, is_nested_name_of_other, is_unknown_parent};
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::person_fields::{PersonFields, is_labelled_id, is_named_id, is_own_key};
 use crate::person_ids::{id_in_link, is_null_marker, is_person_id};
@@ -273,7 +273,7 @@ impl<'a> Planner<'a> {
             (Value::Object(members), Some(rule))
                 if !place.is_fhir
                     && self.keys.version() == KeyVersion::Two
-                    && matches!(&*members, [(name, _)] if is_type_wrapper(name)) =>
+                    && matches!(&*members, [(name, value)] if is_type_wrapper(name) || is_list_wrapper(name, value) && !rule.names_person()) =>
             {
                 let plan = |(name, value): (String, Value)| {
                     // MongoDB writes the dates before 1970 as milliseconds.
@@ -482,9 +482,10 @@ impl<'a> Planner<'a> {
             .collect();
         let is_wrapped_person = place.is_among_people && is_wrapper(place.name);
         let (is_failure, is_page_link) = (!place.is_fhir && reports_failure(&members), is_page_link(&members));
-        let nested_subject = match place.is_fhir {
-            true => None,
-            false => self.find_nested_subject(&members, is_wrapped_person || has_subjects(place.name)),
+        let has_related_members = !place.is_fhir && !self.has_separate_answers(place);
+        let nested_subject = match has_related_members {
+            true => self.find_nested_subject(&members, is_wrapped_person || has_subjects(place.name)),
+            false => None,
         };
         let first_field = self.fields.len();
         let with_rules = members.iter().zip(&rules);
@@ -515,7 +516,7 @@ impl<'a> Planner<'a> {
             listed_people.push(self.add_person(&subject.id));
         }
         let has_own_id = !owners.people.is_empty() && subject_id.is_none();
-        let neighbour = match owners.people.is_empty() && place.person.is_none() && !place.is_fhir {
+        let neighbour = match owners.people.is_empty() && place.person.is_none() && has_related_members {
             true => self.find_neighbour(&members).or(place.neighbour),
             false => None,
         };
@@ -551,7 +552,12 @@ impl<'a> Planner<'a> {
             let has_other_name = place.has_other_name
                 || owners.is_envelope && place.person.is_some()
                 || owners.is_thing && (is_plain_name(&name) || name == "attributes")
-                || owners.people.is_empty() && rule.is_some_and(is_nested_name);
+                || owners.people.is_empty() && rule.is_some_and(is_nested_name)
+                || owners.people.is_empty()
+                    && place.person.is_some()
+                    && !place.is_fhir
+                    && value.is_object()
+                    && groups_fields_of_other(&name, place.name, self.keys.version());
             (fhir.is_confirmed, fhir.names_thing) = (confirmed_member == Some(&name), names_thing);
             fhir.has_local_code = has_local_code;
             let may_be_link = !place.is_fhir && rule.map_or(value.is_object(), |rule| rule.kind == Kind::Link);

@@ -10,7 +10,7 @@ use crate::fhir::{Definition, imitates_resource};
 use crate::field_names::{
     DOUBTFUL_PEOPLE, has_fixed_format, header_score, is_foreign_key, is_kept_by_accident, is_other_role,
     is_subject_of_record, is_word_for_people, is_word_for_person, is_word_for_relative, is_word_for_staff,
-    kind_by_name, kind_of_people, may_be_personal_heading, names_own_birthday, names_person,
+    kind_by_name, kind_of_parent, kind_of_people, may_be_personal_heading, names_own_birthday, names_person,
 };
 use crate::field_words::field_words;
 use crate::json::{Scalar, Value, is_identifier};
@@ -579,7 +579,7 @@ impl SampleField {
     /// Returns whether many records have the same day in a field whose normalized `name` says that a program has set it.
     fn has_day_of_export(&self, name: &str) -> bool {
         const RECORDS_MIN: usize = 20;
-        const WORDS: &str = "asof export extract import load modified snapshot sync update";
+        const WORDS: &str = "asof creat export extract import insert load modified snapshot sync update";
         let mut days = self
             .values
             .iter()
@@ -628,6 +628,15 @@ impl SampleField {
             .and_then(|parent| kind_by_name(&(normalize(parent) + &name)));
         let kind = match kind_by_name(&name).map(|kind| with_parent.filter(|_| kind == "keep").unwrap_or(kind)) {
             _ if self.is_person && (self.is_rival || key_of_reference(&self.name).is_some()) => "person",
+            // Such a rule would show `ssn.code` or `address.text`.
+            Some("keep" | "text")
+                if matches!(&*name, "code" | "text")
+                    && self.parents.last().is_some_and(|parent| {
+                        kind_of_parent(parent).is_some() && !normalize(parent).contains("mail")
+                    }) =>
+            {
+                return Guess::Unknown;
+            }
             None if self.is_wrapped_birthday() => {
                 return guess_date("birthday", &self.name, &self.values).unwrap_or(Guess::Unknown);
             }

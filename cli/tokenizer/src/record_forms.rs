@@ -275,7 +275,7 @@ impl Planner<'_> {
         let request = self
             .requested_people
             .as_ref()
-            .filter(|_| !self.is_request(Evidence::Staff));
+            .filter(|_| !self.is_request(Evidence::Staff) && !self.is_request(Evidence::SeparateQueries));
         let owner = owner.or(request).cloned();
         let (owner_id, evidence) = owner.map(|owner| (owner.id, owner.evidence)).unzip();
         let owner_id = owner_id.filter(|id| !id.is_empty());

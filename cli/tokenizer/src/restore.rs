@@ -16,7 +16,7 @@ use crate::echoes::{RestoredValue, is_part_of_decimal};
 use crate::field_names::{is_foreign_key, precedes_person};
 use crate::json::{EditedJson, Node, Scalar, is_identifier, is_number, names_and_values, parse_raw};
 use crate::keys::{
-    PersonToken, find_tokens, in_original_case, similar_aliases, with_plain_hyphens, with_usual_prefixes,
+    PersonToken, find_tokens, in_original_case, is_name_token, similar_aliases, with_plain_hyphens, with_usual_prefixes,
 };
 use crate::known_values::name_checksum;
 use crate::links::{Link, page_parameter};
@@ -110,6 +110,8 @@ pub struct IssuedStandIns {
     originals: Recent<String, Original>,
     /// The long stand-in numbers, including those that `originals` has forgotten. They must not pass for real ones.
     numbers: HashSet<u64>,
+    /// The latest tokens of names in order, so that one whose end was cut off is recognized.
+    name_tokens: BTreeSet<String>,
     /// What such a forgotten number stands for.
     unknown: Original,
     restored: Vec<RestoredValue>,
@@ -122,6 +124,7 @@ impl Default for IssuedStandIns {
         Self {
             originals: Recent::new(STAND_INS_MAX),
             numbers: HashSet::new(),
+            name_tokens: BTreeSet::new(),
             unknown: Original::foreign(),
             restored: Vec::new(),
             owners: BTreeSet::new(),
@@ -172,6 +175,12 @@ impl IssuedStandIns {
             };
             if shown.len() >= RESTORED_DIGITS.start && self.numbers.len() < NUMBERS_MAX {
                 self.numbers.extend(shown.parse::<u64>());
+            }
+            if is_personal && is_name_token(&shown) {
+                if self.name_tokens.len() >= 4 * STAND_INS_MAX {
+                    self.name_tokens.retain(|token| self.originals.get(token).is_some());
+                }
+                self.name_tokens.insert(shown.clone());
             }
             let weight = 1 + value.len() / 256;
             let mut is_shared = false;
@@ -380,7 +389,8 @@ impl IssuedStandIns {
         // A search skips invisible characters and accents.
         let continues_word = |sign: char| continues_word(sign) || fold(&sign.to_string()).is_empty();
         let after = &argument[range.end..];
-        if argument[..range.start].ends_with(continues_word) || after.starts_with(continues_word) {
+        let before = &argument[..range.start];
+        if before.ends_with(continues_word) && !ends_with_escaped_sign(before) || after.starts_with(continues_word) {
             return Err(Error::TokenInWord(token.to_owned()));
         }
         // With a letter too few or too many, the token of a name would pass for that of its person.
@@ -388,7 +398,14 @@ impl IssuedStandIns {
             .strip_prefix('-')
             .and_then(|rest| rest.split(|sign| !continues_word(sign)).next());
         let suffix = suffix.unwrap_or_default();
-        match similar_aliases(token, suffix).any(|alias| self.originals.get(&alias).is_some()) {
+        let start = in_original_case(&format!("{token}-{suffix}"));
+        let is_cut = (after == "-" || !suffix.is_empty())
+            && self
+                .name_tokens
+                .range(start.clone()..)
+                .next()
+                .is_some_and(|name| name.starts_with(&start));
+        match is_cut || similar_aliases(token, suffix).any(|alias| self.originals.get(&alias).is_some()) {
             true => Err(Error::UnknownToken(format!("{token}-{suffix}"))),
             false => Ok(original),
         }
@@ -658,6 +675,15 @@ fn without_percent_escape(text: &str, groups: &[Range<usize>]) -> Option<Vec<Ran
     let is_escape = first.len() > 2 && text[..first.start].ends_with('%') && text[first.clone()].starts_with('2');
     let later = later.iter().take(RESTORED_DIGITS.end).cloned();
     is_escape.then(|| std::iter::once(first.start + 2..first.end).chain(later).collect())
+}
+
+/// Returns whether the text `before` a token ends with the percent escape of a punctuation mark or a space.
+fn ends_with_escaped_sign(before: &str) -> bool {
+    let digits = before
+        .get(before.len().saturating_sub(3)..)
+        .and_then(|end| end.strip_prefix('%'));
+    let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+    byte.is_some_and(|byte| byte == b' ' || byte.is_ascii_punctuation() && byte != b'%')
 }
 
 /// Returns whether the text `before` a token ends with the name of a field and a colon.

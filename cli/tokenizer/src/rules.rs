@@ -10,7 +10,7 @@ use crate::csv::KNOWN_COLUMN_SCORE;
 use crate::dates::{Shift, is_valid_format};
 use crate::fhir::{Definition, FHIR_RULES, VERSION_ELEMENTS, released_rules};
 use crate::field_names::{
-    is_foreign_key, is_kept_by_accident, is_plain_name, kind_of_people, personal_kind, precedes_person,
+    is_foreign_key, is_kept_by_accident, is_plain_name, kind_of_parent, kind_of_people, precedes_person,
 };
 use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::KeyVersion;
@@ -515,6 +515,17 @@ impl Rules {
         has_part(NamePart::Given) && has_part(NamePart::Family)
     }
 
+    /// Returns whether a record can have a first name or a nickname without the rest of the name that another field has.
+    pub(crate) fn may_show_only_given_name(&self) -> bool {
+        let own_names = || {
+            self.iter()
+                .filter(|rule| rule.kind == Kind::Name && !rule.is_name_of_other)
+        };
+        !self.writes_fhir()
+            && own_names().any(|rule| rule.name_part == Some(NamePart::Given))
+            && own_names().any(|rule| matches!(rule.name_part, None | Some(NamePart::Family)))
+    }
+
     /// Rates a cell as a column's name, for [`RecordReader::next_record`](crate::RecordReader::next_record).
     pub fn header_score(&self, cell: &str) -> usize {
         self.for_column(cell).map_or(0, |_| KNOWN_COLUMN_SCORE)
@@ -568,30 +579,34 @@ impl Rules {
         names.iter().map(|name| rule_for(name).cloned()).collect()
     }
 
-    /// Returns the longest rule that ends `path`. The rule that keeps any `value` or `code` yields to a personal parent, as
-    /// in `ssn.value` and `zip.code`.
+    /// Returns the longest rule that ends `path`. The rule that shows any `value`, `code` or `text` yields to a personal
+    /// parent, as in `ssn.value` and `zip.code`.
     pub(crate) fn for_path(&self, path: &FieldPath) -> Option<&Arc<Rule>> {
         let rule = self.longest_rule(&path.letters, &path.starts)?;
-        let (Kind::Keep, [earlier @ .., parent_start, start]) = (rule.kind, &*path.starts) else {
+        let (Kind::Keep | Kind::Text, [earlier @ .., parent_start, start]) = (rule.kind, &*path.starts) else {
             return Some(rule);
         };
         let (parent, name) = (&path.letters[*parent_start..*start], &path.letters[*start..]);
-        if !matches!(name, "value" | "code") || !rule.field.eq_ignore_ascii_case(name) || self.is_fhir {
+        let is_general = match rule.kind {
+            Kind::Keep => matches!(name, "value" | "code") && !self.is_fhir,
+            _ => name == "text" && !self.writes_fhir(),
+        };
+        if !is_general || normalize(&rule.field) != name {
             return Some(rule);
         }
         let parent_rule = self.longest_rule(&path.letters[..*start], path.starts.get(..=earlier.len())?);
-        // Platelets have a number too, and results can be the first or the last.
-        let is_ambiguous =
-            parent.ends_with("number") || ["first", "last", "middle", "given", "encounter"].contains(&parent);
-        let kind_by_name = || personal_kind([parent, ""]).filter(|_| !is_ambiguous);
-        let is_identity = |kind| matches!(kind, Kind::Alias | Kind::Number);
-        match parent_rule.map(|rule| rule.kind).or_else(kind_by_name) {
-            None | Some(Kind::Keep) => Some(rule),
-            Some(kind) if name == "code" && !is_identity(kind) && !kind_by_name().is_some_and(is_identity) => {
-                Some(rule)
+        let (kind_by_rule, kind_by_name) = (parent_rule.map(|rule| rule.kind), kind_of_parent(parent));
+        let yields = match (name, kind_by_rule.or(kind_by_name)) {
+            (_, None | Some(Kind::Keep)) => false,
+            ("value", _) | (_, Some(Kind::Alias | Kind::Number)) => true,
+            // A drug's name can have a code, and an email has a text.
+            ("code", _) => kind_by_name.is_some_and(|kind| kind != Kind::Name),
+            (_, Some(kind)) => {
+                matches!(kind, Kind::Name | Kind::Date(Shift::Birthday))
+                    || kind_by_name.is_some() && !parent.contains("mail")
             }
-            Some(_) => parent_rule,
-        }
+        };
+        if yields { parent_rule } else { Some(rule) }
     }
 
     /// Returns the rule that keeps any `value`, if such a member has got its parent's `rule` but is a measurement, as in
@@ -651,6 +666,10 @@ impl FieldPath {
         if self.letters.len() == start {
             self.letters.push('?');
         }
+    }
+
+    pub(crate) fn depth(&self) -> usize {
+        self.starts.len()
     }
 
     pub(crate) fn pop(&mut self) {

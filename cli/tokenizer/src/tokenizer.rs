@@ -137,6 +137,8 @@ pub struct Tokenizer {
     /// Whether free text is shown only if more than one part of its person's name is known.
     pub(crate) needs_full_names: bool,
     pub(crate) known_values: KnownValues,
+    /// Whether some of those values are nobody's only because their person's key was not released.
+    has_seen_denial: bool,
     pub(crate) echoes: Echoes,
     pub(crate) moved_dates: MovedDates,
     pub(crate) shown_numbers: Recent<String, ()>,
@@ -157,11 +159,12 @@ impl Tokenizer {
     /// names of removed fields.
     pub fn new(rules: Rules, keys: Keys, serves_prompts: bool) -> Self {
         Self {
-            needs_full_names: rules.have_name_parts() && keys.version() == KeyVersion::Two,
+            needs_full_names: rules.may_show_only_given_name() && keys.version() == KeyVersion::Two,
             rules,
             keys,
             serves_prompts,
             known_values: KnownValues::new(),
+            has_seen_denial: false,
             shown_numbers: Recent::new(SHOWN_NUMBERS_MAX),
             shown_texts: Recent::new(SHOWN_TEXTS_BYTES),
             second_ids: Recent::new(SHOWN_NUMBERS_MAX),
@@ -176,7 +179,7 @@ impl Tokenizer {
 
     /// Continues with a new version of the rules and the keys.
     pub fn update(&mut self, rules: Rules, keys: Keys) {
-        self.needs_full_names = rules.have_name_parts() && keys.version() == KeyVersion::Two;
+        self.needs_full_names = rules.may_show_only_given_name() && keys.version() == KeyVersion::Two;
         (self.rules, self.keys, self.columns) = (rules, keys, Default::default());
     }
 
@@ -203,6 +206,11 @@ impl Tokenizer {
     /// Returns the notices that have not been returned before.
     pub fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.notices.unreported)
+    }
+
+    /// Forgets which fields had no rule, because their records are not in the output.
+    pub fn forget_unruled_fields(&mut self) {
+        self.notices.forget(NoticeKind::NoRule);
     }
 
     /// Returns whether texts were removed only because there were too many people to remember.
@@ -299,7 +307,11 @@ impl Tokenizer {
             Some(request)
                 if matches!(
                     request.evidence,
-                    Evidence::ListOfPeople | Evidence::People | Evidence::Staff | Evidence::OtherTable
+                    Evidence::ListOfPeople
+                        | Evidence::People
+                        | Evidence::Staff
+                        | Evidence::OtherTable
+                        | Evidence::SeparateQueries
                 ) =>
             {
                 planner.requested_people = Some(request.clone());
@@ -340,8 +352,8 @@ impl Tokenizer {
             self.remember_more_people();
         }
         // A note can precede the name, so all values are remembered first.
-        if self.serves_prompts || self.rules.have_free_text() {
-            self.remember_values(&document.fields, &people, lookups.is_error);
+        if self.serves_prompts || self.rules.have_free_text() || self.rules.have_kind(Kind::Link) {
+            self.remember_values(document, &people, lookups.is_error);
             self.remember_removed_values(&document.removed_values, &people);
         }
         let mut writer = StandInWriter {
@@ -428,11 +440,11 @@ impl Tokenizer {
         }
     }
 
-    fn remember_values(&mut self, fields: &[Field], people: &[Option<Arc<Person>>], is_error: bool) {
+    fn remember_values(&mut self, document: &Document, people: &[Option<Arc<Person>>], is_error: bool) {
         let is_same_owner = |first: &Field, second: &Field| {
             first.person == second.person && (first.person.is_some() || first.resource == second.resource)
         };
-        for fields in fields.chunk_by(is_same_owner) {
+        for fields in document.fields.chunk_by(is_same_owner) {
             let Some(first) = fields.first() else { continue };
             let person = first.person.and_then(|person| people.get(person)?.as_ref());
             let (mut values, mut resource_ids) = (Vec::new(), Vec::new());
@@ -455,10 +467,21 @@ impl Tokenizer {
                     false => values.extend(value),
                 }
             }
+            let id = first.person.and_then(|person| document.people.get(person));
+            let token_without_key = || Some(self.keys.person_token(&format!("\0\0{}", id?.1)));
+            if let Some(person) = person.filter(|_| self.has_seen_denial)
+                && let Some(token) = token_without_key()
+            {
+                self.known_values.assign(token, person);
+            }
             let token = match (person, values.first()) {
                 (Some(person), _) => person.token(),
+                (None, Some(_)) if let Some(token) = token_without_key().filter(|_| !first.is_public) => {
+                    self.has_seen_denial = true;
+                    token
+                }
                 // What a response hides outside any record, or leaves out, must not pass in a prompt or in a text without a person either.
-                (None, Some((_, value))) if (self.serves_prompts || first.person.is_some()) && !first.is_public => {
+                (None, Some((_, value))) if self.serves_prompts && !first.is_public => {
                     self.keys.person_token(&format!("\0{value}"))
                 }
                 (None, _) => continue,

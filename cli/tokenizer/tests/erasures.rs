@@ -461,3 +461,28 @@ fn a_join_with_a_birthday_is_not_the_patient_with_the_visits_id() {
             .contains("F20")
     );
 }
+
+#[test]
+fn a_visit_belongs_to_the_patient_whom_hal_or_a_webhook_embeds() {
+    for (name, content) in [
+        ("_embedded", json!({"patient": {"id": 1}})),
+        ("expand", json!({"patient": {"id": 1}})),
+        ("data", json!({"object": {"patient_id": 1}})),
+    ] {
+        let mut run = run_with("id=person; patient_id=person; code=keep", &["2"]);
+        assert_eq!(
+            run.hide(&json!({"id": 2, "code": "B20", name: content}).to_string()),
+            ""
+        );
+    }
+}
+
+#[test]
+fn a_name_gets_its_persons_token_again_after_a_denial() {
+    let mut run = run_with("id=person; name=name", &[]);
+    let patient = json!({"id": 1, "name": "Maria Lopez"});
+    run.hide(&patient.to_string());
+    assert_eq!(blank(&run.prompt("Maria Lopez")), "_");
+    run.release("1");
+    assert_eq!(run.json(&patient)["name"], run.prompt("Maria Lopez"));
+}

@@ -629,3 +629,25 @@ fn a_link_loses_a_host_that_is_named_after_its_person() {
     let shown = run.json(&json!({"id": 7, "name": "Ann Okafor", "url": "https://annokafor.example/"}));
     assert_eq!(blank(shown["url"].as_str().unwrap()), "_");
 }
+
+#[test]
+fn a_value_a_code_or_a_text_yields_to_a_personal_parent_in_any_form() {
+    let mut run = Run::new("id=person; name=name; value=keep; code=keep; text=text");
+    let shown = run.json(
+        &json!({"id": 1, "name": "Ann Lee", "emails": [{"value": "secret@example.org"}],
+        "phoneNumbers": [{"value": "secret"}], "passport": {"code": "secret"}, "address": {"#text": "secret"},
+        "ssn": {"text": "secret"}, "email": {"text": "Hello"}, "finding": {"text": "cough"}}),
+    );
+    assert!(!shown.to_string().contains("secret"), "{shown}");
+    assert_eq!([&shown["email"]["text"], &shown["finding"]["text"]], ["Hello", "cough"]);
+}
+
+#[test]
+fn the_lists_and_sets_of_dynamodb_get_the_rule_of_their_field() {
+    let mut run = Run::with_keys(rules("id=person; code=keep; visits=id"), false, KeyVersion::Two);
+    for codes in [json!({"L": [{"S": "B20"}]}), json!({"SS": ["B20"]})] {
+        let shown = run.json(&json!({"id": {"S": "1"}, "code": codes, "visits": {"NS": ["12"]}}));
+        assert_eq!(shown["code"], codes);
+        assert_eq!(blank(&shown["visits"].to_string()), r#"{"SS":["_"]}"#);
+    }
+}

@@ -593,3 +593,55 @@ fn a_large_array_keeps_the_notes_of_all_its_people() {
         people.len()
     );
 }
+
+#[test]
+fn only_the_patients_own_whole_name_lets_their_notes_pass() {
+    let fields = "id=person; patient_id=person; name=name; nickname=name; first=name; last=name; last_name=name; \
+                  consultant=name; gp_surname=name; assigned_to=name; note=text";
+    for (name, value, is_shown) in [
+        ("patient_name", json!("Ann Meier"), true),
+        ("demographics", json!({"name": {"first": "Ann", "last": "Meier"}}), true),
+        ("patient_name", json!("NA NA"), false),
+        ("patient_name", json!("A. M."), false),
+        ("nickname", json!("Bunny"), false),
+        ("name", json!("Lipid Panel"), false),
+        ("consultant", json!("Greg House"), false),
+        ("gp_surname", json!("House"), false),
+        ("assigned_to", json!("Greg House"), false),
+        ("doctor", json!({"name": {"first": "Greg", "last": "House"}}), false),
+        ("signer", json!({"profile": {"first": "Greg", "last": "House"}}), false),
+    ] {
+        let mut run = Run::with_keys(rules(&format!("{fields}; patient_name=name")), false, KeyVersion::Two);
+        let shown = run.json(&json!({"patient_id": 1, name: value, "note": "Ann Meier is well"}));
+        assert_eq!(shown["note"].is_string(), is_shown, "{name}: {shown}");
+    }
+    for table in [
+        "patient_id,assignee.last_name,note\n1,House,Ann Meier\n",
+        "patient_id,name,note\n1,Metformin,Ann Meier\n",
+    ] {
+        let fields = rules("id=person; patient_id=person; name=name; last_name=name; note=text");
+        assert!(
+            !Run::with_keys(fields, false, KeyVersion::Two)
+                .hide(table)
+                .contains("Meier"),
+            "{table}"
+        );
+    }
+}
+
+#[test]
+fn a_note_loses_a_removed_passport_number_town_or_earlier_surname() {
+    let table =
+        "id,name,Passport No,Town,Previous Surname,note\n1,Ann Lee,X1234567,Ambridge,Meier,X1234567 Ambridge Meier\n";
+    let shown = Run::new("id=person; name=name; note=text").hide(table);
+    assert!(blank(&shown).ends_with(",_ _ _\n"), "{shown}");
+}
+
+#[test]
+fn a_link_loses_a_personal_host_without_any_rule_for_text() {
+    let mut run = Run::new("id=person");
+    let keys = symbolon_tokenizer::Keys::new(crate::key(0), crate::key(32), false, KeyVersion::Two);
+    run.tokenizer = symbolon_tokenizer::Tokenizer::new(rules("id=person; name=name; url=link"), keys, false);
+    let shown = run.hide("id,name,url\n1,Ann Meier,https://ann-meier.example/me.jpg\n");
+    assert!(!shown.contains("meier"), "{shown}");
+}

@@ -292,3 +292,13 @@ fn a_name_is_found_in_a_python_object_and_in_a_variable() {
     let sent = symbolon_tokenizer::prompt::rewrite(&request.to_string(), &mut |text| Ok(run.prompt(text))).unwrap();
     assert!(!sent.contains("Okafor") && sent.contains("North"), "{sent}");
 }
+
+#[test]
+fn a_full_name_may_have_two_equal_parts_or_a_surname_of_one_letter() {
+    let mut run = Run::new("id=person; first_name=name; last_name=name");
+    run.hide("id,first_name,last_name\n1,Yang,Yang\n2,Minji,O\n");
+    assert_eq!(
+        blank(&run.prompt("Call Yang Yang and Minji O today")),
+        "Call _ and _ today"
+    );
+}

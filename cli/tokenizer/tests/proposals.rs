@@ -251,3 +251,13 @@ fn an_order_is_no_person_although_it_has_a_name() {
         "{rules}"
     );
 }
+
+#[test]
+fn neither_a_version_nor_the_day_of_an_import_nor_the_code_of_an_identifier_gets_a_rule() {
+    let table = "patient_id,firmware,create_date\n".to_owned() + &"1,4.2.10,2006-02-14\n".repeat(20);
+    assert_eq!(propose(&table), "patient_id=person; firmware=?; create_date=?");
+    assert_eq!(
+        propose(r#"{"patient_id": "P1", "diagnosis": {"code": "E11"}, "ssn": {"code": "123-45-6789"}}"#),
+        "patient_id=person; diagnosis.code=keep; ssn.code=?"
+    );
+}

@@ -62,7 +62,8 @@ fn the_things_of_a_named_person_are_theirs_whatever_their_own_ids_are() {
         let fields = format!("id={id_rule}; patient_id=person; name=name; dob=birthday; day=date; note=text");
         let mut run = Run::with_keys(rules(&fields), true, KeyVersion::Two);
         run.release("7");
-        let patient = run.json(&json!({"patient_id": 7, "name": "John Smith", "day": "2026-03-01"}));
+        let patient =
+            run.json(&json!({"patient_id": 7, "name": "John Smith", "dob": "1980-05-15", "day": "2026-03-01"}));
         let response = json!([
             {"id": 8, "day": "2026-03-01", "name": "Latex", "note": "Smith has a rash"},
             {"id": 9, "dob": "1980-05-15", "day": "2026-03-01"},

@@ -1,7 +1,8 @@
 //! Responses keep what a program needs to continue: the fields that an error names, and the parameters of a link.
 
 use serde_json::json;
-use symbolon_tokenizer::KeyVersion;
+use symbolon_tokenizer::json::Value;
+use symbolon_tokenizer::{Evidence, ImpliedOwner, KeyVersion, Outcome};
 
 use crate::{Run, blank, rules};
 
@@ -68,5 +69,44 @@ fn the_class_of_an_error_is_not_a_name() {
     for class in ["NotFound", "ValidationError"] {
         let error = json!({"name": class, "code": 404});
         assert_eq!(run.json(&error), error);
+    }
+}
+
+#[test]
+fn a_token_that_was_cut_is_refused_and_one_after_a_percent_escape_turns_back() {
+    let mut run = Run::new("id=person; name=name; query=keep");
+    let shown = run.json(&json!({"id": 8, "name": "Lopez"}));
+    let (id, name) = (shown["id"].as_str().unwrap(), shown["name"].as_str().unwrap());
+    for length in id.len() + 1..name.len() {
+        assert!(
+            run.issued.restore(&format!("Dear {}", &name[..length])).is_err(),
+            "{length}"
+        );
+    }
+    assert_eq!(run.issued.restore(&format!("{id}-2026")).unwrap(), "8-2026");
+    assert!(run.issued.restore(&format!("%41{name}")).is_err());
+
+    let query = run.issued.restore(&format!("name=a%7C{name}")).unwrap();
+    assert_eq!(query, "name=a%7CLopez");
+    let _request = run.tokenizer.expect_echoes(run.issued.take_restored(), false).unwrap();
+    assert!(!run.hide(&json!({"query": query}).to_string()).contains("Lopez"));
+}
+
+#[test]
+fn the_visits_of_a_separate_query_do_not_belong_to_the_patient_beside_them() {
+    let response = json!({"data": {"patient": {"id": 8, "name": "Ann Lee"}, "visits": [{"id": 1, "code": "B20"}]}});
+    let request = ImpliedOwner {
+        id: String::new(),
+        evidence: Evidence::SeparateQueries,
+    };
+    for (request, has_visit) in [(None, true), (Some(&request), false)] {
+        let mut run = Run::with_keys(rules("id=person; name=name; code=keep"), true, KeyVersion::Two);
+        run.release("8");
+        let record = Value::parse(&response.to_string()).unwrap().into();
+        let document = run.tokenizer.plan_response(record, request, false);
+        let Outcome::Shown(shown) = run.tokenizer.tokenize(&document, &run.lookups, &mut Vec::new()) else {
+            panic!("the patient was left out");
+        };
+        assert_eq!(shown.to_json().contains("B20"), has_visit);
     }
 }

@@ -4,6 +4,7 @@ mod filters;
 mod paths;
 mod sql_columns;
 mod sql_rows;
+mod sql_writes;
 mod statements;
 
 use std::borrow::Cow;
@@ -17,6 +18,9 @@ use filters::{id_in_unknown_syntax, in_filter, is_syntax, is_widening};
 use paths::{FILLER_WORDS, without_lookup_words};
 pub(crate) use paths::{evidence_for_owner, in_path, subject_of};
 pub(crate) use sql_rows::RowIds;
+pub use sql_writes::is_sql_write;
+pub(crate) use sql_writes::{StoredValue, stored_values};
+pub(crate) use statements::is_graphql_request;
 pub(crate) use statements::{STATEMENT_NAMES, assignments, bound_values};
 use statements::{in_statement, only_table, where_clause};
 

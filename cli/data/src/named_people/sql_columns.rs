@@ -58,7 +58,7 @@ pub(super) fn result_columns(sql: &str, has_column: &dyn Fn(&str, &str) -> bool)
 }
 
 /// Parses `sql` in the first dialect that accepts it, because a request does not say which database it is for.
-fn parse(sql: &str) -> Option<Vec<Statement>> {
+pub(super) fn parse(sql: &str) -> Option<Vec<Statement>> {
     // SQLite is first, because the others could take its `[id]` for an array, or its `"id"` for a string.
     let dialects: [&dyn Dialect; 5] = [
         &SQLiteDialect {},
@@ -70,7 +70,7 @@ fn parse(sql: &str) -> Option<Vec<Statement>> {
     // Python's drivers have placeholders that no database knows.
     let sql = Some(sql)
         .filter(|sql| sql.len() <= STATEMENT_BYTES_MAX)?
-        .replace("%s", "0 ");
+        .replace("%s", ":s");
     let is_code = |token: &&Token| {
         !matches!(
             token,
@@ -362,7 +362,7 @@ fn with_alias(mut columns: Vec<Column>, alias: Option<&TableAlias>) -> Option<Re
 }
 
 /// Returns the `patients` of `clinic.patients`. BigQuery quotes such a name as a whole.
-fn last_part(name: &ObjectName) -> &str {
+pub(super) fn last_part(name: &ObjectName) -> &str {
     let part = name.0.last().and_then(|part| part.as_ident());
     part.and_then(|part| part.value.rsplit('.').next()).unwrap_or_default()
 }

@@ -53,6 +53,11 @@ fn written_table(statement: &str) -> Option<&str> {
     Some(TABLE.captures(statement)?.get(1)?.as_str())
 }
 
+/// Returns whether the parameter or the member of this `name` has a query in GraphQL.
+pub(crate) fn is_graphql_request(name: &str, text: &str) -> bool {
+    name == "query" && text.trim_end().ends_with('}') && Value::parse(text).is_err()
+}
+
 /// Returns the GraphQL field whose arguments continue after `before`.
 fn enclosing_field(before: &str) -> Option<&str> {
     static OPENING: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)(\w+)\s*(?:\(|:\s*\{)"));

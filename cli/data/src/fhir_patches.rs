@@ -1,0 +1,86 @@
+//! Turns the operations of a FHIR patch into parts of a resource, so that they can be checked like one.
+
+use symbolon_tokenizer::DEPTH_MAX;
+use symbolon_tokenizer::json::Value;
+
+/// Returns a resource for each operation of a JSON Patch or a FHIRPath Patch, with only the element that it sets.
+/// `request_path` is like `/fhir/Condition/7`.
+pub(crate) fn patched_resources(request_path: &str, patch: &Value) -> Vec<Value> {
+    let json_operation = |operation: &Value| {
+        let mut segments = request_path.split('/');
+        let resource_type =
+            segments.rfind(|name| name.starts_with(char::is_uppercase) && name.chars().all(char::is_alphabetic))?;
+        let path = operation.member("path")?.as_text()?;
+        resource(resource_type, path.split('/'), operation.member("value")?)
+    };
+    match (patch, patch.member("parameter")) {
+        (Value::Array(operations), _) => operations.iter().filter_map(json_operation).collect(),
+        (_, Some(Value::Array(operations))) => operations.iter().filter_map(fhirpath_operation).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn fhirpath_operation(operation: &Value) -> Option<Value> {
+    let Value::Array(parts) = operation.member("part")? else {
+        return None;
+    };
+    let part = |name: &str| {
+        let part = parts
+            .iter()
+            .find(|part| part.member("name").and_then(Value::as_text) == Some(name))?;
+        let Value::Object(members) = part else { return None };
+        members
+            .iter()
+            .find_map(|(name, value)| name.starts_with("value").then_some(value))
+    };
+    // Functions such as `where(…)` and indexes only select among the items of a list.
+    let mut depth = 0;
+    let is_outside = |sign: &char| {
+        depth += i64::from("([".contains(*sign)) - i64::from(")]".contains(*sign));
+        depth == 0
+    };
+    let path: String = part("path")?.as_text()?.chars().filter(is_outside).collect();
+    let mut names = path.split('.').map(|name| name.trim_end_matches(']'));
+    let resource_type = names.next()?;
+    resource(
+        resource_type,
+        names.chain(part("name").and_then(Value::as_text)),
+        part("value")?,
+    )
+}
+
+/// Returns a resource that has `value` at `path`. It skips what is no name of an element, such as a position in a list.
+fn resource<'a>(resource_type: &str, path: impl Iterator<Item = &'a str>, value: &Value) -> Option<Value> {
+    let is_name = |name: &&str| name.starts_with(char::is_alphabetic) && name.chars().all(char::is_alphanumeric);
+    let names: Vec<&str> = path.filter(is_name).take(DEPTH_MAX).collect();
+    let (first, others) = names.split_first()?;
+    let wrap = |inner, name: &&str| Value::Object(vec![((*name).to_owned(), inner)]);
+    Some(Value::Object(vec![
+        ("resourceType".to_owned(), Value::text(resource_type)),
+        ((*first).to_owned(), others.iter().rev().fold(value.clone(), wrap)),
+    ]))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn both_kinds_of_patch_give_the_element_that_they_set() {
+        let parts = json!([{"name": "path", "valueString": "Condition.code.coding.where(code = 'a.b').first()"},
+            {"name": "name", "valueString": "display"}, {"name": "value", "valueString": "x"}]);
+        for patch in [
+            json!([{"op": "add", "path": "/code/coding/0/display", "value": "x"}]),
+            json!({"resourceType": "Parameters", "parameter": [{"name": "operation", "part": parts}]}),
+        ] {
+            let resources = patched_resources("/R4/Condition/TKN-abc", &Value::parse(&patch.to_string()).unwrap());
+            let texts: Vec<String> = resources.iter().map(Value::to_json).collect();
+            assert_eq!(
+                texts,
+                [r#"{"resourceType":"Condition","code":{"coding":{"display":"x"}}}"#]
+            );
+        }
+    }
+}
