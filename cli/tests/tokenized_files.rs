@@ -357,7 +357,7 @@ async fn messages_name_tokens_in_another_case_but_no_fields_of_a_file_with_names
     let world = World::with_rule_set("--store").await;
     let output = world.expect_exit(
         0,
-        r"printf 'id,name,floor_no\n1,Ann Lee,3\n' > names.csv; printf 'id,room_no\n1,12\n' > rooms.csv
+        r"printf 'id,name,floor\n1,Ann Lee,3\n' > names.csv; printf 'id,name,room\n1,Ann Lee,12\n' > rooms.csv
         symbolon data hide research rooms.csv --names-from names.csv 2>&1",
     );
     assert!(output.contains("rule: room") && !output.contains("floor"), "{output}");

@@ -162,13 +162,16 @@ impl FieldChecker<'_> {
 
     fn check_text(&mut self, field: &str, text: &str) {
         let (stored, has_values) = (stored_values(text), !self.restored.is_empty());
-        for StoredValue { column, text } in stored.iter().flatten().filter(|_| has_values) {
+        for StoredValue {
+            column,
+            text,
+            has_placeholder,
+        } in stored.iter().flatten().filter(|_| has_values)
+        {
             match column {
                 Some(column) => self.check_kept(column, text),
                 // A placeholder can have any of the request's values.
-                None => {
-                    self.found.has_unknown_column |= text.starts_with(['?', '$', ':', '@']) || self.has_stand_in(text)
-                }
+                None => self.found.has_unknown_column |= *has_placeholder || self.has_stand_in(text),
             }
         }
         match assignments(text) {

@@ -483,7 +483,8 @@ fn counts_failures(text: &str) -> bool {
     text.split_once([':', '=']).is_some_and(|(word, rest)| {
         let rest = rest.trim_start();
         let (count, after) = rest.split_at(rest.find(|sign: char| !sign.is_ascii_digit()).unwrap_or(rest.len()));
-        let has_other_count = after.trim_start().starts_with([',', ';']) && after.contains(char::is_numeric);
+        let is_separated = after.trim_start_matches(' ').starts_with([',', ';', '\r', '\n']) || after.starts_with(". ");
+        let has_other_count = is_separated && after.contains(char::is_numeric);
         // In "Failed: 403 Forbidden", the number is no count.
         let is_count = |count: u32| count == 0 || has_other_count && !(400..600).contains(&count);
         ["failed", "errors"].contains(&&*word.to_lowercase()) && count.parse().is_ok_and(is_count)

@@ -40,8 +40,9 @@ pub(crate) fn guess_date(kind: &str, name: &str, values: &[String]) -> Option<Gu
     }
     let unambiguous_count = count(&|value| is_date(value, None));
     // A version such as 4.2.10 fits a format too.
-    let may_be_version =
-        name.to_lowercase().contains("version") || !is_majority(count(&|value| value.len() >= "04.02.10".len()));
+    let may_be_version = ["version", "firmware", "software", "revision"]
+        .iter()
+        .any(|word| name.to_lowercase().contains(word));
     let is_doubtful = |formats: &[&str]| formats == ["YYYYMMDD"] || may_be_version && formats.contains(&"DD.MM.YY");
     for formats in FORMATS.iter().filter(|formats| names_time || !is_doubtful(formats)) {
         let counts: Vec<usize> = formats

@@ -180,6 +180,13 @@ pub(crate) fn kind_of_parent(parent: &str) -> Option<Kind> {
     names.find_map(|name| personal_kind([name, ""]).filter(|_| !is_ambiguous(name)))
 }
 
+/// Returns whether a normalized `parent` is an email or a card, whose `text` is more often a message than an identifier.
+pub(crate) fn has_own_text(parent: &str) -> bool {
+    ["mail", "card"]
+        .iter()
+        .any(|word| parent.trim_end_matches('s').ends_with(word))
+}
+
 /// Returns whether a field is called `name` or the like, which says nothing about what has that name.
 pub(crate) fn is_plain_name(name: &str) -> bool {
     name == "name" || ["name", "displayname"].contains(&&*normalize(name))

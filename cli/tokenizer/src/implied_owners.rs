@@ -76,7 +76,9 @@ impl Planner<'_> {
     pub(crate) fn has_separate_answers(&self, place: Place<'_>) -> bool {
         let request = self.requested_people.as_ref();
         request.is_some_and(|request| request.evidence == Evidence::SeparateQueries)
-            && self.path.depth() == usize::from(place.name == "data")
+            && place.name == "data"
+            && !place.is_item
+            && self.path.depth() == 1
             && (self.keys.version() == KeyVersion::Two || self.keys.stores_people())
     }
 
@@ -112,7 +114,6 @@ impl Planner<'_> {
                 let subject = match name.as_str() {
                     "_links" | "links" => fields.iter().find_map(|(name, link)| self.linked_patient(name, link)),
                     "relationships" => self.find_nested_subject(fields, is_person),
-                    "_embedded" | "expand" if is_new_set && !is_person => self.find_nested_subject(fields, is_person),
                     // JSON:API states the type of a relationship, whatever its name is.
                     name if self.keys.version() == KeyVersion::Two
                         && !is_word_for_person(name)
@@ -197,19 +198,25 @@ impl Planner<'_> {
         self.keys.version() == KeyVersion::Two && !is_person && !members.iter().any(is_personal)
     }
 
-    /// Returns the person in a field such as `patient_id` inside a result's `encounter` or `metadata`, if the result has
-    /// another `id`.
+    /// Returns the person in a field such as `patient_id` inside a result's `encounter`, `metadata` or `data.object`, or in
+    /// its `_embedded.patient`, if the result has another `id`.
     fn deeper_patient(&mut self, members: &[(String, Value)]) -> Option<ImpliedOwner> {
         let is_new_set = self.keys.version() == KeyVersion::Two;
         let (_, own_id) = members.iter().find(|(name, _)| is_new_set && is_named_id(name))?;
         let id = members.iter().find_map(|(name, value)| {
-            let Value::Object(fields) = value else { return None };
-            if !has_things(name) && !["metadata", "meta", "context"].contains(&name.as_str()) {
+            let inner_name = match name.as_str() {
+                "_embedded" | "expand" => Some("patient"),
+                "data" => Some("object"),
+                name if has_things(name) || ["metadata", "meta", "context"].contains(&name) => None,
+                _ => return None,
+            };
+            let Value::Object(fields) = inner_name.map_or(Some(value), |name| value.member(name))? else {
                 return None;
-            }
-            self.path.push(name);
-            let id = self.person_id_among(fields, false);
-            self.path.pop();
+            };
+            let names = || [name.as_str()].into_iter().chain(inner_name);
+            names().for_each(|name| self.path.push(name));
+            let id = self.person_id_among(fields, inner_name == Some("patient"));
+            names().for_each(|_| self.path.pop());
             id
         })?;
         let describes_person = |(name, _): &(String, Value)| {
@@ -383,11 +390,7 @@ impl Planner<'_> {
             };
             let id = match value {
                 Value::Scalar(id) if names_person() => Some(id.canonical().to_owned()),
-                Value::Object(fields)
-                    if name == "data" || name == "object" && self.keys.version() == KeyVersion::Two =>
-                {
-                    self.person_id_among(fields, accepts_plain_id)
-                }
+                Value::Object(fields) if name == "data" => self.person_id_among(fields, accepts_plain_id),
                 value if is_wrapped_value(value) && names_person() => single_id(value).map(str::to_owned),
                 _ => None,
             };

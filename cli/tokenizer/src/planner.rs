@@ -482,10 +482,10 @@ impl<'a> Planner<'a> {
             .collect();
         let is_wrapped_person = place.is_among_people && is_wrapper(place.name);
         let (is_failure, is_page_link) = (!place.is_fhir && reports_failure(&members), is_page_link(&members));
-        let has_related_members = !place.is_fhir && !self.has_separate_answers(place);
-        let nested_subject = match has_related_members {
-            true => self.find_nested_subject(&members, is_wrapped_person || has_subjects(place.name)),
-            false => None,
+        let has_separate_answers = self.has_separate_answers(place);
+        let nested_subject = match place.is_fhir {
+            true => None,
+            false => self.find_nested_subject(&members, is_wrapped_person || has_subjects(place.name)),
         };
         let first_field = self.fields.len();
         let with_rules = members.iter().zip(&rules);
@@ -516,10 +516,11 @@ impl<'a> Planner<'a> {
             listed_people.push(self.add_person(&subject.id));
         }
         let has_own_id = !owners.people.is_empty() && subject_id.is_none();
-        let neighbour = match owners.people.is_empty() && place.person.is_none() && has_related_members {
-            true => self.find_neighbour(&members).or(place.neighbour),
-            false => None,
-        };
+        let neighbour =
+            match owners.people.is_empty() && place.person.is_none() && !place.is_fhir && !has_separate_answers {
+                true => self.find_neighbour(&members).or(place.neighbour),
+                false => None,
+            };
         // The names in an object without any rule may be values, as in a map from user names to settings.
         let has_field_names = definition.is_some()
             || is_failure
@@ -616,9 +617,12 @@ impl<'a> Planner<'a> {
             let subject = nested_subject
                 .as_ref()
                 .filter(|_| member_place.person.is_none() && (value.is_object() || value.is_array()));
-            let owner = subject.map(|subject| ImpliedOwner {
-                id: subject.id.clone(),
-                evidence: Evidence::of_name(&name),
+            let owner = subject.map(|subject| {
+                let (id, evidence) = match has_separate_answers {
+                    true => (String::new(), Evidence::UnknownOwner),
+                    false => (subject.id.clone(), Evidence::of_name(&name)),
+                };
+                ImpliedOwner { id, evidence }
             });
             let earlier_owner = owner.map(|owner| self.outer_owner.replace(owner));
             self.path.push(&name);

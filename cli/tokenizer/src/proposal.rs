@@ -8,7 +8,7 @@ use crate::dates::date_and_time;
 use crate::envelopes::unwrapped;
 use crate::fhir::{Definition, imitates_resource};
 use crate::field_names::{
-    DOUBTFUL_PEOPLE, has_fixed_format, header_score, is_foreign_key, is_kept_by_accident, is_other_role,
+    DOUBTFUL_PEOPLE, has_fixed_format, has_own_text, header_score, is_foreign_key, is_kept_by_accident, is_other_role,
     is_subject_of_record, is_word_for_people, is_word_for_person, is_word_for_relative, is_word_for_staff,
     kind_by_name, kind_of_parent, kind_of_people, may_be_personal_heading, names_own_birthday, names_person,
 };
@@ -630,9 +630,9 @@ impl SampleField {
             _ if self.is_person && (self.is_rival || key_of_reference(&self.name).is_some()) => "person",
             // Such a rule would show `ssn.code` or `address.text`.
             Some("keep" | "text")
-                if matches!(&*name, "code" | "text")
+                if matches!(&*name, "code" | "text" | "description")
                     && self.parents.last().is_some_and(|parent| {
-                        kind_of_parent(parent).is_some() && !normalize(parent).contains("mail")
+                        kind_of_parent(parent).is_some() && !has_own_text(&normalize(parent))
                     }) =>
             {
                 return Guess::Unknown;

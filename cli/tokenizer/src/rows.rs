@@ -7,6 +7,7 @@ use crate::csv::{Cell, Columns};
 use crate::document::{Document, Layout, Part};
 use crate::envelopes::has_subjects;
 use crate::field_names::is_plain_name;
+use crate::field_names::is_subject_of_record;
 use crate::json::Value;
 use crate::keys::KeyVersion;
 use crate::name_owners::is_name_of_other;
@@ -37,7 +38,7 @@ impl Planner<'_> {
             .filter_map(|(name, rule)| is_other_id(name, rule.as_ref()?).then_some(name))
             .collect();
         // A heading or a footer can have a name in any column.
-        if let Some(rule) = person_column.filter(|_| is_caption(&values, rules)) {
+        if let Some(rule) = person_column.filter(|_| is_caption(&values, rules) || has_labels(&values, rules)) {
             self.leave_out(NoticeKind::Unidentified, &rule.field);
             return self.finish(Part::LeftOut, layout);
         }
@@ -110,4 +111,28 @@ fn is_caption(values: &[Value], rules: &[Option<Arc<Rule>>]) -> bool {
         text.contains(' ') && !could_be_id()
     };
     values.len() > 2 && texts.next().is_some_and(has_words) && texts.next().is_none()
+}
+
+/// Returns whether a row is like `Patient:,Ann Smith,DOB:,1980-05-15`, the title of a further export.
+fn has_labels(values: &[Value], rules: &[Option<Arc<Rule>>]) -> bool {
+    const LABEL_BYTES_MAX: usize = 32;
+    let is_label = |text: &str| {
+        text.len() <= LABEL_BYTES_MAX && text.starts_with(char::is_alphabetic) && text.trim_end().ends_with(':')
+    };
+    let Some(first) = values.first().and_then(Value::as_text) else {
+        return false;
+    };
+    let has_person = |rule: &Option<Arc<Rule>>| rule.as_ref().is_some_and(|rule| rule.names_person());
+    if rules.first().is_some_and(has_person) {
+        return is_label(first)
+            || first.bytes().all(|byte| byte.is_ascii_alphabetic()) && first.len() > 3 && is_subject_of_record(first);
+    }
+    let cells = || {
+        values
+            .iter()
+            .zip(rules)
+            .skip(1)
+            .filter_map(|(value, rule)| Some((value.as_text()?, rule)))
+    };
+    is_label(first) && cells().any(|(text, rule)| is_label(text) || has_person(rule) && text.contains(' '))
 }

@@ -10,11 +10,11 @@ use crate::csv::KNOWN_COLUMN_SCORE;
 use crate::dates::{Shift, is_valid_format};
 use crate::fhir::{Definition, FHIR_RULES, VERSION_ELEMENTS, released_rules};
 use crate::field_names::{
-    is_foreign_key, is_kept_by_accident, is_plain_name, kind_of_parent, kind_of_people, precedes_person,
+    has_own_text, is_foreign_key, is_kept_by_accident, is_plain_name, kind_of_parent, kind_of_people, precedes_person,
 };
 use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::KeyVersion;
-use crate::name_owners::{NamePart, is_name_of_other};
+use crate::name_owners::{NamePart, has_other_owner, is_name_of_other};
 use crate::person_fields::{is_general_key, is_named_id};
 use crate::record_forms::{FieldList, RecordForms};
 
@@ -517,13 +517,11 @@ impl Rules {
 
     /// Returns whether a record can have a first name or a nickname without the rest of the name that another field has.
     pub(crate) fn may_show_only_given_name(&self) -> bool {
-        let own_names = || {
-            self.iter()
-                .filter(|rule| rule.kind == Kind::Name && !rule.is_name_of_other)
-        };
+        let names = || self.iter().filter(|rule| rule.kind == Kind::Name);
         !self.writes_fhir()
-            && own_names().any(|rule| rule.name_part == Some(NamePart::Given))
-            && own_names().any(|rule| matches!(rule.name_part, None | Some(NamePart::Family)))
+            && names().any(|rule| rule.name_part == Some(NamePart::Given) && !rule.is_name_of_other)
+            && names()
+                .any(|rule| matches!(rule.name_part, None | Some(NamePart::Family)) && !has_other_owner(&rule.field))
     }
 
     /// Rates a cell as a column's name, for [`RecordReader::next_record`](crate::RecordReader::next_record).
@@ -589,7 +587,7 @@ impl Rules {
         let (parent, name) = (&path.letters[*parent_start..*start], &path.letters[*start..]);
         let is_general = match rule.kind {
             Kind::Keep => matches!(name, "value" | "code") && !self.is_fhir,
-            _ => name == "text" && !self.writes_fhir(),
+            _ => matches!(name, "text" | "description") && !self.writes_fhir(),
         };
         if !is_general || normalize(&rule.field) != name {
             return Some(rule);
@@ -598,13 +596,12 @@ impl Rules {
         let (kind_by_rule, kind_by_name) = (parent_rule.map(|rule| rule.kind), kind_of_parent(parent));
         let yields = match (name, kind_by_rule.or(kind_by_name)) {
             (_, None | Some(Kind::Keep)) => false,
-            ("value", _) | (_, Some(Kind::Alias | Kind::Number)) => true,
-            // A drug's name can have a code, and an email has a text.
+            ("value", _) => true,
+            ("text" | "description", _) if has_own_text(parent) => false,
+            (_, Some(Kind::Alias | Kind::Number)) => true,
+            // A drug's name can have a code.
             ("code", _) => kind_by_name.is_some_and(|kind| kind != Kind::Name),
-            (_, Some(kind)) => {
-                matches!(kind, Kind::Name | Kind::Date(Shift::Birthday))
-                    || kind_by_name.is_some() && !parent.contains("mail")
-            }
+            (_, Some(kind)) => matches!(kind, Kind::Name | Kind::Date(Shift::Birthday)) || kind_by_name.is_some(),
         };
         if yields { parent_rule } else { Some(rule) }
     }

@@ -520,7 +520,7 @@ impl Tokenizer {
         Some(match field.kind {
             // R writes NA for a missing value, but Na is a surname too.
             Kind::Name if value == "NA" && field.rule.name_part != Some(NamePart::Family) => return None,
-            Kind::Name if field.is_about_other && person.is_some() => ValueClass::Display,
+            Kind::Name if field.is_about_other && field.person.is_some() => ValueClass::Display,
             Kind::Name => field.rule.name_part.map_or(ValueClass::Name, ValueClass::NamePart),
             Kind::Alias if field.referenced_patient.as_deref().is_some_and(is_own_id) => ValueClass::Display,
             Kind::Person(PersonForm::Token) if value.contains(char::is_numeric) && !field.names_thing => {

@@ -469,6 +469,15 @@ fn a_visit_belongs_to_the_patient_whom_hal_or_a_webhook_embeds() {
         ("expand", json!({"patient": {"id": 1}})),
         ("data", json!({"object": {"patient_id": 1}})),
     ] {
+        let mut run = run_with("id=person; name=name; patient_id=person", &["1", "2"]);
+        let (visit, person) = (
+            json!({"id": 2, name: content}),
+            json!({"id": 2, "name": "Bob", name: content}),
+        );
+        let own_token = run.tokenizer.keys().person_token("2").to_string();
+        assert_ne!(run.json(&visit)["id"], own_token);
+        assert!(run.json(&person)["name"].as_str().unwrap().starts_with(&own_token));
+
         let mut run = run_with("id=person; patient_id=person; code=keep", &["2"]);
         assert_eq!(
             run.hide(&json!({"id": 2, "code": "B20", name: content}).to_string()),
@@ -485,4 +494,16 @@ fn a_name_gets_its_persons_token_again_after_a_denial() {
     assert_eq!(blank(&run.prompt("Maria Lopez")), "_");
     run.release("1");
     assert_eq!(run.json(&patient)["name"], run.prompt("Maria Lopez"));
+}
+
+#[test]
+fn the_title_of_a_further_export_is_no_record() {
+    for (header, row) in [
+        ("id,code,status,ward", "1,B20,open,3"),
+        ("code,id,status,ward", "B20,1,open,3"),
+    ] {
+        let table = format!("{header}\n{row}\nPatient:,Bob Jones,DOB:,1970-06-15\n{header}\n{row}\n");
+        let shown = Run::new("id=person; code=keep; status=keep; ward=keep").hide(&table);
+        assert_eq!(shown.lines().count(), 3, "{shown}");
+    }
 }

@@ -615,6 +615,15 @@ fn only_the_patients_own_whole_name_lets_their_notes_pass() {
         let shown = run.json(&json!({"patient_id": 1, name: value, "note": "Ann Meier is well"}));
         assert_eq!(shown["note"].is_string(), is_shown, "{name}: {shown}");
     }
+    let mut run = Run::with_keys(
+        rules("id=person; first=name; hirer_surname=name; note=text"),
+        false,
+        KeyVersion::Two,
+    );
+    assert!(
+        !run.hide("id,first,hirer_surname,note\n1,Ann,,Mrs Meier\n")
+            .contains("Meier")
+    );
     for table in [
         "patient_id,assignee.last_name,note\n1,House,Ann Meier\n",
         "patient_id,name,note\n1,Metformin,Ann Meier\n",

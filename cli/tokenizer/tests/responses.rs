@@ -94,7 +94,7 @@ fn a_token_that_was_cut_is_refused_and_one_after_a_percent_escape_turns_back() {
 
 #[test]
 fn the_visits_of_a_separate_query_do_not_belong_to_the_patient_beside_them() {
-    let response = json!({"data": {"patient": {"id": 8, "name": "Ann Lee"}, "visits": [{"id": 1, "code": "B20"}]}});
+    let response = json!({"data": {"patient": {"id": 8, "name": "Ann Lee"}, "history": [{"id": 8, "code": "B20"}]}});
     let request = ImpliedOwner {
         id: String::new(),
         evidence: Evidence::SeparateQueries,

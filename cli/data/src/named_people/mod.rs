@@ -3,6 +3,7 @@
 mod filters;
 mod paths;
 mod sql_columns;
+mod sql_parser;
 mod sql_rows;
 mod sql_writes;
 mod statements;

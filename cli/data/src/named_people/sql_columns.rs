@@ -1,24 +1,21 @@
-//! Parses SQL, and traces each column of its results back to the tables that it comes from.
+//! Traces each column of the results of SQL back to the tables that it comes from.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    Expr, FromTable, Ident, ObjectName, OutputClause, Query, SelectItem, SelectItemQualifiedWildcardKind, SetExpr,
-    SetOperator, Statement, TableAlias, TableFactor, TableObject, TableWithJoins, UpdateTableFromKind, Visit, Visitor,
-    WildcardAdditionalOptions,
+    Expr, FromTable, Ident, Join, JoinOperator, ObjectName, OutputClause, Query, SelectItem,
+    SelectItemQualifiedWildcardKind, SetExpr, SetOperator, Statement, TableAlias, TableFactor, TableObject,
+    TableWithJoins, UpdateTableFromKind, Visit, Visitor, WildcardAdditionalOptions,
 };
-use sqlparser::dialect::{Dialect, GenericDialect, MsSqlDialect, MySqlDialect, PostgreSqlDialect, SQLiteDialect};
-use sqlparser::parser::Parser;
-use sqlparser::tokenizer::{Token, Tokenizer};
+
+use super::sql_parser::{last_part, with_statements};
 
 /// The name of the column that stands for all columns of a table.
 pub(super) const ALL_COLUMNS: &str = "*";
-const STATEMENT_BYTES_MAX: usize = 256 * 1024;
-/// The maximum number of names and operators. It limits the depth of the syntax tree, which is dropped recursively.
-const CODE_TOKENS_MAX: usize = 4_000;
-/// The maximum number of columns of a query. Each subquery could otherwise double it.
-const COLUMNS_MAX: usize = 1_000;
+/// The maximum number of sources that the columns of a query, or of the tables that it joins, have together. Each subquery
+/// could otherwise double it.
+const SOURCES_MAX: usize = 2_000;
 
 /// A place from which a column gets its values.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +24,12 @@ pub(super) struct Source {
     pub(super) table: String,
     /// The column whose values are passed on, or `None` if they are computed.
     pub(super) column: Option<String>,
+}
+
+impl Source {
+    fn computed(self) -> Self {
+        Self { column: None, ..self }
+    }
 }
 
 /// A column of a result. Its name is in lower case.
@@ -45,42 +48,14 @@ struct Relation {
 
 /// Returns the columns of all results of the statements in `sql`, or `None` if they cannot be traced. `has_column` says
 /// whether a table is known to have a column, which decides where a name without a table belongs.
-pub(super) fn result_columns(sql: &str, has_column: &dyn Fn(&str, &str) -> bool) -> Option<Vec<Column>> {
-    let mut tracer = Tracer {
-        definitions: Vec::new(),
-        has_column,
-    };
-    let results: Option<Vec<_>> = parse(sql)?
-        .iter()
-        .map(|statement| tracer.statement(statement))
-        .collect();
-    Some(results?.concat())
-}
-
-/// Parses `sql` in the first dialect that accepts it, because a request does not say which database it is for.
-pub(super) fn parse(sql: &str) -> Option<Vec<Statement>> {
-    // SQLite is first, because the others could take its `[id]` for an array, or its `"id"` for a string.
-    let dialects: [&dyn Dialect; 5] = [
-        &SQLiteDialect {},
-        &PostgreSqlDialect {},
-        &MySqlDialect {},
-        &MsSqlDialect {},
-        &GenericDialect,
-    ];
-    // Python's drivers have placeholders that no database knows.
-    let sql = Some(sql)
-        .filter(|sql| sql.len() <= STATEMENT_BYTES_MAX)?
-        .replace("%s", ":s");
-    let is_code = |token: &&Token| {
-        !matches!(
-            token,
-            Token::Whitespace(_) | Token::Comma | Token::Number(..) | Token::SingleQuotedString(_)
-        )
-    };
-    dialects.into_iter().find_map(|dialect| {
-        let tokens = Tokenizer::new(dialect, &sql).tokenize().ok()?;
-        (tokens.iter().filter(is_code).count() <= CODE_TOKENS_MAX).then_some(())?;
-        Parser::new(dialect).with_tokens(tokens).parse_statements().ok()
+pub(super) fn result_columns(sql: &str, has_column: &(dyn Fn(&str, &str) -> bool + Sync)) -> Option<Vec<Column>> {
+    with_statements(sql, |statements| {
+        let mut tracer = Tracer {
+            definitions: Vec::new(),
+            has_column,
+        };
+        let results: Option<Vec<_>> = statements.iter().map(|statement| tracer.statement(statement)).collect();
+        Some(results?.concat())
     })
 }
 
@@ -112,8 +87,8 @@ impl Tracer<'_> {
                 let scope = self.scope(tables.iter().chain(delete.using.iter().flatten()))?;
                 (scope, &delete.returning, &delete.output)
             }
-            Statement::Merge(_) => return None,
-            _ => return Some(Vec::new()),
+            // A view, a cursor or a prepared statement can pass its rows on under another name.
+            _ => return References::of(statement).tables.is_empty().then(Vec::new),
         };
         let items = match output {
             Some(OutputClause::Output { select_items, .. } | OutputClause::Returning { select_items, .. }) => {
@@ -151,6 +126,22 @@ impl Tracer<'_> {
             SetExpr::Insert(statement) | SetExpr::Update(statement) | SetExpr::Delete(statement) => {
                 self.statement(statement)?
             }
+            SetExpr::Values(values) => {
+                let constant = Column {
+                    name: String::new(),
+                    sources: BTreeSet::from([Source {
+                        table: String::new(),
+                        column: None,
+                    }]),
+                };
+                let width = values
+                    .rows
+                    .first()
+                    .filter(|_| References::of(values).tables.is_empty())?
+                    .content
+                    .len();
+                vec![constant; Some(width).filter(|width| *width <= SOURCES_MAX)?]
+            }
             _ => return None,
         };
         for other in others {
@@ -166,19 +157,31 @@ impl Tracer<'_> {
     /// Returns the relations that a `FROM` clause joins.
     fn scope<'t>(&mut self, tables: impl IntoIterator<Item = &'t TableWithJoins>) -> Option<Vec<Relation>> {
         let factors = tables.into_iter().flat_map(|table| {
-            [&table.relation]
-                .into_iter()
-                .chain(table.joins.iter().map(|join| &join.relation))
+            let is_applied =
+                |join: &Join| matches!(join.join_operator, JoinOperator::CrossApply | JoinOperator::OuterApply);
+            let joined = table.joins.iter().map(move |join| (&join.relation, is_applied(join)));
+            [(&table.relation, false)].into_iter().chain(joined)
         });
         let mut scope = Vec::new();
-        for factor in factors {
+        for (factor, is_applied) in factors {
             match factor {
                 TableFactor::Table { name, alias: None, .. } => scope.push(self.table(name)),
                 TableFactor::Table { name, alias, .. } => {
                     scope.push(with_alias(self.table(name).columns, alias.as_ref())?)
                 }
-                TableFactor::Derived { subquery, alias, .. } => {
-                    scope.push(with_alias(self.query(subquery)?, alias.as_ref())?)
+                TableFactor::Derived {
+                    lateral,
+                    subquery,
+                    alias,
+                    ..
+                } => {
+                    let mut columns = self.query(subquery)?;
+                    // Such a subquery can pass on the columns of the tables before it.
+                    let outer = all_sources(if *lateral || is_applied { &scope } else { &[] });
+                    for column in columns.iter_mut().filter(|column| column.name != ALL_COLUMNS) {
+                        column.sources.extend(outer.iter().cloned().map(Source::computed));
+                    }
+                    scope.push(with_alias(columns, alias.as_ref())?);
                 }
                 TableFactor::NestedJoin {
                     table_with_joins,
@@ -192,6 +195,12 @@ impl Tracer<'_> {
                 }),
                 _ => return None,
             }
+            (scope
+                .iter()
+                .map(|relation| source_count(&relation.columns))
+                .sum::<usize>()
+                <= SOURCES_MAX)
+                .then_some(())?;
         }
         Some(scope)
     }
@@ -226,15 +235,15 @@ impl Tracer<'_> {
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), options)
                     if keeps_names(options) =>
                 {
-                    columns.extend(
-                        relations_called(last_part(name), scope)
-                            .iter()
-                            .flat_map(|relation| relation.columns.clone()),
-                    );
+                    // SQL Server calls the changed rows `inserted` and `deleted`.
+                    let is_called = |other: &str| other.eq_ignore_ascii_case(last_part(name));
+                    let changed = scope.first().filter(|_| is_called("inserted") || is_called("deleted"));
+                    let relation = scope.iter().find(|relation| is_called(&relation.name)).or(changed)?;
+                    columns.extend(relation.columns.clone());
                 }
                 _ => return None,
             }
-            (columns.len() <= COLUMNS_MAX).then_some(())?;
+            (source_count(&columns) <= SOURCES_MAX).then_some(())?;
         }
         Some(columns)
     }
@@ -243,8 +252,7 @@ impl Tracer<'_> {
         if let Some(name) = column_name(expr) {
             return self.look_up(name, scope);
         }
-        let mut references = References::default();
-        let ControlFlow::Continue(()) = expr.visit(&mut references);
+        let references = References::of(expr);
         let mut sources: Vec<Source> = references
             .columns
             .iter()
@@ -260,10 +268,7 @@ impl Tracer<'_> {
         if sources.is_empty() {
             sources.extend(all_sources(scope));
         }
-        sources
-            .into_iter()
-            .map(|source| Source { column: None, ..source })
-            .collect()
+        sources.into_iter().map(Source::computed).collect()
     }
 
     /// Returns the sources of a column with a `name` such as `id` or `v.id`.
@@ -296,15 +301,23 @@ impl Tracer<'_> {
 /// The names that an expression has, including those in its subqueries.
 #[derive(Default)]
 struct References {
-    columns: Vec<Vec<Ident>>,
-    tables: Vec<ObjectName>,
+    columns: BTreeSet<Vec<Ident>>,
+    tables: BTreeSet<ObjectName>,
+}
+
+impl References {
+    fn of(node: &impl Visit) -> Self {
+        let mut references = Self::default();
+        let ControlFlow::Continue(()) = node.visit(&mut references);
+        references
+    }
 }
 
 impl Visitor for References {
     type Break = std::convert::Infallible;
 
     fn pre_visit_relation(&mut self, name: &ObjectName) -> ControlFlow<Self::Break> {
-        self.tables.push(name.clone());
+        self.tables.insert(name.clone());
         ControlFlow::Continue(())
     }
 
@@ -361,10 +374,8 @@ fn with_alias(mut columns: Vec<Column>, alias: Option<&TableAlias>) -> Option<Re
     Some(Relation { name, columns })
 }
 
-/// Returns the `patients` of `clinic.patients`. BigQuery quotes such a name as a whole.
-pub(super) fn last_part(name: &ObjectName) -> &str {
-    let part = name.0.last().and_then(|part| part.as_ident());
-    part.and_then(|part| part.value.rsplit('.').next()).unwrap_or_default()
+fn source_count(columns: &[Column]) -> usize {
+    columns.iter().map(|column| column.sources.len().max(1)).sum()
 }
 
 fn lower_case(name: &Ident) -> String {

@@ -135,6 +135,7 @@ mod tests {
             "set search_path = clinic; select [id] from visits;",
             "select id from visits union all select id from visits_archive",
             "update visits set seen = 1 returning id, day",
+            "select v.id from visits v join (values (8)) w(x) on true where day > %(day)s",
             "select json_agg(v) from visits v join patients p on true",
         ] {
             assert_eq!(row_ids(sql), Some(RowIds::Table("visits".into())), "{sql}");
@@ -151,6 +152,14 @@ mod tests {
             "select id from visits; select id from patients".to_owned(),
             "select id from patients union select id from visits".to_owned(),
             "select v.id, r.dob from visits v join residents r on true".to_owned(),
+            "create view t as select v.id, p.dob from visits v, patients p; select * from t".to_owned(),
+            "select v.id, l.* from visits v, patients p, lateral (select p.dob) l".to_owned(),
+            "select v.id, l.* from visits v, patients p cross apply (select p.*) l".to_owned(),
+            format!(
+                "with t as (select * from {}a) select a from {}t",
+                "b,".repeat(200),
+                "t,".repeat(200)
+            ),
             "select doctor_id as id, dob from patients".to_owned(),
             "select v.id from visits v !! patients p join wards".to_owned(),
             format!(

@@ -2,35 +2,41 @@
 
 use std::convert::Infallible;
 use std::ops::ControlFlow;
+use std::sync::LazyLock;
 
+use regex::Regex;
 use sqlparser::ast::{
-    Assignment, AssignmentTarget, Expr, Insert, ObjectName, OnConflictAction, OnInsert, SelectItem, SetExpr, Statement,
-    Visit, Visitor,
+    Assignment, AssignmentTarget, BinaryOperator, Expr, Insert, ObjectName, OnConflictAction, OnInsert, Query,
+    SelectItem, SetExpr, Statement, Value, Visit, Visitor,
 };
 
-use super::sql_columns::{last_part, parse};
+use super::sql_parser::{last_part, with_statements};
+use super::statements::compile;
 
 /// A value that a statement stores.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct StoredValue {
     /// The column, or `None` if the statement does not say which.
     pub(crate) column: Option<String>,
-    /// The expression, in SQL.
+    /// The strings and numbers of its expression. Those in a comparison only select rows, and are left out.
     pub(crate) text: String,
+    pub(crate) has_placeholder: bool,
 }
 
 /// Returns what `sql` stores, or `None` unless it is valid SQL that changes rows.
 pub(crate) fn stored_values(sql: &str) -> Option<Vec<StoredValue>> {
     // Most texts of a request are not SQL, and parsing is slow.
-    let is_verb = |word: &str| {
-        let mut verbs = ["insert", "replace", "update", "delete", "merge"].into_iter();
-        verbs.any(|verb| word.eq_ignore_ascii_case(verb))
-    };
-    sql.split(|sign: char| !sign.is_alphabetic())
-        .find(|word| is_verb(word))?;
-    let mut writes = Writes::default();
-    let ControlFlow::Continue(()) = parse(sql)?.visit(&mut writes);
-    writes.changes_rows.then_some(writes.values)
+    static KEYWORDS: LazyLock<Regex> = LazyLock::new(|| {
+        compile(
+            r"(?is-u)\b(?:insert|replace|merge)\b(?u:.*)\binto\b|\bupdate\b(?u:.*)\bset\b|\bdelete\b(?u:.*)\bfrom\b",
+        )
+    });
+    KEYWORDS.is_match(sql).then_some(())?;
+    with_statements(sql, |statements| {
+        let mut writes = Writes::default();
+        let ControlFlow::Continue(()) = statements.visit(&mut writes);
+        writes.changes_rows.then_some(writes.values)
+    })
 }
 
 /// Returns whether `text` is valid SQL that changes rows.
@@ -47,6 +53,17 @@ struct Writes {
 impl Visitor for Writes {
     type Break = Infallible;
 
+    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<Self::Break> {
+        if matches!(*query.body, SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Merge(_)) {
+            // A write among these subqueries is visited by itself.
+            let definitions = query.with.iter().flat_map(|with| &with.cte_tables);
+            definitions
+                .filter(|definition| !matches!(*definition.query.body, SetExpr::Insert(_) | SetExpr::Update(_)))
+                .for_each(|definition| self.add(None, definition));
+        }
+        ControlFlow::Continue(())
+    }
+
     fn pre_visit_statement(&mut self, statement: &Statement) -> ControlFlow<Self::Break> {
         match statement {
             Statement::Insert(insert) => self.add_insert(insert),
@@ -61,14 +78,17 @@ impl Visitor for Writes {
 }
 
 impl Writes {
-    fn add(&mut self, column: Option<&ObjectName>, value: &dyn ToString) {
+    fn add(&mut self, column: Option<&ObjectName>, expression: &impl Visit) {
+        let mut literals = Literals::default();
+        let ControlFlow::Continue(()) = expression.visit(&mut literals);
         self.values.push(StoredValue {
             column: column.map(|name| last_part(name).to_owned()),
-            text: value.to_string(),
+            text: literals.texts.join(" "),
+            has_placeholder: literals.has_placeholder,
         });
     }
 
-    fn add_row(&mut self, columns: &[ObjectName], values: &[impl ToString]) {
+    fn add_row(&mut self, columns: &[ObjectName], values: &[impl Visit]) {
         for (position, value) in values.iter().enumerate() {
             self.add(columns.get(position).filter(|_| columns.len() == values.len()), value);
         }
@@ -94,8 +114,8 @@ impl Writes {
             SetExpr::Select(select) if select.projection.iter().all(is_expression) => {
                 self.add_row(&insert.columns, &select.projection);
                 // A value in a subquery can reach any column.
-                select.from.iter().for_each(|table| self.add(None, &table.relation));
-                source.with.iter().for_each(|with| self.add(None, with));
+                self.add(None, &select.from);
+                self.add(None, &source.with);
             }
             _ => self.add(None, source),
         }
@@ -112,6 +132,51 @@ impl Writes {
             }
         }
     }
+}
+
+/// The values in an expression, outside its comparisons.
+#[derive(Default)]
+struct Literals {
+    texts: Vec<String>,
+    has_placeholder: bool,
+    comparison_depth: usize,
+}
+
+impl Visitor for Literals {
+    type Break = Infallible;
+
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Self::Break> {
+        self.comparison_depth += usize::from(is_comparison(expr));
+        match expr {
+            _ if self.comparison_depth > 0 => {}
+            Expr::Value(value) if matches!(value.value, Value::Placeholder(_)) => self.has_placeholder = true,
+            Expr::Value(value) => self.texts.push(value.to_string()),
+            Expr::TypedString(typed) => self.texts.push(typed.value.to_string()),
+            Expr::Identifier(name) if name.value.starts_with(['@', '$']) => self.has_placeholder = true,
+            // SQLite accepts a string in double quotes.
+            Expr::Identifier(name) => self.texts.push(name.value.clone()),
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Self::Break> {
+        self.comparison_depth -= usize::from(is_comparison(expr));
+        ControlFlow::Continue(())
+    }
+}
+
+fn is_comparison(expr: &Expr) -> bool {
+    matches!(
+        expr,
+        Expr::In { .. }
+            | Expr::Like { .. }
+            | Expr::ILike { .. }
+            | Expr::BinaryOp {
+                op: BinaryOperator::Eq | BinaryOperator::NotEq,
+                ..
+            }
+    )
 }
 
 #[cfg(test)]
@@ -140,12 +205,28 @@ mod tests {
                 Some("code"),
             ),
             ("insert into visits values (1, 'x')", None),
+            (
+                "with s as (select 'x' a) insert into visits (code) select a from s",
+                None,
+            ),
+            (
+                "insert into visits (code) select a from w join (select 'x' a) s on 1",
+                None,
+            ),
             ("insert into visits (code) select a from (select 'x' a) b", None),
         ] {
             let values = stored_values(sql).unwrap();
             let value = values.iter().find(|value| value.text.contains("'x'")).unwrap();
             assert_eq!(value.column.as_deref(), expected, "{sql}");
         }
+        let copied = stored_values("insert into t select * from patients where id = 'x' and ward = ?").unwrap();
+        assert!(
+            copied
+                .iter()
+                .all(|value| value.text.is_empty() && !value.has_placeholder)
+        );
+        assert!(stored_values("insert into t values (lower(%(a)s))").unwrap()[0].has_placeholder);
+        assert!(is_sql_write(&format!("update t set a = b::int{}", "[]".repeat(1_900))));
         assert!(is_sql_write("delete from patients where id = 7"));
         assert!(!is_sql_write("Update on Ann") && !is_sql_write("select 'update'"));
     }

@@ -55,7 +55,8 @@ fn written_table(statement: &str) -> Option<&str> {
 
 /// Returns whether the parameter or the member of this `name` has a query in GraphQL.
 pub(crate) fn is_graphql_request(name: &str, text: &str) -> bool {
-    name == "query" && text.trim_end().ends_with('}') && Value::parse(text).is_err()
+    static FIELD_WITH_FIELDS: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)[\w)]\s*\{\s*[\w.#]"));
+    name == "query" && text.trim_end().ends_with('}') && FIELD_WITH_FIELDS.is_match(text)
 }
 
 /// Returns the GraphQL field whose arguments continue after `before`.
