@@ -701,6 +701,9 @@ async fn a_value_reaches_the_api_in_a_form_that_it_can_read_or_is_refused() {
 
     let insert = format!(r#"--json "{{\"sql\": \"insert into notes values (1, '{name}')\"}}" $clinic/notes"#);
     agent.expect(&insert, ["403", "which column"]);
+    let update =
+        format!(r#"--json '{{"sql": "update p set diagnosis = lower(?)", "params": ["{name}"]}}' $clinic/notes"#);
+    agent.expect(&update, ["403", "show unchanged"]);
     api.respond(JSON, br#"[{"id":9,"history":"well"}]"#);
     assert!(agent.curl("$clinic/db?sql=select+id+from+patients").contains(id));
     assert!(

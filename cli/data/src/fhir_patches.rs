@@ -13,6 +13,10 @@ pub(crate) fn patched_resources(request_path: &str, patch: &Value) -> Vec<Value>
         let path = operation.member("path")?.as_text()?;
         resource(resource_type, path.split('/'), operation.member("value")?)
     };
+    if let Some(Value::Array(entries)) = patch.member("entry") {
+        let patches = entries.iter().filter_map(|entry| entry.member("resource"));
+        return patches.flat_map(|patch| patched_resources("", patch)).collect();
+    }
     match (patch, patch.member("parameter")) {
         (Value::Array(operations), _) => operations.iter().filter_map(json_operation).collect(),
         (_, Some(Value::Array(operations))) => operations.iter().filter_map(fhirpath_operation).collect(),
@@ -53,6 +57,11 @@ fn fhirpath_operation(operation: &Value) -> Option<Value> {
 fn resource<'a>(resource_type: &str, path: impl Iterator<Item = &'a str>, value: &Value) -> Option<Value> {
     let is_name = |name: &&str| name.starts_with(char::is_alphabetic) && name.chars().all(char::is_alphanumeric);
     let names: Vec<&str> = path.filter(is_name).take(DEPTH_MAX).collect();
+    // The text of a code is recognized even if the path does not say which type or which choice it is in.
+    let (resource_type, names) = match *names {
+        [.., "code" | "value", "text"] | ["text"] if value.as_text().is_some() => ("Condition", vec!["code", "text"]),
+        _ => (resource_type, names),
+    };
     let (first, others) = names.split_first()?;
     let wrap = |inner, name: &&str| Value::Object(vec![((*name).to_owned(), inner)]);
     Some(Value::Object(vec![
@@ -81,6 +90,20 @@ mod tests {
                 texts,
                 [r#"{"resourceType":"Condition","code":{"coding":{"display":"x"}}}"#]
             );
+        }
+    }
+
+    #[test]
+    fn the_text_of_a_code_is_found_under_any_type_and_in_a_bundle() {
+        let parts = json!([{"name": "path", "valueString": "Observation.value.ofType(CodeableConcept).text"},
+            {"name": "value", "valueString": "x"}]);
+        for patch in [
+            json!([{"op": "add", "path": "/contained/0/code/text", "value": "x"}]),
+            json!({"entry": [{"resource": {"parameter": [{"part": parts}]}}]}),
+        ] {
+            let resources = patched_resources("/Observation/ABC", &Value::parse(&patch.to_string()).unwrap());
+            let texts: Vec<String> = resources.iter().map(Value::to_json).collect();
+            assert_eq!(texts, [r#"{"resourceType":"Condition","code":{"text":"x"}}"#]);
         }
     }
 }

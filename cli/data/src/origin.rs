@@ -12,7 +12,7 @@ use symbolon_tokenizer::{
 };
 
 use crate::named_people::{
-    OTHER_PEOPLE, PEOPLE_MAX, RowIds, evidence_for_owner, is_graphql_request, is_telling, subject_of,
+    OTHER_PEOPLE, PEOPLE_MAX, RowIds, evidence_for_owner, has_things, is_graphql_request, is_telling, subject_of,
 };
 use crate::written_fields::{FieldChecker, UnsafeFields};
 
@@ -109,7 +109,7 @@ impl Origin {
         let is_general = evidence_for_owner(subject, false) == Some(Evidence::Weak);
         self.subject = match &self.row_ids {
             Some(RowIds::People) => "people",
-            Some(RowIds::Table(table)) if is_general && is_telling(table) => table,
+            Some(RowIds::Table(table)) if (is_general || has_things(table)) && is_telling(table) => table,
             _ => subject,
         }
         .to_owned();

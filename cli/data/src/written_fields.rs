@@ -79,6 +79,8 @@ impl FieldChecker<'_> {
             Value::Array(items) => items.iter().find_map(|item| self.kept_field_among_values(item)),
             Value::Object(members) => members
                 .iter()
+                // A JSON Patch names its operation, and FHIR has an element called `add`.
+                .filter(|(name, _)| name != "op")
                 .find_map(|(_, value)| self.kept_field_among_values(value)),
             value => value.as_text().filter(|text| {
                 text.len() <= NAME_BYTES_MAX
@@ -127,11 +129,7 @@ impl FieldChecker<'_> {
                     .filter(|(name, _)| STATEMENT_NAMES.contains(&name.as_str()));
                 for (_, statement) in statements.take(STATEMENT_NAMES.len()) {
                     let Value::Scalar(statement) = statement else { continue };
-                    for (field, bound) in bound_values(statement.as_str(), value) {
-                        if let Value::Scalar(text) = bound.member("value").unwrap_or(bound) {
-                            self.check_kept(field, text.as_str());
-                        }
-                    }
+                    self.check_bound_values(statement.as_str(), value);
                 }
                 let is_patch = members.iter().any(|(name, _)| name == "path");
                 for (name, value) in members {
@@ -157,6 +155,31 @@ impl FieldChecker<'_> {
                 }
             }
             Value::Null | Value::Unreadable => {}
+        }
+    }
+
+    /// Checks the values that a `request` has for the placeholders of its `statement`.
+    fn check_bound_values(&mut self, statement: &str, request: &Value) {
+        let bound = bound_values(statement, request);
+        for (field, value) in &bound {
+            if let Value::Scalar(text) = value.member("value").unwrap_or(value) {
+                self.check_kept(field, text.as_str());
+            }
+        }
+        // A placeholder whose value is not known, as in `lower(?)`, may have a name.
+        let Some(name) = self
+            .restored
+            .iter()
+            .map(RestoredValue::stand_in)
+            .find(|token| is_name_token(token))
+        else {
+            return;
+        };
+        let stored = stored_values(statement).into_iter().flatten();
+        for column in stored.filter_map(|value| value.column.filter(|_| value.has_placeholder)) {
+            if bound.iter().all(|(field, _)| *field != column) {
+                self.check_kept(&column, name);
+            }
         }
     }
 

@@ -76,9 +76,7 @@ impl Planner<'_> {
     pub(crate) fn has_separate_answers(&self, place: Place<'_>) -> bool {
         let request = self.requested_people.as_ref();
         request.is_some_and(|request| request.evidence == Evidence::SeparateQueries)
-            && place.name == "data"
-            && !place.is_item
-            && self.path.depth() == 1
+            && (self.path.depth() == 0 || place.name == "data" && !place.is_item && self.path.depth() <= 2)
             && (self.keys.version() == KeyVersion::Two || self.keys.stores_people())
     }
 
@@ -204,8 +202,11 @@ impl Planner<'_> {
         let is_new_set = self.keys.version() == KeyVersion::Two;
         let (_, own_id) = members.iter().find(|(name, _)| is_new_set && is_named_id(name))?;
         let id = members.iter().find_map(|(name, value)| {
+            let Value::Object(fields) = value else { return None };
+            let is_embedded = matches!(name.as_str(), "_embedded" | "expand");
+            let is_patient = |name: &str| embedded_subject(name).is_some_and(|(word, _)| word == "patient");
             let inner_name = match name.as_str() {
-                "_embedded" | "expand" => Some("patient"),
+                _ if is_embedded => Some(&*fields.iter().find(|(name, _)| is_patient(name))?.0),
                 "data" => Some("object"),
                 name if has_things(name) || ["metadata", "meta", "context"].contains(&name) => None,
                 _ => return None,
@@ -215,14 +216,14 @@ impl Planner<'_> {
             };
             let names = || [name.as_str()].into_iter().chain(inner_name);
             names().for_each(|name| self.path.push(name));
-            let id = self.person_id_among(fields, inner_name == Some("patient"));
+            let id = self.person_id_among(fields, is_embedded);
             names().for_each(|_| self.path.pop());
-            id
+            id.filter(|id| is_embedded || single_id(own_id) != Some(id))
         })?;
         let describes_person = |(name, _): &(String, Value)| {
             matches!(personal_kind([name, ""]), Some(Kind::Name | Kind::Date(_))) || name == "demographics"
         };
-        (single_id(own_id) != Some(&id) && !members.iter().any(describes_person)).then_some(ImpliedOwner {
+        (!members.iter().any(describes_person)).then_some(ImpliedOwner {
             id,
             evidence: Evidence::NestedPatient,
         })

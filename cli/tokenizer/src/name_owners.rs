@@ -42,8 +42,8 @@ const OWN_WORDS: &str = "first middle last given family sur maiden full legal pr
                          alias common short chosen married official real fore christian second pat pt person bene customer \
                          client member emp mbr cust user contact subject participant student resident child baby infant donor \
                          recipient insured subscriber applicant respondent account your \
-                         patient employee beneficiary personal passenger traveler traveller guest borrower tenant claimant \
-                         defendant buyer holder policyholder cardholder";
+                         patient employee beneficiary personal passenger traveler traveller borrower tenant claimant \
+                         defendant buyer";
 /// The ends of the names of objects that only group a person's own fields.
 const GROUPS: [&str; 12] = [
     "name",

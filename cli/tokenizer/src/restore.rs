@@ -399,7 +399,7 @@ impl IssuedStandIns {
             .and_then(|rest| rest.split(|sign| !continues_word(sign)).next());
         let suffix = suffix.unwrap_or_default();
         let start = in_original_case(&format!("{token}-{suffix}"));
-        let is_cut = (after == "-" || !suffix.is_empty())
+        let is_cut = after.starts_with('-')
             && self
                 .name_tokens
                 .range(start.clone()..)

@@ -7,7 +7,6 @@ use crate::csv::{Cell, Columns};
 use crate::document::{Document, Layout, Part};
 use crate::envelopes::has_subjects;
 use crate::field_names::is_plain_name;
-use crate::field_names::is_subject_of_record;
 use crate::json::Value;
 use crate::keys::KeyVersion;
 use crate::name_owners::is_name_of_other;
@@ -119,20 +118,22 @@ fn has_labels(values: &[Value], rules: &[Option<Arc<Rule>>]) -> bool {
     let is_label = |text: &str| {
         text.len() <= LABEL_BYTES_MAX && text.starts_with(char::is_alphabetic) && text.trim_end().ends_with(':')
     };
-    let Some(first) = values.first().and_then(Value::as_text) else {
-        return false;
-    };
-    let has_person = |rule: &Option<Arc<Rule>>| rule.as_ref().is_some_and(|rule| rule.names_person());
-    if rules.first().is_some_and(has_person) {
-        return is_label(first)
-            || first.bytes().all(|byte| byte.is_ascii_alphabetic()) && first.len() > 3 && is_subject_of_record(first);
-    }
     let cells = || {
         values
             .iter()
             .zip(rules)
-            .skip(1)
             .filter_map(|(value, rule)| Some((value.as_text()?, rule)))
     };
-    is_label(first) && cells().any(|(text, rule)| is_label(text) || has_person(rule) && text.contains(' '))
+    let has_person = |rule: &Option<Arc<Rule>>| rule.as_ref().is_some_and(|rule| rule.names_person());
+    let Some(((first, _), (id, _))) = cells()
+        .find(|(text, _)| !text.is_empty())
+        .zip(cells().find(|(_, rule)| has_person(rule)))
+    else {
+        return false;
+    };
+    let is_no_id = || id.is_empty() || is_label(id) || id.contains(' ') && !id.contains(char::is_numeric);
+    is_label(first) && is_no_id()
+        || ["patient", "patient name"]
+            .iter()
+            .any(|label| id.eq_ignore_ascii_case(label))
 }

@@ -585,9 +585,10 @@ impl Rules {
             return Some(rule);
         };
         let (parent, name) = (&path.letters[*parent_start..*start], &path.letters[*start..]);
-        let is_general = match rule.kind {
-            Kind::Keep => matches!(name, "value" | "code") && !self.is_fhir,
-            _ => matches!(name, "text" | "description") && !self.writes_fhir(),
+        let is_general = match name {
+            "value" | "code" => rule.kind == Kind::Keep && !self.is_fhir,
+            "text" | "description" => !self.writes_fhir(),
+            _ => false,
         };
         if !is_general || normalize(&rule.field) != name {
             return Some(rule);
@@ -597,7 +598,9 @@ impl Rules {
         let yields = match (name, kind_by_rule.or(kind_by_name)) {
             (_, None | Some(Kind::Keep)) => false,
             ("value", _) => true,
-            ("text" | "description", _) if has_own_text(parent) => false,
+            // The description of a drug or a company is no name.
+            ("description", _) => kind_by_name.is_some() && !has_own_text(parent),
+            ("text", _) if has_own_text(parent) => matches!(kind_by_rule, Some(Kind::Alias | Kind::Number)),
             (_, Some(Kind::Alias | Kind::Number)) => true,
             // A drug's name can have a code.
             ("code", _) => kind_by_name.is_some_and(|kind| kind != Kind::Name),

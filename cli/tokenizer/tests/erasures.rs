@@ -466,7 +466,7 @@ fn a_join_with_a_birthday_is_not_the_patient_with_the_visits_id() {
 fn a_visit_belongs_to_the_patient_whom_hal_or_a_webhook_embeds() {
     for (name, content) in [
         ("_embedded", json!({"patient": {"id": 1}})),
-        ("expand", json!({"patient": {"id": 1}})),
+        ("expand", json!({"Patient": {"id": 1}})),
         ("data", json!({"object": {"patient_id": 1}})),
     ] {
         let mut run = run_with("id=person; name=name; patient_id=person", &["1", "2"]);

@@ -632,11 +632,12 @@ fn a_link_loses_a_host_that_is_named_after_its_person() {
 
 #[test]
 fn a_value_a_code_or_a_text_yields_to_a_personal_parent_in_any_form() {
-    let mut run = Run::new("id=person; name=name; value=keep; code=keep; text=text; description=text");
+    let mut run = Run::new("id=person; name=name; value=keep; code=keep; text=text; description=text; id_card=alias");
     let shown = run.json(
         &json!({"id": 1, "name": "Ann Lee", "emails": [{"value": "secret@example.org"}],
         "phoneNumbers": [{"value": "secret"}], "passport": {"code": "secret"}, "address": {"#text": "secret"},
-        "ssn": {"description": "secret"}, "email": {"text": "Hello"}, "finding": {"text": "cough"}}),
+        "ssn": {"description": "secret"}, "id_card": {"text": "secret"},
+        "email": {"text": "Hello"}, "finding": {"text": "cough"}}),
     );
     assert!(!shown.to_string().contains("secret"), "{shown}");
     assert_eq!([&shown["email"]["text"], &shown["finding"]["text"]], ["Hello", "cough"]);

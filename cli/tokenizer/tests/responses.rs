@@ -79,7 +79,7 @@ fn a_token_that_was_cut_is_refused_and_one_after_a_percent_escape_turns_back() {
     let (id, name) = (shown["id"].as_str().unwrap(), shown["name"].as_str().unwrap());
     for length in id.len() + 1..name.len() {
         assert!(
-            run.issued.restore(&format!("Dear {}", &name[..length])).is_err(),
+            run.issued.restore(&format!("Dear {}, hello", &name[..length])).is_err(),
             "{length}"
         );
     }

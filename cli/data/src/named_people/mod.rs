@@ -18,7 +18,7 @@ use symbolon_tokenizer::{Evidence, Rules, field_words, id_in_link};
 use filters::{id_in_unknown_syntax, in_filter, is_syntax, is_widening};
 use paths::{FILLER_WORDS, without_lookup_words};
 pub(crate) use paths::{evidence_for_owner, in_path, subject_of};
-pub(crate) use sql_rows::RowIds;
+pub(crate) use sql_rows::{RowIds, has_things};
 pub use sql_writes::is_sql_write;
 pub(crate) use sql_writes::{StoredValue, stored_values};
 pub(crate) use statements::is_graphql_request;

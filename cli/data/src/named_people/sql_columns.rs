@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    Expr, FromTable, Ident, Join, JoinOperator, ObjectName, OutputClause, Query, SelectItem,
-    SelectItemQualifiedWildcardKind, SetExpr, SetOperator, Statement, TableAlias, TableFactor, TableObject,
-    TableWithJoins, UpdateTableFromKind, Visit, Visitor, WildcardAdditionalOptions,
+    Expr, FromTable, Ident, ObjectName, OutputClause, Query, SelectItem, SelectItemQualifiedWildcardKind, SetExpr,
+    SetOperator, Statement, TableAlias, TableFactor, TableObject, TableWithJoins, UpdateTableFromKind, Visit, Visitor,
+    WildcardAdditionalOptions,
 };
 
 use super::sql_parser::{last_part, with_statements};
@@ -52,6 +52,7 @@ pub(super) fn result_columns(sql: &str, has_column: &(dyn Fn(&str, &str) -> bool
     with_statements(sql, |statements| {
         let mut tracer = Tracer {
             definitions: Vec::new(),
+            outer_scope: Vec::new(),
             has_column,
         };
         let results: Option<Vec<_>> = statements.iter().map(|statement| tracer.statement(statement)).collect();
@@ -62,6 +63,8 @@ pub(super) fn result_columns(sql: &str, has_column: &(dyn Fn(&str, &str) -> bool
 struct Tracer<'a> {
     /// The subqueries that `WITH` has named, with the innermost last.
     definitions: Vec<Relation>,
+    /// The relations before the current subquery, which that can read if it is `LATERAL`.
+    outer_scope: Vec<Relation>,
     has_column: &'a dyn Fn(&str, &str) -> bool,
 }
 
@@ -73,7 +76,11 @@ impl Tracer<'_> {
                 let TableObject::TableName(name) = &insert.table else {
                     return None;
                 };
-                (vec![self.table(name)], &insert.returning, &insert.output)
+                let mut table = self.table(name);
+                if let Some(alias) = &insert.table_alias {
+                    table.name = lower_case(&alias.alias);
+                }
+                (vec![table], &insert.returning, &insert.output)
             }
             Statement::Update(update) => {
                 let others = update.from.iter().flat_map(|from| match from {
@@ -87,8 +94,9 @@ impl Tracer<'_> {
                 let scope = self.scope(tables.iter().chain(delete.using.iter().flatten()))?;
                 (scope, &delete.returning, &delete.output)
             }
+            Statement::Merge(_) => return None,
             // A view, a cursor or a prepared statement can pass its rows on under another name.
-            _ => return References::of(statement).tables.is_empty().then(Vec::new),
+            _ => return (!References::of(statement).has_query).then(Vec::new),
         };
         let items = match output {
             Some(OutputClause::Output { select_items, .. } | OutputClause::Returning { select_items, .. }) => {
@@ -126,21 +134,16 @@ impl Tracer<'_> {
             SetExpr::Insert(statement) | SetExpr::Update(statement) | SetExpr::Delete(statement) => {
                 self.statement(statement)?
             }
-            SetExpr::Values(values) => {
+            SetExpr::Values(values) if !References::of(values).has_query => {
+                let source = Source {
+                    table: String::new(),
+                    column: None,
+                };
                 let constant = Column {
                     name: String::new(),
-                    sources: BTreeSet::from([Source {
-                        table: String::new(),
-                        column: None,
-                    }]),
+                    sources: BTreeSet::from([source]),
                 };
-                let width = values
-                    .rows
-                    .first()
-                    .filter(|_| References::of(values).tables.is_empty())?
-                    .content
-                    .len();
-                vec![constant; Some(width).filter(|width| *width <= SOURCES_MAX)?]
+                vec![constant; values.rows.first()?.content.len().min(SOURCES_MAX)]
             }
             _ => return None,
         };
@@ -157,30 +160,22 @@ impl Tracer<'_> {
     /// Returns the relations that a `FROM` clause joins.
     fn scope<'t>(&mut self, tables: impl IntoIterator<Item = &'t TableWithJoins>) -> Option<Vec<Relation>> {
         let factors = tables.into_iter().flat_map(|table| {
-            let is_applied =
-                |join: &Join| matches!(join.join_operator, JoinOperator::CrossApply | JoinOperator::OuterApply);
-            let joined = table.joins.iter().map(move |join| (&join.relation, is_applied(join)));
-            [(&table.relation, false)].into_iter().chain(joined)
+            [&table.relation]
+                .into_iter()
+                .chain(table.joins.iter().map(|join| &join.relation))
         });
-        let mut scope = Vec::new();
-        for (factor, is_applied) in factors {
+        let mut scope: Vec<Relation> = Vec::new();
+        for factor in factors {
             match factor {
                 TableFactor::Table { name, alias: None, .. } => scope.push(self.table(name)),
                 TableFactor::Table { name, alias, .. } => {
                     scope.push(with_alias(self.table(name).columns, alias.as_ref())?)
                 }
-                TableFactor::Derived {
-                    lateral,
-                    subquery,
-                    alias,
-                    ..
-                } => {
-                    let mut columns = self.query(subquery)?;
-                    // Such a subquery can pass on the columns of the tables before it.
-                    let outer = all_sources(if *lateral || is_applied { &scope } else { &[] });
-                    for column in columns.iter_mut().filter(|column| column.name != ALL_COLUMNS) {
-                        column.sources.extend(outer.iter().cloned().map(Source::computed));
-                    }
+                TableFactor::Derived { subquery, alias, .. } => {
+                    let outer_count = self.outer_scope.len();
+                    self.outer_scope.append(&mut scope);
+                    let columns = self.query(subquery)?;
+                    scope = self.outer_scope.split_off(outer_count);
                     scope.push(with_alias(columns, alias.as_ref())?);
                 }
                 TableFactor::NestedJoin {
@@ -195,12 +190,9 @@ impl Tracer<'_> {
                 }),
                 _ => return None,
             }
-            (scope
-                .iter()
-                .map(|relation| source_count(&relation.columns))
-                .sum::<usize>()
-                <= SOURCES_MAX)
-                .then_some(())?;
+            let relations = scope.iter().chain(&self.outer_scope);
+            let count: usize = relations.map(|relation| source_count(&relation.columns)).sum();
+            (count <= SOURCES_MAX).then_some(())?;
         }
         Some(scope)
     }
@@ -271,18 +263,28 @@ impl Tracer<'_> {
         sources.into_iter().map(Source::computed).collect()
     }
 
+    /// Returns the relation of this `name`, or else the whole `scope`. SQL Server's `inserted` is such an unknown name.
+    fn relations_called<'s>(&'s self, name: &str, scope: &'s [Relation]) -> &'s [Relation] {
+        let mut relations = scope.iter().chain(self.outer_scope.iter().rev());
+        let relation = relations.find(|relation| relation.name.eq_ignore_ascii_case(name));
+        relation.map_or(scope, std::slice::from_ref)
+    }
+
     /// Returns the sources of a column with a `name` such as `id` or `v.id`.
     fn look_up(&self, name: &[Ident], scope: &[Relation]) -> BTreeSet<Source> {
         let (relations, wanted) = match name {
-            [.., table, column] => (relations_called(&table.value, scope), lower_case(column)),
-            _ => (scope, name.first().map(lower_case).unwrap_or_default()),
+            [.., table, column] => (self.relations_called(&table.value, scope), lower_case(column)),
+            _ => (
+                if scope.is_empty() { &self.outer_scope } else { scope },
+                name.first().map(lower_case).unwrap_or_default(),
+            ),
         };
         let columns = || relations.iter().flat_map(|relation| &relation.columns);
         let stated = columns().filter(|column| column.name == wanted);
         let mut sources: BTreeSet<Source> = stated.flat_map(|column| column.sources.clone()).collect();
         // In `json_agg(v)`, the name is that of a whole row.
         if sources.is_empty() && name.len() == 1 && scope.iter().any(|relation| relation.name == wanted) {
-            return all_sources(relations_called(&wanted, scope));
+            return all_sources(self.relations_called(&wanted, scope));
         }
         let whole_tables = columns().filter(|column| column.name == ALL_COLUMNS);
         let candidates = whole_tables.flat_map(|column| &column.sources).map(|source| Source {
@@ -303,6 +305,7 @@ impl Tracer<'_> {
 struct References {
     columns: BTreeSet<Vec<Ident>>,
     tables: BTreeSet<ObjectName>,
+    has_query: bool,
 }
 
 impl References {
@@ -315,6 +318,11 @@ impl References {
 
 impl Visitor for References {
     type Break = std::convert::Infallible;
+
+    fn pre_visit_query(&mut self, _: &Query) -> ControlFlow<Self::Break> {
+        self.has_query = true;
+        ControlFlow::Continue(())
+    }
 
     fn pre_visit_relation(&mut self, name: &ObjectName) -> ControlFlow<Self::Break> {
         self.tables.insert(name.clone());
@@ -337,12 +345,6 @@ fn column_name(mut expr: &Expr) -> Option<&[Ident]> {
             _ => return None,
         }
     }
-}
-
-/// Returns the relation of this `name`, or else the whole `scope`. SQL Server's `inserted` is such an unknown name.
-fn relations_called<'s>(name: &str, scope: &'s [Relation]) -> &'s [Relation] {
-    let relation = scope.iter().find(|relation| relation.name.eq_ignore_ascii_case(name));
-    relation.map_or(scope, std::slice::from_ref)
 }
 
 fn all_sources(relations: &[Relation]) -> BTreeSet<Source> {

@@ -24,31 +24,40 @@ pub(crate) enum RowIds {
 impl RowIds {
     /// Returns what the statements among the members of a `request` return, if it has any that return rows.
     pub(crate) fn of_request(request: &Value, rules: &Rules) -> Option<Self> {
-        let statements = STATEMENT_NAMES
-            .iter()
-            .filter_map(|name| request.member(name)?.as_text());
-        Self::merge(statements.filter_map(|sql| Self::of_statement(sql, rules)))
+        Self::of_member("sql", request, rules)
+    }
+
+    fn of_member(name: &str, value: &Value, rules: &Rules) -> Option<Self> {
+        match value {
+            Value::Array(items) => Self::merge(items.iter().filter_map(|item| Self::of_member(name, item, rules))),
+            Value::Object(members) => Self::merge(
+                members
+                    .iter()
+                    .filter_map(|(name, value)| Self::of_member(name, value, rules)),
+            ),
+            value => Self::of_parameter(name, value.as_text()?, rules),
+        }
     }
 
     /// Does the same for the parameters of a query or a form.
     pub(crate) fn of_form(form: &str, rules: &Rules) -> Option<Self> {
         let parameters = form_urlencoded::parse(form.as_bytes());
-        let statements = parameters.filter(|(name, _)| STATEMENT_NAMES.contains(&&**name) || name == "q");
-        Self::merge(statements.filter_map(|(_, sql)| Self::of_statement(&sql, rules)))
+        Self::merge(parameters.filter_map(|(name, text)| Self::of_parameter(&name, &text, rules)))
     }
 
-    fn of_statement(sql: &str, rules: &Rules) -> Option<Self> {
+    fn of_parameter(name: &str, sql: &str, rules: &Rules) -> Option<Self> {
         static READS_ROWS: LazyLock<Regex> = LazyLock::new(|| {
             compile(r"(?is-u)\bselect\b(?u:.*)\bfrom\b|\b(?:update|into|delete)\b(?u:.*)\b(?:returning|output)\b")
         });
-        if !READS_ROWS.is_match(sql) {
+        let is_named = |known: &str| name.trim_end_matches('s').eq_ignore_ascii_case(known);
+        if !STATEMENT_NAMES.into_iter().chain(["q"]).any(is_named) || !READS_ROWS.is_match(sql) {
             return None;
         }
         let has_column = |table: &str, column: &str| rules.cover_people(table) && rules.is_own_key(column);
         match result_columns(sql, &has_column) {
             Some(columns) => Self::of_columns(&columns, rules),
-            // This is GraphQL.
-            None if sql.trim_end().ends_with('}') => None,
+            // This is GraphQL, or a search in plain words.
+            None if sql.trim_end().ends_with('}') || name == "q" && only_table(sql).is_none() => None,
             // Other query languages, such as Salesforce's, only resemble SQL.
             None => Some(only_table(sql).map_or(Self::Unclear, |table| Self::of_table(table, rules))),
         }
@@ -108,7 +117,8 @@ impl RowIds {
     }
 }
 
-fn has_things(table: &str) -> bool {
+/// Returns whether a table of this name has visits or the like.
+pub(crate) fn has_things(table: &str) -> bool {
     evidence_for_owner(table, false) == Some(Evidence::Things)
 }
 
@@ -142,6 +152,11 @@ mod tests {
         }
         assert_eq!(row_ids("insert into visits (day) select day from patients"), None);
         assert_eq!(row_ids("{ visits { id } }"), None);
+        let request = Value::parse(r#"{"batch": {"Statements": ["select id from visits"]}}"#).unwrap();
+        assert_eq!(
+            RowIds::of_request(&request, &Rules::default()),
+            Some(RowIds::Table("visits".into()))
+        );
     }
 
     #[test]
@@ -290,7 +305,12 @@ mod tests {
             ("select distinct on (p.id) v.id as id from visits v, patients p", true),
             ("select top 10 percent v.id as id from visits v, patients p", true),
             ("select 1 as id, p.dob from visits v, patients p", true),
-            ("select p.* from patients p;", false),
+            ("analyze patients; select p.* from patients p;", false),
+            (
+                "select l.* from visits v, lateral (select id from patients p where p.id = v.patient_id) l",
+                false,
+            ),
+            ("insert into patients as p (dob) values (null) returning p.*", false),
             ("select * from patients where id in (select v.id from visits v)", false),
             ("select patients.id from patients join visits on true", false),
             ("select id, tag from patients, unnest(tags) tag", false),

@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 use sqlparser::ast::{
-    Assignment, AssignmentTarget, BinaryOperator, Expr, Insert, ObjectName, OnConflictAction, OnInsert, Query,
-    SelectItem, SetExpr, Statement, Value, Visit, Visitor,
+    Assignment, AssignmentTarget, BinaryOperator, Expr, Insert, LimitClause, ObjectName, OnConflictAction, OnInsert,
+    Query, SelectItem, SetExpr, Statement, Value, Visit, Visitor,
 };
 
 use super::sql_parser::{last_part, with_statements};
@@ -26,12 +26,9 @@ pub(crate) struct StoredValue {
 /// Returns what `sql` stores, or `None` unless it is valid SQL that changes rows.
 pub(crate) fn stored_values(sql: &str) -> Option<Vec<StoredValue>> {
     // Most texts of a request are not SQL, and parsing is slow.
-    static KEYWORDS: LazyLock<Regex> = LazyLock::new(|| {
-        compile(
-            r"(?is-u)\b(?:insert|replace|merge)\b(?u:.*)\binto\b|\bupdate\b(?u:.*)\bset\b|\bdelete\b(?u:.*)\bfrom\b",
-        )
-    });
-    KEYWORDS.is_match(sql).then_some(())?;
+    static VERB: LazyLock<Regex> =
+        LazyLock::new(|| compile(r"(?i-u)(?:^|[;()/\n])\s*(?:insert|replace|merge|update|delete)\s"));
+    VERB.is_match(sql).then_some(())?;
     with_statements(sql, |statements| {
         let mut writes = Writes::default();
         let ControlFlow::Continue(()) = statements.visit(&mut writes);
@@ -79,12 +76,11 @@ impl Visitor for Writes {
 
 impl Writes {
     fn add(&mut self, column: Option<&ObjectName>, expression: &impl Visit) {
-        let mut literals = Literals::default();
-        let ControlFlow::Continue(()) = expression.visit(&mut literals);
+        let literals = Literals::of(expression);
         self.values.push(StoredValue {
             column: column.map(|name| last_part(name).to_owned()),
             text: literals.texts.join(" "),
-            has_placeholder: literals.has_placeholder,
+            has_placeholder: literals.placeholder_count > 0,
         });
     }
 
@@ -138,8 +134,16 @@ impl Writes {
 #[derive(Default)]
 struct Literals {
     texts: Vec<String>,
-    has_placeholder: bool,
+    placeholder_count: usize,
     comparison_depth: usize,
+}
+
+impl Literals {
+    fn of(node: &impl Visit) -> Self {
+        let mut literals = Self::default();
+        let ControlFlow::Continue(()) = node.visit(&mut literals);
+        literals
+    }
 }
 
 impl Visitor for Literals {
@@ -149,13 +153,23 @@ impl Visitor for Literals {
         self.comparison_depth += usize::from(is_comparison(expr));
         match expr {
             _ if self.comparison_depth > 0 => {}
-            Expr::Value(value) if matches!(value.value, Value::Placeholder(_)) => self.has_placeholder = true,
+            _ if is_placeholder(expr) => self.placeholder_count += 1,
             Expr::Value(value) => self.texts.push(value.to_string()),
             Expr::TypedString(typed) => self.texts.push(typed.value.to_string()),
-            Expr::Identifier(name) if name.value.starts_with(['@', '$']) => self.has_placeholder = true,
             // SQLite accepts a string in double quotes.
             Expr::Identifier(name) => self.texts.push(name.value.clone()),
             _ => {}
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, query: &Query) -> ControlFlow<Self::Break> {
+        // `LIMIT ?` stores nothing.
+        if let Some(LimitClause::LimitOffset { limit, offset, .. }) = &query.limit_clause
+            && self.comparison_depth == 0
+        {
+            let counts = limit.iter().chain(offset.iter().map(|offset| &offset.value));
+            self.placeholder_count -= counts.filter(|count| is_placeholder(count)).count();
         }
         ControlFlow::Continue(())
     }
@@ -166,17 +180,23 @@ impl Visitor for Literals {
     }
 }
 
+fn is_placeholder(expr: &Expr) -> bool {
+    match expr {
+        Expr::Value(value) => matches!(value.value, Value::Placeholder(_)),
+        Expr::Identifier(name) => name.value.starts_with(['@', '$']),
+        _ => false,
+    }
+}
+
 fn is_comparison(expr: &Expr) -> bool {
-    matches!(
-        expr,
-        Expr::In { .. }
-            | Expr::Like { .. }
-            | Expr::ILike { .. }
-            | Expr::BinaryOp {
-                op: BinaryOperator::Eq | BinaryOperator::NotEq,
-                ..
-            }
-    )
+    use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+    match expr {
+        Expr::BinaryOp { op, .. } => matches!(op, Eq | NotEq | Gt | GtEq | Lt | LtEq),
+        _ => matches!(
+            expr,
+            Expr::In { .. } | Expr::Between { .. } | Expr::Like { .. } | Expr::ILike { .. }
+        ),
+    }
 }
 
 #[cfg(test)]
@@ -204,6 +224,7 @@ mod tests {
                 "insert into visits (id) values (1) on duplicate key update `code` = 'x'",
                 Some("code"),
             ),
+            ("insert visits (code) values ('x')", Some("code")),
             ("insert into visits values (1, 'x')", None),
             (
                 "with s as (select 'x' a) insert into visits (code) select a from s",
@@ -219,7 +240,7 @@ mod tests {
             let value = values.iter().find(|value| value.text.contains("'x'")).unwrap();
             assert_eq!(value.column.as_deref(), expected, "{sql}");
         }
-        let copied = stored_values("insert into t select * from patients where id = 'x' and ward = ?").unwrap();
+        let copied = stored_values("insert into t select * from patients where id = 'x' and day > ? limit ?").unwrap();
         assert!(
             copied
                 .iter()

@@ -146,7 +146,7 @@ pub(crate) fn assignments(text: &str) -> Option<Vec<(&str, &str)>> {
         )
     });
     static INSERT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is)\(([^()]*)\)\s*values\b(.*)"));
-    static ITEM: LazyLock<Regex> = LazyLock::new(|| compile(r"(?:'[^']*'|\w+\([^()]*\)|[^\s,()])+"));
+    static ITEM: LazyLock<Regex> = LazyLock::new(|| compile(r"(?:'[^']*'|[\w%]+\([^()]*\)|[^\s,()])+"));
     if !WRITE.is_match(text) {
         return None;
     }
@@ -198,6 +198,7 @@ pub(crate) fn bound_values<'a>(statement: &'a str, request: &'a Value) -> Vec<(&
         let offset = item.as_ptr().addr() - statement.as_ptr().addr();
         let value = match item {
             "?" | "%s" => positional_value(request, placeholders.binary_search(&offset).ok()?),
+            _ if let Some(name) = item.strip_prefix("%(") => named_value(request, name.strip_suffix(")s")?),
             _ => value_of_placeholder(request, item.strip_prefix(['$', ':', '@', '?'])?),
         };
         Some((field, value?))
