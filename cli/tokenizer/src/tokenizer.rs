@@ -31,8 +31,9 @@ use crate::stand_ins::{MissingKey, StandInWriter};
 
 /// The number of stand-in numbers that are recognized in prompts, and left as they are.
 const SHOWN_NUMBERS_MAX: usize = 100_000;
-/// The most values in one document whose people are certain to fit into the usual memory.
-const SMALL_DOCUMENT_FIELDS_MAX: usize = 20_000;
+/// The numbers of values in one document for which more people are remembered. With fewer, all fit into the usual memory.
+/// With more, they would exceed the memory that a record may use, except in FHIR, which has many values for each person.
+const LARGE_DOCUMENT_FIELDS: Range<usize> = 20_000..400_000;
 /// The total length of the kept texts that are recognized in prompts, and left as they are.
 const SHOWN_TEXTS_BYTES: usize = 2 * 1024 * 1024;
 /// The number of cursors whose requests are remembered.
@@ -348,7 +349,9 @@ impl Tokenizer {
         };
         let people: Vec<Option<Arc<Person>>> = document.people.iter().map(find_person).collect();
         // All people of one document must be known at once.
-        if document.fields.len() > SMALL_DOCUMENT_FIELDS_MAX && !self.serves_prompts {
+        let count = document.fields.len();
+        let has_room = count < LARGE_DOCUMENT_FIELDS.end || document.fields.iter().any(|field| field.is_fhir);
+        if count >= LARGE_DOCUMENT_FIELDS.start && has_room && !self.serves_prompts {
             self.remember_more_people();
         }
         // A note can precede the name, so all values are remembered first.
