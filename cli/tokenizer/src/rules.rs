@@ -577,8 +577,8 @@ impl Rules {
         names.iter().map(|name| rule_for(name).cloned()).collect()
     }
 
-    /// Returns the longest rule that ends `path`. The rule that shows any `value`, `code` or `text` yields to a personal
-    /// parent, as in `ssn.value` and `zip.code`.
+    /// Returns the longest rule that ends `path`. The rule that shows any `value`, `code`, `text` or `description` yields to
+    /// a personal parent, as in `ssn.value` and `zip.code`.
     pub(crate) fn for_path(&self, path: &FieldPath) -> Option<&Arc<Rule>> {
         let rule = self.longest_rule(&path.letters, &path.starts)?;
         let (Kind::Keep | Kind::Text, [earlier @ .., parent_start, start]) = (rule.kind, &*path.starts) else {

@@ -52,7 +52,7 @@ impl Visitor for Writes {
 
     fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<Self::Break> {
         if matches!(*query.body, SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Merge(_)) {
-            // A write among these subqueries is visited by itself.
+            // The visitor reaches a write among these subqueries separately, and finds its columns then.
             let definitions = query.with.iter().flat_map(|with| &with.cte_tables);
             definitions
                 .filter(|definition| !matches!(*definition.query.body, SetExpr::Insert(_) | SetExpr::Update(_)))
