@@ -62,6 +62,7 @@ mod tokenization;
 mod tokenized_apis;
 mod tokenized_files;
 mod tokenized_tools;
+mod tokenized_writes;
 mod tokens;
 mod two_way_imports;
 mod unused;

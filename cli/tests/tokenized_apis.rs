@@ -16,14 +16,14 @@ const VALUES: [&str; 4] = ["Smith", "Brien", "123-45-6789", "1980-05-15"];
 
 /// A server on loopback that gives a prepared response to every request.
 #[derive(Clone, Default)]
-struct Api {
-    port: u16,
+pub(crate) struct Api {
+    pub(crate) port: u16,
     response: Arc<Mutex<Vec<u8>>>,
     requests: Arc<Mutex<Vec<String>>>,
 }
 
 impl Api {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let api = Self {
             port: listener.local_addr().unwrap().port(),
@@ -58,22 +58,22 @@ impl Api {
     }
 
     /// Sets the response. `head` has the status and the headers.
-    fn respond(&self, head: &str, body: &[u8]) {
+    pub(crate) fn respond(&self, head: &str, body: &[u8]) {
         *self.response.lock().unwrap() =
             [format!("HTTP/1.1 {head}\r\nconnection: close\r\n\r\n").as_bytes(), body].concat();
     }
 
     /// Returns the requests since the last call.
-    fn take_requests(&self) -> String {
+    pub(crate) fn take_requests(&self) -> String {
         std::mem::take(&mut *self.requests.lock().unwrap()).concat()
     }
 }
 
 /// A program behind the proxy that runs curl with each line of its input, and prints the whole response on one line.
-struct Agent(Mutex<ChildGuard>);
+pub(crate) struct Agent(Mutex<ChildGuard>);
 
 impl Agent {
-    fn start(world: &World, options: &str) -> Self {
+    pub(crate) fn start(world: &World, options: &str) -> Self {
         let program = r#"clinic=$SYMBOLON_URL_CLINIC; model=$OPENAI_BASE_URL
             while read -r line; do eval "curl -si $line" | tr '\r\n' '  '; echo; done"#;
         let arguments: Vec<&str> = ["run"]
@@ -85,14 +85,14 @@ impl Agent {
     }
 
     #[track_caller]
-    fn curl(&self, arguments: &str) -> String {
+    pub(crate) fn curl(&self, arguments: &str) -> String {
         let mut program = self.0.lock().unwrap();
         writeln!(program.0.stdin.as_mut().unwrap(), "{arguments}").unwrap();
         without_values(program.read_line())
     }
 
     #[track_caller]
-    fn expect(&self, arguments: &str, expected: [&str; 2]) {
+    pub(crate) fn expect(&self, arguments: &str, expected: [&str; 2]) {
         let response = self.curl(arguments);
         assert!(
             expected.iter().all(|text| response.contains(text)),
@@ -513,47 +513,6 @@ async fn attaching_rules_stops_or_restarts_what_runs_without_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_is_not_written_into_a_kept_field_and_a_header_can_name_a_person() {
-    let world =
-        World::with_rule_set("--key prod/clinic --rule status=keep --rule patient_id=person --rule client_id=person")
-            .await;
-    world.expect_exit(
-        0,
-        r#"symbolon get data/research/rules --reveal | sed 's|^allow = .*|allow = ["POST /notes"]|' |
-            symbolon put data/research/rules -"#,
-    );
-    let api = Api::start();
-    let agent = Agent::start(&world, &format!("--proxy|clinic=prod/clinic@127.0.0.1:{}", api.port));
-    api.respond(
-        "200 OK\r\ncontent-type: application/json\r\nx-has-more: False",
-        br#"{"patient_id":"77","name":"Smith"}"#,
-    );
-    let patient = agent.curl("$clinic/patients/77");
-    assert!(patient.contains("x-has-more: False"), "{patient}");
-    let [id, name] = ["patient_id", "name"].map(|field| after(&patient, &format!(r#""{field}":""#)));
-    for write in [
-        format!("-d status={name} $clinic/notes"),
-        format!("-d 'note[status]={name}' $clinic/notes"),
-        format!("-X POST $clinic/notes?status={name}"),
-        format!(r#"--json '{{"field":"status","value":"{name}"}}' $clinic/notes"#),
-        format!(r#"--json '{{"status":{{"add":["{name}"]}}}}' $clinic/notes"#),
-        format!(r#"--json '{{"status":{{"S":"{id}"}}}}' $clinic/notes"#),
-        format!(r#"--json '{{"query":"mutation {{ save(status: \"{name}\") }}"}}' $clinic/notes"#),
-        format!(r#"--json '{{"columns":["status"],"values":[["{name}"]]}}' $clinic/notes"#),
-        format!(r#"--json '{{"sql":"UPDATE notes SET status = concat(status, \" {name}\")"}}' $clinic/notes"#),
-        format!(r#"--json '[{{"path":"/status","value":"{name}"}}]' $clinic/notes"#),
-    ] {
-        agent.expect(&write, ["403", "show unchanged"]);
-    }
-    agent.expect(
-        &format!("-H 'clinic-patient-id: {id}' -H 'x-client-id: {id}' -d note={name} $clinic/notes"),
-        ["200", name],
-    );
-    let requests = api.take_requests();
-    assert!(requests.contains("clinic-patient-id: 77") && requests.contains("x-client-id: 77"));
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn another_run_s_integer_is_refused_and_a_way_around_the_proxy_is_named() {
     let world = World::with_rule_set("--key prod/clinic").await;
     let add = "symbolon data add research --replace --rule 'id=person integer' --yes";
@@ -594,56 +553,6 @@ async fn the_number_of_another_rule_set_stays_in_a_prompt_and_reaches_no_other_a
     agent.curl(r#"--json '{"input":"Ask John Smith"}' $model/responses"#);
     assert!(model.take_requests().contains(after(&record, r#""name":""#)));
     agent.expect(&format!("$SYMBOLON_URL_OTHER/find?ssn={ssn}"), ["400", ssn]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_moved_date_is_not_written_back_and_a_statement_names_an_erased_person() {
-    let world = World::with_rule_set("--store --key prod/clinic --rule note=text").await;
-    world.expect_exit(
-        0,
-        r#"symbolon get data/research/rules --reveal | sed 's|^allow = .*|allow = ["POST /*", "POST /v1/*/*"]|' |
-            symbolon put data/research/rules -
-        symbolon data hide research patients.csv && symbolon data erase research 12345 --yes"#,
-    );
-    let api = Api::start();
-    let agent = Agent::start(&world, &format!("--proxy|clinic=prod/clinic@127.0.0.1:{}", api.port));
-    let head = "200 OK\r\ncontent-type: application/json";
-    api.respond(head, br#"{"id":"7","name":"Smith","note":"seen_on=2026-03-01"}"#);
-    let record = agent.curl("$clinic/patients/7");
-    let note = after(&record, r#""note":""#);
-    api.take_requests();
-    agent.expect(
-        &format!(r#"--json '{{"note":"{note}, well"}}' $clinic/notes"#),
-        ["403", "dates were moved"],
-    );
-    let mutation = format!(r#"--json '{{"query":"mutation {{ save(note: \"{note}\") }}"}}' $clinic/graphql"#);
-    agent.expect(&mutation, ["403", "dates were moved"]);
-    agent.expect("--json {} $clinic/v1/chat/completions", ["403", "this is a prompt"]);
-    assert_eq!(api.take_requests(), "");
-
-    api.respond(head, br#"[{"diagnosis":"E11.9"}]"#);
-    let query = |id| format!(r#"--json '{{"sql":"SELECT diagnosis FROM patients WHERE id = {id}"}}' $clinic/query"#);
-    agent.expect(&query(7), ["200", "E11.9"]);
-    agent.expect(&query(12345), ["403", "was erased"]);
-    let projection = r#"--json '{"projection":{"patient_id":12345}}' $clinic/find"#;
-    agent.expect(projection, ["200", "E11.9"]);
-    for path in ["patients/7/../12345/risk", "%70atients//12345/risk"] {
-        agent.expect(&format!("--path-as-is $clinic/{path}"), ["403", "was erased"]);
-    }
-    let batch = r#"--json '{"requests":[{"url":"patients/12345/risk"}]}' $clinic/batch"#;
-    agent.expect(batch, ["403", "was erased"]);
-    let name = after(&record, r#""name":""#);
-    let update = format!(r#"--json '{{"sql":"UPDATE visits SET diagnosis = ?","params":["{name}"]}}' $clinic/query"#);
-    agent.expect(&update, ["403", "show unchanged"]);
-    agent.expect("$clinic/visits?patient_id=7+12345", ["403", "was erased"]);
-    let prompt = r#"--json '{"model":"m","messages":[]}' $clinic/messages"#;
-    agent.expect(prompt, ["403", "this is a prompt"]);
-    api.respond(
-        "423 Locked\r\ncontent-type: application/json",
-        br#"{"diagnosis":"E11.9"}"#,
-    );
-    agent.expect("$clinic/patients/7/status", ["423", "E11.9"]);
-    agent.expect("$clinic/patients/12345/status", ["423", "was erased"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

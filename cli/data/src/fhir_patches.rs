@@ -58,8 +58,18 @@ fn resource<'a>(resource_type: &str, path: impl Iterator<Item = &'a str>, value:
     let is_name = |name: &&str| name.starts_with(char::is_alphabetic) && name.chars().all(char::is_alphanumeric);
     let names: Vec<&str> = path.filter(is_name).take(DEPTH_MAX).collect();
     // The text of a code is recognized even if the path does not say which type or which choice it is in.
+    let has_unknown_type = names.iter().any(|name| ["contained", "entry", "value"].contains(name));
+    let is_code_text = match *names {
+        [.., "code" | "value", "text"] | ["text"] => true,
+        [.., "note" | "name" | "address", "text"] => false,
+        [.., "text" | "code" | "unit"] | [.., "coding", "display"] => has_unknown_type,
+        _ => false,
+    };
     let (resource_type, names) = match *names {
-        [.., "code" | "value", "text"] | ["text"] if value.as_text().is_some() => ("Condition", vec!["code", "text"]),
+        _ if is_code_text && value.as_text().is_some() => ("Condition", vec!["code", "text"]),
+        [.., name] if has_unknown_type && !["note", "name", "address"].contains(&name) && is_code(value) => {
+            ("Condition", vec!["code"])
+        }
         _ => (resource_type, names),
     };
     let (first, others) = names.split_first()?;
@@ -68,6 +78,11 @@ fn resource<'a>(resource_type: &str, path: impl Iterator<Item = &'a str>, value:
         ("resourceType".to_owned(), Value::text(resource_type)),
         ((*first).to_owned(), others.iter().rev().fold(value.clone(), wrap)),
     ]))
+}
+
+/// Returns whether `value` has the form of a `CodeableConcept`.
+fn is_code(value: &Value) -> bool {
+    matches!(value, Value::Object(members) if members.iter().all(|(name, _)| name == "text" || name == "coding"))
 }
 
 #[cfg(test)]
@@ -99,6 +114,8 @@ mod tests {
             {"name": "value", "valueString": "x"}]);
         for patch in [
             json!([{"op": "add", "path": "/contained/0/code/text", "value": "x"}]),
+            json!([{"op": "add", "path": "/contained/0/reasonCode/0/coding/0/display", "value": "x"}]),
+            json!([{"op": "add", "path": "/contained/0/bodySite/-", "value": {"text": "x"}}]),
             json!({"entry": [{"resource": {"parameter": [{"part": parts}]}}]}),
         ] {
             let resources = patched_resources("/Observation/ABC", &Value::parse(&patch.to_string()).unwrap());

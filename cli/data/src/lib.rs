@@ -26,6 +26,7 @@ mod rule_set;
 mod rule_set_folders;
 pub mod seen;
 mod session;
+mod update_expressions;
 mod written_fields;
 
 pub use api::ApiFilter;

@@ -165,8 +165,11 @@ impl Origin {
         if matches!(&*ids, [id] if ids == self.named_people && self.may_be_no_id(id, tokenizer)) && may_have_things {
             ids.push(OTHER_PEOPLE.to_owned());
         }
+        let keys = tokenizer.keys();
         let owner = match (&*ids, evidence_for_owner(&subject, !ids.is_empty())) {
-            _ if self.row_ids == Some(RowIds::Unclear) && tokenizer.keys().version() == KeyVersion::Two => {
+            _ if self.row_ids == Some(RowIds::Unclear)
+                && (keys.version() == KeyVersion::Two || keys.stores_people()) =>
+            {
                 Some((String::new(), Evidence::OtherTable))
             }
             ([id], Some(evidence)) if id != OTHER_PEOPLE => Some((id.clone(), evidence)),

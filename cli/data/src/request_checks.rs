@@ -94,6 +94,12 @@ impl Session {
                 "this write does not say which column gets the value of a stand-in; write INSERT INTO table (columns) VALUES (…), or UPDATE",
             ));
         }
+        if origin.unsafe_fields.has_unparsed_write && tokenizer.keys().version() == KeyVersion::Two {
+            return Err(usage(
+                "this write has stand-ins, but is too long or in an unknown dialect of SQL, so its columns cannot be checked; \
+                 split it, or write a plain INSERT or UPDATE",
+            ));
+        }
         let is_checked = tokenizer.keys().version() == KeyVersion::Two && tokenizer.rules().have_person_numbers();
         let is_unknown =
             |id: &String| tokenizer.keys().person_shown_as(id).is_some() && !origin.restored_texts.contains(id);

@@ -6,12 +6,28 @@ use symbolon_tokenizer::{
 };
 
 use crate::fhir_patches::patched_resources;
-use crate::named_people::{PEOPLE_MAX, STATEMENT_NAMES, StoredValue, assignments, bound_values, stored_values};
+use crate::named_people::{
+    PEOPLE_MAX, STATEMENT_NAMES, StoredValue, assignments, bound_values, may_have_statement, resembles_storing,
+    stored_values,
+};
+use crate::update_expressions::updated_attributes;
 
 /// The fields that have what a search looks for.
 const SEARCH_FIELDS: [&str; 4] = ["q", "query", "search", "filter"];
 /// The members that only state the type of their parent's value, or how it is assigned.
-const OPERATORS: [&str; 8] = ["S", "N", "stringValue", "set", "add", "append", "push", "each"];
+const OPERATORS: [&str; 11] = [
+    "S",
+    "N",
+    "SS",
+    "NS",
+    "L",
+    "stringValue",
+    "set",
+    "add",
+    "append",
+    "push",
+    "each",
+];
 /// The members that say to which field the `value` beside them goes, as `path` does in a JSON Patch.
 const TARGET_NAMES: [&str; 6] = ["path", "field", "column", "attribute", "key", "name"];
 
@@ -23,6 +39,8 @@ pub(crate) struct UnsafeFields {
     pub(crate) kept: Option<String>,
     /// Whether SQL would store a real value without naming its column, which may be a kept one.
     pub(crate) has_unknown_column: bool,
+    /// Whether SQL that cannot be parsed may store a real value.
+    pub(crate) has_unparsed_write: bool,
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
 }
@@ -131,6 +149,11 @@ impl FieldChecker<'_> {
                     let Value::Scalar(statement) = statement else { continue };
                     self.check_bound_values(statement.as_str(), value);
                 }
+                for (attribute, value) in updated_attributes(value) {
+                    if self.found.kept.is_none() && self.tokenizer.rules().keep_wherever_ruled(attribute) {
+                        self.check_kept(attribute, &value.to_json());
+                    }
+                }
                 let is_patch = members.iter().any(|(name, _)| name == "path");
                 for (name, value) in members {
                     let name = last_name_in(name);
@@ -197,6 +220,8 @@ impl FieldChecker<'_> {
                 None => self.found.has_unknown_column |= *has_placeholder || self.has_stand_in(text),
             }
         }
+        self.found.has_unparsed_write |=
+            has_values && stored.is_none() && may_have_statement(field) && resembles_storing(text);
         match assignments(text) {
             Some(pairs) => pairs
                 .into_iter()

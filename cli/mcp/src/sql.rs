@@ -54,20 +54,7 @@ pub(super) fn has_only_query(arguments: &str) -> bool {
 
 /// Returns whether one of a tool's `arguments` is an SQL statement that changes rows.
 pub(super) fn has_write(arguments: &str) -> bool {
-    let is_write = |text: &str| {
-        if is_sql_write(text) {
-            return true;
-        }
-        // Some dialects cannot be parsed.
-        let text = text.to_ascii_lowercase();
-        let mut words = text.split_whitespace();
-        match words.next() {
-            Some("update") => words.any(|word| word == "set") && text.contains('='),
-            Some("insert" | "merge" | "replace" | "upsert") => words.take(3).any(|word| word == "into"),
-            _ => false,
-        }
-    };
-    parse(arguments).is_some_and(|arguments| arguments.values().filter_map(Value::as_str).any(is_write))
+    parse(arguments).is_some_and(|arguments| arguments.values().filter_map(Value::as_str).any(is_sql_write))
 }
 
 /// Returns whether all stand-ins in a tool's `arguments` are in a query.

@@ -89,7 +89,11 @@ impl<'a> Planner<'a> {
             self.leave_out(NoticeKind::JoinedIds, name);
             return None;
         }
-        if self.is_request(Evidence::OtherTable)
+        // An erasure depends on this, so it holds for the sets of earlier releases too.
+        if self
+            .requested_people
+            .as_ref()
+            .is_some_and(|request| request.evidence == Evidence::OtherTable)
             && !is_owned
             && fields.has_only_plain_id()
             && !fields.own_ids.is_empty()

@@ -559,7 +559,11 @@ fn a_name_is_found_with_its_umlauts_and_as_one_character() {
         ("Ann Lee", "bo.li85@1800.Flowers, bo.ray2@rest.Health", "_, _"),
         ("Tom Ray, RN", "RN gave it", "RN gave it"),
         ("van Dijk, Jan", "dosis van 5 mg", "dosis van 5 mg"),
-        ("Ann Lee", "bo@1800.Flowers, Pt.O2@2L.Then", "_, Pt.O2@2L.Then"),
+        (
+            "Ann Lee",
+            "bo@1800.Flowers, bo.85@1200.Health, Pt.O2@2L.Then",
+            "_, _, Pt.O2@2L.Then",
+        ),
         ("Ann Lee", "2mg@0800.Then stop", "2mg@0800.Then stop"),
     ]) {
         let shown = run.json(&json!({"id": id, "name": name, "note": note}));

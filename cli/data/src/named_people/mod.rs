@@ -20,9 +20,8 @@ use paths::{FILLER_WORDS, without_lookup_words};
 pub(crate) use paths::{evidence_for_owner, in_path, subject_of};
 pub(crate) use sql_rows::{RowIds, has_things};
 pub use sql_writes::is_sql_write;
-pub(crate) use sql_writes::{StoredValue, stored_values};
-pub(crate) use statements::is_graphql_request;
-pub(crate) use statements::{STATEMENT_NAMES, assignments, bound_values};
+pub(crate) use sql_writes::{StoredValue, resembles_storing, stored_values};
+pub(crate) use statements::{STATEMENT_NAMES, assignments, bound_values, is_graphql_request, may_have_statement};
 use statements::{in_statement, only_table, where_clause};
 
 /// The maximum number of people that one request may name.

@@ -9,7 +9,7 @@ use symbolon_tokenizer::{Evidence, Rules};
 
 use super::evidence_for_owner;
 use super::sql_columns::{ALL_COLUMNS, Column, Source, result_columns};
-use super::statements::{STATEMENT_NAMES, compile, only_table};
+use super::statements::{compile, may_have_statement, only_table};
 
 /// What the ids in the rows of a statement identify.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,15 +49,19 @@ impl RowIds {
         static READS_ROWS: LazyLock<Regex> = LazyLock::new(|| {
             compile(r"(?is-u)\bselect\b(?u:.*)\bfrom\b|\b(?:update|into|delete)\b(?u:.*)\b(?:returning|output)\b")
         });
-        let is_named = |known: &str| name.trim_end_matches('s').eq_ignore_ascii_case(known);
-        if !STATEMENT_NAMES.into_iter().chain(["q"]).any(is_named) || !READS_ROWS.is_match(sql) {
+        static JOINS: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is-u)\bfrom\b(?u:.*)(?:\bjoin\b|\bunion\b|=)"));
+        if !may_have_statement(name) || !READS_ROWS.is_match(sql) {
             return None;
         }
         let has_column = |table: &str, column: &str| rules.cover_people(table) && rules.is_own_key(column);
         match result_columns(sql, &has_column) {
             Some(columns) => Self::of_columns(&columns, rules),
             // This is GraphQL, or a search in plain words.
-            None if sql.trim_end().ends_with('}') || name == "q" && only_table(sql).is_none() => None,
+            None if sql.trim_end().ends_with('}')
+                || name == "q" && only_table(sql).is_none() && !JOINS.is_match(sql) =>
+            {
+                None
+            }
             // Other query languages, such as Salesforce's, only resemble SQL.
             None => Some(only_table(sql).map_or(Self::Unclear, |table| Self::of_table(table, rules))),
         }
@@ -190,6 +194,16 @@ mod tests {
         ] {
             assert_eq!(row_ids(&sql), Some(RowIds::Unclear), "{sql:.100}");
         }
+    }
+
+    #[test]
+    fn a_search_parameter_can_have_plain_words_or_a_join_that_cannot_be_parsed() {
+        let in_query = |text: &str| RowIds::of_parameter("q", text, &Rules::default());
+        assert_eq!(in_query("how to select a plan from those from last year"), None);
+        assert_eq!(
+            in_query("select v.id from visits v !! join patients p"),
+            Some(RowIds::Unclear)
+        );
     }
 
     #[test]

@@ -36,9 +36,21 @@ pub(crate) fn stored_values(sql: &str) -> Option<Vec<StoredValue>> {
     })
 }
 
-/// Returns whether `text` is valid SQL that changes rows.
+/// Returns whether `text` is SQL that changes rows, even if it cannot be parsed.
 pub fn is_sql_write(text: &str) -> bool {
-    stored_values(text).is_some()
+    static DELETE: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is-u)(?:^|[;)/\n])\s*delete\s+from\s(?u:.*)[=(]"));
+    resembles_storing(text) || DELETE.is_match(text) || stored_values(text).is_some()
+}
+
+/// Returns whether `text` has the words of a statement that stores values, in any dialect and of any length.
+pub(crate) fn resembles_storing(text: &str) -> bool {
+    static STATEMENT: LazyLock<Regex> = LazyLock::new(|| {
+        compile(concat!(
+            r"(?is-u)(?:^|[;()/\n])\s*(?:update\s(?u:.*)\sset\s(?u:.*)=|alter\s+table\s(?u:.*)\supdate\s(?u:.*)=",
+            r"|(?:insert|merge|replace|upsert)(?:\s+\w+){0,2}\s+into\s(?u:.*)\b(?:values?|select|set|using|format|json)\b)"
+        ))
+    });
+    STATEMENT.is_match(text)
 }
 
 #[derive(Default)]
@@ -249,6 +261,15 @@ mod tests {
         assert!(stored_values("insert into t values (lower(%(a)s))").unwrap()[0].has_placeholder);
         assert!(is_sql_write(&format!("update t set a = b::int{}", "[]".repeat(1_900))));
         assert!(is_sql_write("delete from patients where id = 7"));
+        for sql in [
+            "UPDATE visits USING TTL 60 SET code = 'x' WHERE id = 7",
+            "/* a */ UPSERT INTO visits (KEY, VALUE) VALUES ('1', {'code': 'x'})",
+            "ALTER TABLE visits UPDATE code = 'x' WHERE id = 7",
+            "DELETE FROM patients USING TIMESTAMP 5 WHERE id = 7",
+        ] {
+            assert!(stored_values(sql).is_none() && is_sql_write(sql), "{sql}");
+        }
+        assert!(!is_sql_write("Insert a cannula into the left arm"));
         assert!(!is_sql_write("Update on Ann") && !is_sql_write("select 'update'"));
     }
 }

@@ -29,6 +29,12 @@ pub(super) fn compile(expression: &str) -> Regex {
     Regex::new(expression).expect("a valid regular expression")
 }
 
+/// Returns whether a parameter or a member of this `name` may have a statement, or a list of them.
+pub(crate) fn may_have_statement(name: &str) -> bool {
+    let mut known = STATEMENT_NAMES.into_iter().chain(["q", "querie"]);
+    known.any(|known| name.trim_end_matches('s').eq_ignore_ascii_case(known))
+}
+
 /// Returns the number of words in `statement` that are among `wanted`.
 fn count_words(statement: &str, wanted: &[&str]) -> usize {
     let words = statement.split(|sign: char| !sign.is_alphanumeric() && sign != '_');

@@ -1,0 +1,156 @@
+//! Tests the checks of writes and statements in `run --proxy`, against real nodes.
+
+use crate::on_a_cluster::World;
+use crate::tokenized_apis::{Agent, Api, after};
+
+const JSON_HEAD: &str = "200 OK\r\ncontent-type: application/json";
+
+/// Lets the rule set pass every write, and starts an API and an agent behind it.
+fn start_writer(world: &World) -> (Api, Agent) {
+    world.expect_exit(
+        0,
+        r#"symbolon get data/research/rules --reveal | sed 's|^allow = .*|allow = ["POST /**", "PATCH /**"]|' |
+            symbolon put data/research/rules -"#,
+    );
+    let api = Api::start();
+    let agent = Agent::start(world, &format!("--proxy|clinic=prod/clinic@127.0.0.1:{}", api.port));
+    (api, agent)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_is_not_written_into_a_kept_field_and_a_header_can_name_a_person() {
+    let world =
+        World::with_rule_set("--key prod/clinic --rule status=keep --rule patient_id=person --rule client_id=person")
+            .await;
+    world.expect_exit(
+        0,
+        r#"symbolon get data/research/rules --reveal | sed 's|^allow = .*|allow = ["POST /notes"]|' |
+            symbolon put data/research/rules -"#,
+    );
+    let api = Api::start();
+    let agent = Agent::start(&world, &format!("--proxy|clinic=prod/clinic@127.0.0.1:{}", api.port));
+    api.respond(
+        "200 OK\r\ncontent-type: application/json\r\nx-has-more: False",
+        br#"{"patient_id":"77","name":"Smith"}"#,
+    );
+    let patient = agent.curl("$clinic/patients/77");
+    assert!(patient.contains("x-has-more: False"), "{patient}");
+    let [id, name] = ["patient_id", "name"].map(|field| after(&patient, &format!(r#""{field}":""#)));
+    for write in [
+        format!("-d status={name} $clinic/notes"),
+        format!("-d 'note[status]={name}' $clinic/notes"),
+        format!("-X POST $clinic/notes?status={name}"),
+        format!(r#"--json '{{"field":"status","value":"{name}"}}' $clinic/notes"#),
+        format!(r#"--json '{{"status":{{"add":["{name}"]}}}}' $clinic/notes"#),
+        format!(r#"--json '{{"status":{{"S":"{id}"}}}}' $clinic/notes"#),
+        format!(r#"--json '{{"query":"mutation {{ save(status: \"{name}\") }}"}}' $clinic/notes"#),
+        format!(r#"--json '{{"columns":["status"],"values":[["{name}"]]}}' $clinic/notes"#),
+        format!(r#"--json '{{"sql":"UPDATE notes SET status = concat(status, \" {name}\")"}}' $clinic/notes"#),
+        format!(
+            r#"--json '{{"UpdateExpression":"SET status = :a","ExpressionAttributeValues":{{":a":{{"S":"{name}"}}}}}}' $clinic/notes"#
+        ),
+        format!(r#"--json '[{{"path":"/status","value":"{name}"}}]' $clinic/notes"#),
+    ] {
+        agent.expect(&write, ["403", "show unchanged"]);
+    }
+    agent.expect(
+        &format!("-H 'clinic-patient-id: {id}' -H 'x-client-id: {id}' -d note={name} $clinic/notes"),
+        ["200", name],
+    );
+    let requests = api.take_requests();
+    assert!(requests.contains("clinic-patient-id: 77") && requests.contains("x-client-id: 77"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moved_date_is_not_written_back_and_a_statement_names_an_erased_person() {
+    let world = World::with_rule_set("--store --key prod/clinic --rule note=text").await;
+    world.expect_exit(
+        0,
+        r#"symbolon get data/research/rules --reveal | sed 's|^allow = .*|allow = ["POST /*", "POST /v1/*/*"]|' |
+            symbolon put data/research/rules -
+        symbolon data hide research patients.csv && symbolon data erase research 12345 --yes"#,
+    );
+    let api = Api::start();
+    let agent = Agent::start(&world, &format!("--proxy|clinic=prod/clinic@127.0.0.1:{}", api.port));
+    let head = "200 OK\r\ncontent-type: application/json";
+    api.respond(head, br#"{"id":"7","name":"Smith","note":"seen_on=2026-03-01"}"#);
+    let record = agent.curl("$clinic/patients/7");
+    let note = after(&record, r#""note":""#);
+    api.take_requests();
+    agent.expect(
+        &format!(r#"--json '{{"note":"{note}, well"}}' $clinic/notes"#),
+        ["403", "dates were moved"],
+    );
+    let mutation = format!(r#"--json '{{"query":"mutation {{ save(note: \"{note}\") }}"}}' $clinic/graphql"#);
+    agent.expect(&mutation, ["403", "dates were moved"]);
+    agent.expect("--json {} $clinic/v1/chat/completions", ["403", "this is a prompt"]);
+    assert_eq!(api.take_requests(), "");
+
+    api.respond(head, br#"[{"diagnosis":"E11.9"}]"#);
+    let query = |id| format!(r#"--json '{{"sql":"SELECT diagnosis FROM patients WHERE id = {id}"}}' $clinic/query"#);
+    agent.expect(&query(7), ["200", "E11.9"]);
+    agent.expect(&query(12345), ["403", "was erased"]);
+    let projection = r#"--json '{"projection":{"patient_id":12345}}' $clinic/find"#;
+    agent.expect(projection, ["200", "E11.9"]);
+    for path in ["patients/7/../12345/risk", "%70atients//12345/risk"] {
+        agent.expect(&format!("--path-as-is $clinic/{path}"), ["403", "was erased"]);
+    }
+    let batch = r#"--json '{"requests":[{"url":"patients/12345/risk"}]}' $clinic/batch"#;
+    agent.expect(batch, ["403", "was erased"]);
+    let name = after(&record, r#""name":""#);
+    let update = format!(r#"--json '{{"sql":"UPDATE visits SET diagnosis = ?","params":["{name}"]}}' $clinic/query"#);
+    agent.expect(&update, ["403", "show unchanged"]);
+    let unparsed =
+        format!(r#"--json '{{"sql":"UPDATE visits USING TTL 9 SET note = ?","params":["{name}"]}}' $clinic/query"#);
+    agent.expect(&unparsed, ["403", "cannot be checked"]);
+    agent.expect("$clinic/visits?patient_id=7+12345", ["403", "was erased"]);
+    let prompt = r#"--json '{"model":"m","messages":[]}' $clinic/messages"#;
+    agent.expect(prompt, ["403", "this is a prompt"]);
+    api.respond(
+        "423 Locked\r\ncontent-type: application/json",
+        br#"{"diagnosis":"E11.9"}"#,
+    );
+    agent.expect("$clinic/patients/7/status", ["423", "E11.9"]);
+    agent.expect("$clinic/patients/12345/status", ["423", "was erased"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fhir_patch_does_not_put_a_name_into_a_code() {
+    let world = World::with_rule_set("--key prod/clinic").await;
+    world.expect_exit(0, "symbolon data add research --replace --like fhir --yes");
+    let (api, agent) = start_writer(&world);
+    api.respond(
+        JSON_HEAD,
+        br#"{"resourceType":"Patient","id":"p1","name":[{"family":"Smith"}]}"#,
+    );
+    let patient = agent.curl("$clinic/Patient");
+    let name = after(&patient, r#""family":""#);
+    api.take_requests();
+    let patch = |path: &str| {
+        format!(r#"-X PATCH --json '[{{"op":"add","path":"{path}","value":"{name}"}}]' $clinic/Condition/c1"#)
+    };
+    for path in ["/code/text", "/contained/0/bodySite/0/coding/0/display"] {
+        agent.expect(&patch(path), ["403", "show unchanged"]);
+    }
+    assert_eq!(api.take_requests(), "");
+    agent.expect(&patch("/note/0/text"), ["200", name]);
+    assert!(api.take_requests().contains("Smith"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delete_needs_a_known_number_and_the_fields_of_a_graphql_query_share_no_patient() {
+    let world = World::with_rule_set("--store --key prod/clinic --rule 'id=person number' --rule code=keep").await;
+    let (api, agent) = start_writer(&world);
+    api.respond(
+        JSON_HEAD,
+        br#"{"data":{"patient":{"id":"123456789","name":"Smith"},"visits":[{"id":"222333444","code":"E11"}]}}"#,
+    );
+    let shown = agent.curl(r#"--json '{"query":"{ patient { id name } visits { id code } }"}' $clinic/graphql"#);
+    assert!(shown.contains("TKN-") && !shown.contains("E11"), "{shown}");
+    api.take_requests();
+    let delete = |id: &str| format!(r#"--json '{{"sql":"DELETE FROM patients WHERE id = {id}"}}' $clinic/query"#);
+    agent.expect(&delete("555123456"), ["403", "has not given out"]);
+    assert_eq!(api.take_requests(), "");
+    agent.curl(&delete(after(&shown, r#""id":""#)));
+    assert!(api.take_requests().contains("id = 123456789"));
+}
