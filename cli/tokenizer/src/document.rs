@@ -9,10 +9,10 @@ use crate::fhir::Mask;
 use crate::free_text::KEPT_DIGITS_MAX;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, Keys, PersonToken};
-use crate::known_values::ValueClass;
 use crate::notices::Notice;
 use crate::person_ids::{is_person_id, long_salesforce_id, unpadded_spelling, upper_case_spelling, usual_spelling};
 use crate::rules::{Kind, Rule, normalize};
+use crate::value_classes::ValueClass;
 
 /// The words of which the names of the fields that describe a page of records consist.
 const PAGE_WORDS: &str = "count current cursor done elements end has hits is items last limit matched more next number object \

@@ -29,3 +29,9 @@ pub(crate) fn has_id_abbreviation(name: &str) -> bool {
         .iter()
         .any(|word| is_in(word.trim_end_matches(char::is_numeric)))
 }
+
+/// Returns whether the name of a `field` ends with `word`, in any case.
+pub(crate) fn ends_with_word(field: &str, word: &str) -> bool {
+    let end = field.get(field.len().saturating_sub(word.len())..);
+    end.is_some_and(|end| end.eq_ignore_ascii_case(word))
+}

@@ -48,8 +48,13 @@ impl StandInWriter<'_> {
             || known_values.has_forgotten()
                 && field.kind == Kind::Text
                 && self.tokenizer.keys.version() == KeyVersion::Two;
+        // A FHIR patient may have only a nickname.
+        let needs_surname =
+            field.is_fhir && field.kind == Kind::Text && self.tokenizer.keys.version() == KeyVersion::Two;
         let is_named = |person: &Arc<Person>| {
-            known_values.has_name(person.token()) && (!needs_full_name || known_values.has_full_name(person.token()))
+            known_values.has_name(person.token())
+                && (!needs_full_name || known_values.has_full_name(person.token()))
+                && (!needs_surname || known_values.has_surname(person.token()))
         };
         let has_name = person.is_some_and(is_named) && second_person.is_none_or(is_named);
         let may_be_forgotten = person.is_some() && known_values.has_forgotten();

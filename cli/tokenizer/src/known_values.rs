@@ -21,6 +21,7 @@ use crate::recent::Recent;
 use crate::rules::Kind;
 use crate::text::{Finding, FoldedText, Replacement, fold, is_unspaced, words};
 use crate::units::without_dose;
+use crate::value_classes::ValueClass;
 use crate::value_forms::{other_forms, other_spellings};
 use crate::value_searcher::ValueSearcher;
 use crate::{Error, REPLACEMENTS_MAX};
@@ -54,72 +55,6 @@ pub(crate) const BARE_DIGITS_MIN: usize = 9;
 const CHANGED_PEOPLE_MAX: usize = 20_000;
 /// Stands for the kind of a value that is both a person's id and that of something else.
 pub(crate) const AMBIGUOUS_ID: Kind = Kind::Remove;
-
-/// The class of a remembered value. Each class has its own limit, so that the ids of many results displace neither a name nor a
-/// record number.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ValueClass {
-    Name,
-    /// A part of a name. It counts as a `Name`, and is also kept under this class if it has several words.
-    NamePart(NamePart),
-    /// The `display` of a FHIR reference to the person, or a name that is removed. It may be only a part of their name.
-    Display,
-    /// A `Display` such as "Low blood pressure", whose words form no full names.
-    Phrase,
-    Alias,
-    /// A town, a postal code or a line of a FHIR address, which can be an ordinary word, as Normal and Mobile are.
-    Town,
-    /// An identifier, with the kind of its field and a checksum of that field's name.
-    Id(Kind, u16),
-    Number,
-    Birthday,
-    /// A removed value that only looks like an identifier, with such a checksum. Each row may have another one.
-    Guess(u8),
-}
-
-/// Returns a number that tells the names of most fields apart.
-pub(crate) fn name_checksum(field: &str) -> u16 {
-    field.bytes().fold(0, |sum, byte| sum.rotate_left(5) ^ u16::from(byte))
-}
-
-impl ValueClass {
-    pub(crate) fn is_name(self) -> bool {
-        matches!(self, Self::Name | Self::Display | Self::Phrase)
-    }
-
-    /// Returns the class for such a value in a field of this name. There are few, so that a person's values stay few too.
-    pub(crate) fn of_guess(field: &str) -> Self {
-        Self::Guess((name_checksum(field) % 31) as u8)
-    }
-
-    /// Returns the class for an address in a field of this name.
-    pub(crate) fn of_alias(field: &str) -> Self {
-        let ends_with = |word: &&str| {
-            field
-                .get(field.len().saturating_sub(word.len())..)
-                .is_some_and(|end| end.eq_ignore_ascii_case(word))
-        };
-        match field == "line"
-            || [
-                "city",
-                "town",
-                "birthplace",
-                "zip",
-                "zipcode",
-                "zip_code",
-                "postcode",
-                "postalcode",
-                "postal_code",
-                "plz",
-            ]
-            .iter()
-            .any(ends_with)
-        {
-            true => Self::Town,
-            false => Self::Alias,
-        }
-    }
-}
 
 #[derive(Default)]
 struct KnownPerson {
@@ -463,6 +398,10 @@ impl KnownValues {
     pub(crate) fn has_full_name(&self, person: PersonToken) -> bool {
         let known = self.people.get(&person);
         known.is_some_and(|known| known.has_given_name && known.has_family_name)
+    }
+
+    pub(crate) fn has_surname(&self, person: PersonToken) -> bool {
+        self.people.get(&person).is_some_and(|known| known.has_family_name)
     }
 
     /// Returns whether `text` is somebody's town.

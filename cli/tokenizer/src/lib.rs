@@ -56,6 +56,7 @@ mod text;
 mod time_of_day;
 mod tokenizer;
 mod units;
+mod value_classes;
 mod value_forms;
 mod value_searcher;
 

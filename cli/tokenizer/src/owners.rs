@@ -11,11 +11,10 @@ use crate::envelopes::{
 use crate::field_names::{
     has_only_staff, is_foreign_key, is_subject_of_record, is_word_for_person, kind_of_people, personal_kind, stem_of,
 };
-use crate::field_words::{field_words, has_id_abbreviation};
+use crate::field_words::{ends_with_word, field_words, has_id_abbreviation};
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Value, is_identifier};
 use crate::keys::KeyVersion;
-use crate::known_values::ValueClass;
 use crate::name_owners::{has_other_owner, is_role_at_work};
 use crate::notices::NoticeKind;
 use crate::person_fields::{PersonFields, is_named_id};
@@ -23,6 +22,7 @@ use crate::person_ids::{has_thousands, id_in_link, ids_in_cell, is_person_id};
 use crate::planner::{Place, Planner, type_name};
 use crate::record_forms::{FormVerdict, field_names};
 use crate::rules::{Kind, Rule, normalize};
+use crate::value_classes::ValueClass;
 
 /// The people of an object or a row.
 #[derive(Default)]
@@ -557,13 +557,9 @@ impl<'a> Planner<'a> {
 
 /// Returns the kind of a removed field such as `Previous Surname` or `Town`, for which no rule is proposed.
 fn kind_by_ending(name: &str) -> Option<Kind> {
-    let ends_with = |word: &str| {
-        name.get(name.len().saturating_sub(word.len())..)
-            .is_some_and(|end| end.eq_ignore_ascii_case(word))
-    };
-    ends_with("surname")
+    ends_with_word(name, "surname")
         .then_some(Kind::Name)
-        .or(ends_with("town").then_some(Kind::Alias))
+        .or(ends_with_word(name, "town").then_some(Kind::Alias))
 }
 
 /// Returns whether the value of an unknown field is probably a phone number, an address or a record number.

@@ -281,7 +281,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
     }
 }
 
-/// Returns `name` without the table in `visits.patient_id` or `v_patient_id`, and with `pt_` written out.
+/// Returns `name` without the table in `visits.patient_id`, `visit_patient_id` or `v_patient_id`, and with `pt_` written out.
 fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
     let name = without_key_word(
         name.rsplit_once('.')
@@ -290,6 +290,9 @@ fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
     match name.split_once(['_', ' ']) {
         Some((word, rest)) if word.eq_ignore_ascii_case("pt") && !rest.is_empty() => format!("patient_{rest}").into(),
         Some((alias, rest)) if alias.len() == 1 && is_foreign_key(rest) => rest.into(),
+        Some((table, rest)) if rest.starts_with("patient") && Evidence::of_name(table) == Evidence::Things => {
+            rest.into()
+        }
         _ => name.into(),
     }
 }

@@ -16,13 +16,13 @@ use crate::field_names::{
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::{KeyVersion, Keys, PersonToken};
-use crate::known_values::ValueClass;
 use crate::links::leads_to_page;
 use crate::name_owners::{groups_fields_of_other, is_nested_name_of_other, is_unknown_parent};
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::person_fields::{PersonFields, is_labelled_id, is_named_id, is_own_key};
 use crate::person_ids::{id_in_link, is_null_marker, is_person_id};
 use crate::rules::{FieldPath, Kind, PersonForm, Rule, Rules};
+use crate::value_classes::ValueClass;
 
 /// Returns the type that FHIR, Stripe or Salesforce state in an object. It counts as part of its members' paths.
 pub(crate) fn type_name(object: &Value) -> Option<&str> {

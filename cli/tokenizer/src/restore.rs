@@ -18,7 +18,6 @@ use crate::json::{EditedJson, Node, Scalar, is_identifier, is_number, names_and_
 use crate::keys::{
     PersonToken, find_tokens, in_original_case, is_name_token, similar_aliases, with_plain_hyphens, with_usual_prefixes,
 };
-use crate::known_values::name_checksum;
 use crate::links::{Link, page_parameter};
 use crate::numbers::{digit_groups, digits_of, with_digits, without_country_code};
 use crate::patterns::is_part_of_other_value;
@@ -26,6 +25,7 @@ use crate::person_fields::is_named_id;
 use crate::recent::Recent;
 use crate::text::{continues_word, fold, splice};
 use crate::tokenizer::{JsonType, StandIn, StandInKind};
+use crate::value_classes::name_checksum;
 use crate::{Error, LINK_PARAMETER};
 
 /// The number of stand-ins that are remembered. Long values count as several.

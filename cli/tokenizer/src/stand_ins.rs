@@ -14,7 +14,6 @@ use crate::field_words::field_words;
 use crate::free_text::KEPT_DIGITS_MAX;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, Person, PersonToken, find_tokens, is_name_token};
-use crate::known_values::name_checksum;
 use crate::name_owners::has_other_owner;
 use crate::notices::NoticeKind;
 use crate::numbers::digits_of;
@@ -23,6 +22,7 @@ use crate::positions::is_page_list;
 use crate::restore::RESERVED;
 use crate::rules::{Kind, PersonForm};
 use crate::tokenizer::{JsonType, Lookups, StandIn, StandInKind, Tokenizer};
+use crate::value_classes::name_checksum;
 
 /// The words in the names of the dates at which something begins.
 const BEGINNINGS: [&str; 6] = ["start", "onset", "begin", "admi", "from", "since"];

@@ -16,7 +16,7 @@ use crate::fhir::VERSION_ELEMENTS;
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::Value;
 use crate::keys::{KeyVersion, Keys, Person, PersonToken};
-use crate::known_values::{KnownValues, ValueClass, name_checksum};
+use crate::known_values::KnownValues;
 use crate::links::{ContinuedRequest, Link};
 use crate::moved_dates::MovedDates;
 use crate::name_owners::NamePart;
@@ -28,6 +28,7 @@ use crate::reader::Record;
 use crate::recent::Recent;
 use crate::rules::{Kind, PersonForm, Rule, Rules};
 use crate::stand_ins::{MissingKey, StandInWriter};
+use crate::value_classes::{ValueClass, name_checksum};
 
 /// The number of stand-in numbers that are recognized in prompts, and left as they are.
 const SHOWN_NUMBERS_MAX: usize = 100_000;

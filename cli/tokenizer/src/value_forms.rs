@@ -1,9 +1,10 @@
 //! The other forms in which a text can have a known value.
 
 use crate::birthdays::possible_days;
-use crate::known_values::{BARE_DIGITS_MIN, ValueClass};
+use crate::known_values::BARE_DIGITS_MIN;
 use crate::numbers::{digits_of, without_country_code};
 use crate::text::is_unspaced;
+use crate::value_classes::ValueClass;
 
 /// Returns how else people type a full name or a number. These forms are not remembered, to save memory.
 pub(crate) fn other_spellings((class, value): &(ValueClass, String)) -> Vec<(ValueClass, String)> {

@@ -316,8 +316,17 @@ fn a_doubt_about_whose_record_it_is_does_not_show_an_erased_person() {
         json!({"row": [relative, {"code": "B20"}]}).to_string(),
     ]
     .into_iter()
-    .chain(["pt_id", "patient_uid", "patients_id", "v_patient_id", "patient_code"].map(visit))
-    {
+    .chain(
+        [
+            "pt_id",
+            "patient_uid",
+            "patients_id",
+            "v_patient_id",
+            "visit_patient_id",
+            "patient_code",
+        ]
+        .map(visit),
+    ) {
         assert!(!run_with(fields, &["8", "0"]).hide(&input).contains("B20"), "{input}");
     }
     for input in [

@@ -741,3 +741,15 @@ fn the_identifiers_of_results_do_not_displace_the_record_number() {
     ));
     assert_eq!(blank(shown["note"][0]["text"].as_str().unwrap()), "of _");
 }
+
+#[test]
+fn a_nickname_alone_does_not_let_a_note_pass() {
+    let [mut run, _] = both_runs(false);
+    let patient = |name: Value| json!({"resourceType": "Patient", "id": "12345", "name": [name]}).to_string();
+    let note = about_patient("Condition", json!({"note": [{"text": "Mr Miller has a rash"}]})).to_string();
+    run.hide(&patient(json!({"use": "nickname", "given": ["Bob"]})));
+    assert!(!run.hide(&note).contains("rash"));
+    run.hide(&patient(json!({"family": "Miller"})));
+    let shown = run.hide(&note);
+    assert!(shown.contains("rash") && !shown.contains("Miller"), "{shown}");
+}

@@ -11,10 +11,10 @@ use crate::document::Part;
 use crate::field_names::precedes_person;
 use crate::json::{Scalar, Value};
 use crate::keys::KeyVersion;
-use crate::known_values::ValueClass;
 use crate::notices::NoticeKind;
 use crate::planner::{Place, Planner};
 use crate::rules::{Kind, Rule, normalize};
+use crate::value_classes::ValueClass;
 
 /// The data types whose members qualify each other, as `frequencyMax` does `frequency`.
 const INDIVISIBLE_TYPES: [&str; 2] = ["Dosage", "Timing"];
