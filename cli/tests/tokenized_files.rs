@@ -364,3 +364,25 @@ async fn messages_name_tokens_in_another_case_but_no_fields_of_a_file_with_names
     let reveal = "symbolon data hide research names.csv | tr A-Z a-z | symbolon data reveal research -";
     world.expect_output(0, reveal, "restore their case");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn further_tables_join_with_those_of_the_first_sample() {
+    let world = World::with_a_bot().await;
+    world.expect_exit(
+        0,
+        r#"echo '[{"id":7,"name":"Ann Smith","dob":"1980-05-15","email":"a@x.example"}]' > patients.json
+        echo '[{"id":501,"patient_id":7,"day":"2026-03-01"}]' > visits.json
+        echo '[{"patient_id":7,"visit_id":501}]' > labs.json
+        symbolon data add later patients.json visits.json --yes
+        symbolon data add later --replace labs.json --yes
+        id=$(symbolon data hide later visits.json | grep -o '"id":[0-9]*' | cut -d: -f2)
+        test -n "$id" && symbolon data hide later labs.json | grep "\"visit_id\":$id""#,
+    );
+    // Only one of these tables has the birthday.
+    world.expect_exit(
+        0,
+        r"printf 'patient_id,name,dob\n7,Ann Smith,1980-05-15\n' > patients.csv
+        printf 'patient_id,name,day\n7,Ann Smith,2026-03-01\n' > visits.csv
+        symbolon data add both patients.csv visits.csv --yes",
+    );
+}

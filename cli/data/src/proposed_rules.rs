@@ -40,7 +40,11 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rul
     let has_integer_ids = earlier_rules
         .iter()
         .any(|rule| rule.is_plain_person_id() && rule.spelling == "person integer");
-    let has_kind = |kind: &str| has_rule(kind) || kind == "id integer" && has_integer_ids && !has_rule("id");
+    // An email address has the kind `id` too, but joins with no visit.
+    let has_token_keys = earlier_rules
+        .iter()
+        .any(|rule| rule.spelling == "id" && rule.field.to_ascii_lowercase().ends_with("id"));
+    let has_kind = |kind: &str| has_rule(kind) || kind == "id integer" && has_integer_ids && !has_token_keys;
     let mut guesses = sample.guesses();
     let lacks_rule = |field: &SampleField| {
         let rule = field.rule(&earlier_rules);
@@ -57,7 +61,8 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rul
         .iter()
         .any(|rule| rule.is_plain_person_id() && is_token_person(&rule.spelling))
         || guesses.iter().any(|(name, _, guess)| {
-            name.eq_ignore_ascii_case("id") && matches!(guess, Guess::Kind(kind) if is_token_person(kind))
+            name.eq_ignore_ascii_case("id")
+                && matches!(guess, Guess::Kind(kind) if is_token_person(kind) || kind == "id")
         });
     let mut unknown_fields = Vec::new();
     for (name, field, guess) in guesses {
@@ -82,7 +87,8 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rul
         // A new field must join with the earlier ones of its kind.
         let token_kind = kind.trim_end_matches(" integer");
         let forms = [" integer", "", " keep", " number"].map(|form| [token_kind, form].concat());
-        let kind = forms.iter().find(|form| has_kind(form)).unwrap_or(&kind);
+        let is_text = kind == "id" && field.has_values() && !field.has_only_integers() && has_rule("id");
+        let kind = forms.iter().find(|form| has_kind(form) && !is_text).unwrap_or(&kind);
         let rule = Rule::new(&name, kind).map_err(usage)?;
         if kind.starts_with("id") && field.may_refer_to_other_person() {
             say(&printable(&format!(

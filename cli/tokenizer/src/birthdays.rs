@@ -64,7 +64,7 @@ impl Numbers {
     }
 }
 
-/// Returns the days that `birthday` may mean, if it is a Unix time, a time in UTC, or six digits.
+/// Returns the days that `birthday` may mean, if it is a Unix time, a time in UTC, or six digits that may begin with the year.
 pub(crate) fn possible_days(birthday: &str) -> Vec<String> {
     /// Midnight in the easternmost time zone is this much before that of UTC.
     const OFFSET_SECONDS_MAX: i64 = 14 * 3_600;
@@ -76,7 +76,20 @@ pub(crate) fn possible_days(birthday: &str) -> Vec<String> {
         Ok(19_000_101..21_000_101) => Vec::new(),
         Ok(ticks) if ticks.unsigned_abs() < 10_000_000_000 => vec![ticks, ticks.div_euclid(1_000)],
         Ok(ticks) => vec![ticks.div_euclid(1_000)],
-        Err(_) if birthday.ends_with('Z') => seconds_of(birthday).into_iter().collect(),
+        Err(_)
+            if let [first, second, third] = *birthday.split(['/', '-', '.']).collect::<Vec<_>>()
+                && birthday.len() == "80/05/15".len()
+                && first.len() == 2 =>
+        {
+            return vec![format!("{second}/{third}/{first}")];
+        }
+        Err(_)
+            if ["Z", "+00", "+0000", "+00:00", " UTC"]
+                .iter()
+                .any(|zone| birthday.ends_with(zone)) =>
+        {
+            seconds_of(birthday).into_iter().collect()
+        }
         Err(_) => Vec::new(),
     };
     let local_times = times.into_iter().flat_map(|time| [time, time + OFFSET_SECONDS_MAX]);
@@ -87,7 +100,7 @@ pub(crate) fn possible_days(birthday: &str) -> Vec<String> {
 /// Returns whether `birthday` is a time in UTC that is midnight further east, where the next day has begun.
 pub(crate) fn may_be_eastern_midnight(birthday: &str) -> bool {
     static MIDNIGHT: LazyLock<Regex> =
-        LazyLock::new(|| crate::compile(r"[T ](?:1[013-9]|2[0-3]):(?:00|15|30):00(?:\.0+)?(?:Z|\+00:00)$"));
+        LazyLock::new(|| crate::compile(r"[T ](?:1[013-9]|2[0-3]):(?:00|15|30):00(?:\.0+)?(?:Z|\+00(?::?00)?| UTC)$"));
     birthday.len() > "1980-05-15T00:00".len() && MIDNIGHT.is_match(birthday)
 }
 

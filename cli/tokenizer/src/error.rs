@@ -31,6 +31,9 @@ pub enum Error {
     /// A text in a prompt exceeds [`TEXT_BYTES_MAX`] or [`REPLACEMENTS_MAX`].
     #[error("a text has more than {} MiB, or {REPLACEMENTS_MAX} values to replace; split it", TEXT_BYTES_MAX >> 20)]
     TextTooLong,
+    /// A text has a word that a write has had in place of a stand-in, and that could also be ordinary text.
+    #[error("it may repeat a name or an id that the program has written")]
+    PossibleEcho,
     /// The row at this line is a header, and does not have the columns of the first one.
     #[error(
         "the row at line {0} is another header, with other columns; pass each table on its own, delete the rows that only describe its columns, or if it is a record, pass --one-header"

@@ -141,7 +141,15 @@ pub(crate) fn names_own_birthday(name: &str) -> bool {
 /// that is the person's own object.
 pub(crate) fn personal_kind([name, parent]: [&str; 2]) -> Option<Kind> {
     let (name, parent) = (normalize(name), normalize(parent));
-    let kind = match (name.as_str(), parent.as_str()) {
+    // FHIR's extensions name the type of their value.
+    let parent = match parent.as_str() {
+        "valueidentifier" => "identifier",
+        "valuecontactpoint" => "telecom",
+        "valueaddress" => "address",
+        "valuehumanname" => "name",
+        parent => parent,
+    };
+    let kind = match (name.as_str(), parent) {
         ("value", "identifier") => "id",
         ("value", "telecom") | ("line" | "text", "address") => "alias",
         ("text", "name") => "name",

@@ -32,7 +32,7 @@ const SEARCHED_PATIENTS_MAX: usize = 100;
 const SHOWN_TEXT_BYTES_MAX: usize = 200;
 
 /// What takes the place of a date that cannot be moved.
-const REMOVED: &str = "[removed]";
+pub(crate) const REMOVED: &str = "[removed]";
 
 const QUOTES: [char; 2] = ['"', '\''];
 
@@ -82,9 +82,7 @@ impl StandInWriter<'_> {
         let patients = self
             .mentioned_patients
             .and_then(|patients| patients.get(&field.resource));
-        let patients = patients
-            .filter(|_| person.is_none())
-            .map_or(&[][..], |patients| patients);
+        let patients = patients.map_or(&[][..], |patients| patients);
         // A published code is shown even among more patients than can be looked for.
         if patients.len() > SEARCHED_PATIENTS_MAX && kind != Kind::Term {
             return Err(NoticeKind::TooLong);
@@ -253,7 +251,10 @@ impl StandInWriter<'_> {
             }
             findings
         });
-        self.replace_findings(text, findings).map_err(|_| Error::TextTooLong)
+        self.replace_findings(text, findings).map_err(|reason| match reason {
+            NoticeKind::PossibleEcho => Error::PossibleEcho,
+            _ => Error::TextTooLong,
+        })
     }
 
     /// Returns the replacement for an `id` that a person and a thing both have. Unless it is in a JSON member such as

@@ -232,13 +232,24 @@ impl Planner<'_> {
     /// Returns the patient in a member such as `"patient": "/patients/7"` or `"patient": {"pk": 7}`, whatever its rule is.
     fn linked_patient(&self, name: &str, value: &Value) -> Option<ImpliedOwner> {
         let (word, ending) = name.split_at_checked("patient".len())?;
-        word.eq_ignore_ascii_case("patient").then_some(())?;
+        let reference = value.member("reference");
+        let is_subject = || {
+            word == "subject"
+                && reference
+                    .and_then(Value::as_text)
+                    .is_some_and(|text| text.contains("Patient/"))
+        };
+        (word.eq_ignore_ascii_case("patient") || is_subject()).then_some(())?;
         // The sets of earlier releases keep the tokens that they give such records.
         let is_new_set = self.keys.version() == KeyVersion::Two;
         let member = |names: &[&str]| names.iter().find_map(|name| value.member(name)).filter(|_| is_new_set);
         let id = match &*normalize(ending) {
             "" if let Some(key) = member(&["pk", "objectId"]) => single_id(key)?,
-            "" => id_in_link(member(&["href", "url", "uri", "@id"]).unwrap_or(value).as_text()?)?,
+            "" => id_in_link(
+                member(&["href", "url", "uri", "@id", "reference"])
+                    .unwrap_or(value)
+                    .as_text()?,
+            )?,
             "url" | "uri" | "link" | "href" if is_new_set => id_in_link(value.as_text()?)?,
             _ => return None,
         };

@@ -217,6 +217,17 @@ impl KnownPerson {
                     .then(|| (ValueClass::Name, [first, second].concat())),
             );
         }
+        // In Ó Briain, the first word is no initial.
+        for (_, surname) in self
+            .values
+            .iter()
+            .filter(|(class, _)| *class == ValueClass::NamePart(NamePart::Family))
+        {
+            let first_part = parts
+                .first()
+                .filter(|_| surname.split(' ').next().is_some_and(is_initial));
+            values.extend(first_part.map(|given| (ValueClass::Name, format!("{given} {surname}"))));
+        }
         // Yang Yang and Minji O have only one such part.
         if let [part] = *parts
             && self.has_given_name

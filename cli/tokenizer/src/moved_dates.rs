@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use crate::dates::find_iso_dates;
 use crate::escapes::unescape;
+use crate::free_text::REMOVED;
 use crate::recent::Recent;
 
 /// The number of passages that are remembered.
@@ -35,17 +36,18 @@ impl MovedDates {
         }
     }
 
-    /// Returns whether `text` repeats a passage around such a date. That of a short note has fewer letters.
+    /// Returns whether `text` repeats a passage around such a date, or one that has lost a value. That of a short note has fewer letters.
     pub(crate) fn appear_in(&self, text: &str) -> bool {
         let text = unescape(text);
         let is_known = |letters: &str, side: char, date: &str| {
             let mut ends = letters.char_indices().map(|(end, _)| end).chain([letters.len()]);
             ends.any(|end| self.0.get(&format!("{}{side}{date}", &letters[..end])).is_some())
         };
-        find_iso_dates(&text).any(|date| {
-            let ([before, after], date) = (letters_around(&text, date.clone()), &text[date]);
-            is_known(&before, '<', date) || is_known(&after, '>', date)
-        })
+        text.contains(REMOVED)
+            || find_iso_dates(&text).any(|date| {
+                let ([before, after], date) = (letters_around(&text, date.clone()), &text[date]);
+                is_known(&before, '<', date) || is_known(&after, '>', date)
+            })
     }
 }
 

@@ -15,7 +15,10 @@ use crate::value_forms::without_umlauts;
 /// What lies between two neighbouring fields: the label of a part of a name, the syntax of JSON, XML, HL7 or a table, or
 /// the markup around a word.
 pub(crate) const FIELD_BOUNDARY: &str = concat!(
-    r"</[\w:]+>\s*<[\w:]+(?: [^<>]{0,100})?>|",
+    // An empty field, as for a middle name, can be between the two.
+    r#"</[\w:]+>\s*<[\w:]+(?:/>|>\s*</[\w:]+>)\s*<[\w:]+>|["']?\s*(?:,\s*(?:""|''|(?i-u:none|null|nan))?\s*,|[;|^]\s*(?:""|(?i-u:none|null|nan))?\s*[;|^])\s*["']?|"#,
+    r#"["']\s*[;|\t]\s*["']|\b\*{1,2}\b|"#,
+    r"\s{0,16}</[\w:]+>(?:\s*<dt>[^<>]{0,40}</dt>|\s*</tr>\s*<tr>\s*<t[hd]>[^<>]{0,40}[Nn]ame:?</t[hd]>)?\s*<[\w:]+(?: [^<>]{0,100})?>\s{0,16}|",
     r"(?-u:[\s[:punct:]]{1,16})(?i-u:(?:first|middle|last|given|family|sur)[_ ]?(?:name| value)?|[flm]_?name|forename)(?-u:[\s[:punct:]0-9]{1,24})",
     r#"|["'](?:::\w+)?\]?\s*,\s*[bnuBNU]?["'](?:\w+["']\s*:\s*\[?\s*["'])?|\s*[|;^│┃┆┊║]\s*"#,
     r"|(?:\*{1,2}|</[a-z]{1,6}>),? (?:\*{1,2}|<[a-z]{1,6}>)?|,? (?:\*{1,2}|<[a-z]{1,6}>)|<br ?/?>|\b ?/ ?\b| - |\\, ",
@@ -35,6 +38,10 @@ pub(crate) fn find_with_other_punctuation<'a>(
     let parts = name
         .split([' ', ',', '^'])
         .filter(|part| part.len() >= JOINED_LETTERS_MIN);
+    let halves = name
+        .split([' ', ',', '^', '-'])
+        .filter(|half| half.contains('\'') && name.contains('-'));
+    let parts = parts.chain(halves.filter(|half| half.len() >= JOINED_LETTERS_MIN));
     let is_surname_with_particles = name.contains(' ') && !name.contains(',');
     let parts = parts.chain(is_surname_with_particles.then_some(name));
     let ranges = parts.flat_map(move |part| {

@@ -73,6 +73,17 @@ impl NamePart {
     pub(crate) fn of_field(field: &str) -> Option<Self> {
         let field = normalize(field);
         let has = |words: &[&str]| words.iter().any(|word| field.contains(word));
+        let is_short = |name: &str| {
+            field
+                .strip_suffix(name)
+                .is_some_and(|start| start.is_empty() || consists_of_own_words(start))
+        };
+        if let Some((_, part)) = [("fname", Self::Given), ("mname", Self::Middle), ("lname", Self::Family)]
+            .into_iter()
+            .find(|(name, _)| is_short(name))
+        {
+            return Some(part);
+        }
         let is_given = has(&["first", "given", "forename", "nickname", "vorname"]) && !has(&["firstsurname"]);
         match (is_given, has(&["last", "family", "surname", "maiden", "nachname"])) {
             (true, false) => Some(Self::Given),

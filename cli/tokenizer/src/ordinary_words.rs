@@ -91,7 +91,14 @@ const PLACEHOLDER_WORDS: [&str; 41] = [
     "contact",
 ];
 /// The words that are placeholders on their own too. Last and Given are surnames.
-const PLACEHOLDERS: [&str; 13] = [
+const PLACEHOLDERS: [&str; 20] = [
+    "not",
+    "known",
+    "unk",
+    "fnu",
+    "lnu",
+    "unidentified",
+    "withheld",
     "redacted",
     "anonymous",
     "anonymized",

@@ -9,7 +9,8 @@ use crate::envelopes::{
     type_among,
 };
 use crate::field_names::{
-    has_only_staff, is_foreign_key, is_subject_of_record, is_word_for_person, kind_of_people, personal_kind, stem_of,
+    has_only_staff, is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_person, kind_of_people,
+    names_own_birthday, personal_kind, stem_of,
 };
 use crate::field_words::{ends_with_word, field_words, has_id_abbreviation};
 use crate::implied_owners::{Evidence, ImpliedOwner};
@@ -20,7 +21,7 @@ use crate::notices::NoticeKind;
 use crate::person_fields::{PersonFields, is_named_id};
 use crate::person_ids::{has_thousands, id_in_link, ids_in_cell, is_person_id};
 use crate::planner::{Place, Planner, type_name};
-use crate::record_forms::{FormVerdict, field_names};
+use crate::record_forms::{FormVerdict, field_names, has_grouped_identity};
 use crate::rules::{Kind, Rule, normalize};
 use crate::value_classes::ValueClass;
 
@@ -33,6 +34,8 @@ pub(crate) struct Owners {
     pub(crate) has_record_ids: bool,
     /// Whether the object is a thing, whose `name` is not its person's.
     pub(crate) is_thing: bool,
+    /// Whether the object only refers to its person, so that its names may be a doctor's, a contact's or a test's.
+    pub(crate) has_doubtful_names: bool,
     /// Whether the object only encloses people's records, as a ward or a message does.
     pub(crate) is_envelope: bool,
     /// Whether the object has the name or the birthday of the first of its `people`.
@@ -53,6 +56,15 @@ impl Owners {
             is_envelope: true,
             ..Self::default()
         }
+    }
+
+    /// Returns whether the record's member `name` may have another name than that of the first of its `people`.
+    pub(crate) fn may_have_other_name(&self, name: &str, value: &Value) -> bool {
+        self.is_thing && (is_plain_name(name) || name == "attributes")
+            || self.has_doubtful_names
+                && !value.is_array()
+                && kind_of_people(name).is_none()
+                && !matches!(value, Value::Object(members) if has_grouped_identity(members))
     }
 }
 
@@ -108,7 +120,6 @@ impl<'a> Planner<'a> {
             && implied_owner
                 .as_ref()
                 .is_some_and(|owner| owner.evidence == Evidence::UnknownOwner)
-            && !fields.has_birthday
             && self.keys.version() == KeyVersion::Two
         {
             self.leave_out(NoticeKind::Unidentified, name);
@@ -339,6 +350,17 @@ impl<'a> Planner<'a> {
                 || self.rules.have_name_parts()
                 // The people have a table of their own, to which this one refers.
                 || self.rules.name_person("id") && fields.named_ids.iter().all(|(_, rule)| is_foreign_key(&rule.field)));
+        let has_birthdays = || self.rules.have_kind(Kind::Date(Shift::Birthday));
+        let refers_to_person = self.keys.version() == KeyVersion::Two
+            && !fields.has_birthday
+            && !fields.named_ids.is_empty()
+            && fields
+                .named_ids
+                .iter()
+                .all(|(_, rule)| is_foreign_key(&rule.field) || is_subject_of_record(&rule.field));
+        // The people's own records have a birthday, or their id in `id`.
+        owners.has_doubtful_names = refers_to_person
+            && (self.rules.name_person("id") || (fields.has_id || !fields.has_personal_name) && has_birthdays());
         let mut ids = fields.named_ids;
         if ids.is_empty() {
             ids = if fields.own_ids.is_empty() {
@@ -524,6 +546,10 @@ impl<'a> Planner<'a> {
                 let kind = personal_kind(names)
                     .or_else(|| personal_kind(names.map(stem_of)))
                     .or_else(|| kind_by_ending(name))
+                    .or_else(|| {
+                        (scalar.canonical().contains(char::is_numeric) && names_own_birthday(name))
+                            .then_some(Kind::Date(Shift::Birthday))
+                    })
                     .filter(|_| !matches!(scalar.canonical(), "" | "NA"));
                 let class = kind.map(|kind| match kind {
                     Kind::Name => ValueClass::Display,
@@ -577,7 +603,12 @@ fn looks_like_identifier(name: &str, value: &str) -> bool {
         let ending = letters.rsplit_once(word).map(|(_, ending)| ending);
         ending.is_some_and(|ending| ["no", "nr", "num", "number", "id"].contains(&ending))
     };
-    let has_word = WORDS.iter().any(|word| letters.contains(word))
+    let is_called_number = || {
+        let last_word = field_words(name).pop().unwrap_or_default();
+        ["no", "nr", "num"].contains(&&*last_word)
+    };
+    let has_word = is_long && is_called_number()
+        || WORDS.iter().any(|word| letters.contains(word))
         || (letters.contains("ssn") || letters.contains("mrn")) && has_id_abbreviation(name)
         || letters.contains("tel") && field_words(name).iter().any(|word| word == "tel")
         || DOUBTFUL_WORDS

@@ -124,8 +124,9 @@ pub(crate) fn find_labelled_names(
         LazyLock::new(|| crate::compile(&format!(r#"["']([^"'\\\n]{{1,64}})["']\s*:\s*({STRING})"#)));
     static VALUE: LazyLock<Regex> = LazyLock::new(|| crate::compile(&format!(r"({STRING})(\s*:)?")));
     // A word in lower case could be the type in a schema, unless it leads to a name, as in `de la Cruz`.
-    static NAME: LazyLock<Regex> =
-        LazyLock::new(|| crate::compile(r"^(?:\p{Ll}{1,4}[ '-]){0,2}(?:\p{Lu}'?[\p{L}\p{M}’.-]|\p{Lo})[^\\]{0,60}$"));
+    static NAME: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(r"^(?:\p{Ll}{1,4}[ '-]){0,2}(?:\p{Lu} \p{Lu}|\p{Lu}'?[\p{L}\p{M}’.-]|\p{Lo})[^\\]{0,60}$")
+    });
     // Alone, these are the words for a dose or a font too.
     let is_fhir = ["given", "family"]
         .iter()

@@ -19,11 +19,21 @@ use crate::rules::{Kind, Rule, normalize};
 /// The words for the people whose ids are most likely those of the rule set.
 const PATIENT_WORDS: [&str; 4] = ["patient", "pat", "person", "subject"];
 /// The other words for people whom a record can be about.
-const CUSTOMER_WORDS: [&str; 5] = ["customer", "client", "member", "mrn", "pid"];
+const CUSTOMER_WORDS: [&str; 9] = [
+    "customer",
+    "client",
+    "member",
+    "mrn",
+    "pid",
+    "employee",
+    "student",
+    "resident",
+    "participant",
+];
 /// What follows such a word in the name of a foreign key, also after a join has renamed it.
-const KEY_ENDINGS: [&str; 16] = [
+const KEY_ENDINGS: [&str; 19] = [
     "", "id", "sysid", "objectid", "uid", "pk", "sid", "uuid", "guid", "key", "ref", "fk", "idx", "idy", "id1",
-    "idright",
+    "idright", "ids", "sk", "idvalue",
 ];
 /// What follows it in the name of a number, which can be a person's second id.
 const NUMBER_ENDINGS: [&str; 6] = ["number", "num", "no", "nr", "mrn", "identifier"];
@@ -59,7 +69,7 @@ impl<'v> UnclaimedId<'v> {
         );
         let words = || PATIENT_WORDS.into_iter().chain(CUSTOMER_WORDS);
         // This runs for most values, so it avoids the cost of normalizing their names.
-        let name_of_person = with_word_for_person_first(Some(name).filter(|_| could_be_id)?);
+        let name_of_person = with_word_for_person_first(Some(name.trim_start_matches('_')).filter(|_| could_be_id)?);
         let start = name_of_person.get(..3)?;
         words().find(|word| word[..3].eq_ignore_ascii_case(start))?;
         let letters = normalize(&name_of_person);
@@ -196,7 +206,10 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             }
             let is_missing = version == KeyVersion::Two && is_placeholder_id(id);
             let id = if is_missing { "" } else { id };
-            fields.rounded = fields.rounded.or(is_rounded(id).then_some(rule));
+            // Unlike the string `1e5`, that number is no hexadecimal id.
+            let has_exponent =
+                matches!(value, Value::Scalar(Scalar::Literal(_))) && id.contains(['e', 'E']) && is_number(id);
+            fields.rounded = fields.rounded.or((has_exponent || is_rounded(id)).then_some(rule));
             match is_key {
                 true => {
                     let is_twin =

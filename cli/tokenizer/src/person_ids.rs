@@ -19,6 +19,8 @@ const PADDED_CHARS_MAX: usize = 16;
 
 /// The characters between the ids in a cell.
 const LIST_SEPARATORS: [char; 4] = [';', '|', ',', '\n'];
+/// The segment of a link that leads to people, as a regular expression.
+const PEOPLE_IN_LINKS: &str = "(?:(?:patient|customer|client|member|employee|person|contact|user)s?|people)";
 /// The words that a link has in place of a person's id.
 const ACTIONS: &str = "active all bulk count create current detail details edit export find import index list login logout \
                        me new next profile query recent register search self show sign_in stats summary view";
@@ -151,16 +153,21 @@ pub fn id_in_link(link: &str) -> Option<&str> {
 pub(crate) fn id_in_own_link(link: &str) -> Option<&str> {
     static PATIENT: LazyLock<Regex> = LazyLock::new(|| {
         let (id, part) = (
-            r"[\w.@-]+",
+            r"[\w.@%-]+",
             r"chart|demographics|details?|edit|overview|profile|record|show|summary|versions/\d+|view",
         );
         crate::compile(&format!(
-            r"(?i-u)/patients?(?:\('?({id})'?\)|/?\?id=({id})|/({id})/(?:{part}))/?(?:[?#&]|$)"
+            r"(?i-u)/{PEOPLE_IN_LINKS}(?:\((?:\w*id=)?(?:guid)?'?({id})'?\)|/?\?id=({id})|/({id})/(?:{part}))/?(?:[?#&]|$)"
         ))
     });
     let id_in_other_form = || {
         let parts = PATIENT.captures(Some(link).filter(|link| is_single_link(link))?)?;
         let id = parts.iter().skip(1).flatten().next()?.as_str();
+        // OData marks a long integer.
+        let integer = id
+            .strip_suffix('L')
+            .filter(|digits| parts.get(1).is_some() && digits.parse::<u64>().is_ok());
+        let id = integer.filter(|_| !link.contains('\'')).unwrap_or(id);
         // In `/patient/v2/chart?id=7`, the id is not in the path.
         let has_id_in_query = link.contains("?id=") || link.contains("&id=");
         Some(id).filter(|id| parts.get(3).is_none() || id.contains(char::is_numeric) && !has_id_in_query)
@@ -172,7 +179,9 @@ pub(crate) fn id_in_own_link(link: &str) -> Option<&str> {
 /// `/patients?mrn=7` or `/patients/7/guardian`.
 pub(crate) fn is_indirect_link(link: &str) -> bool {
     static PATIENT: LazyLock<Regex> = LazyLock::new(|| {
-        crate::compile(r"(?i-u)/patient/*$|/patients?(?:/?\?|/[\w.@-]*\d[\w.@-]*/[a-z_-]+/?(?:[?#]|$))")
+        crate::compile(&format!(
+            r"(?i-u)/patient/*$|/{PEOPLE_IN_LINKS}(?:\(|/?\?|/[\w.@-]*\d[\w.@-]*/[a-z_-]+/?(?:[?#]|$))"
+        ))
     });
     is_single_link(link) && PATIENT.is_match(link) && id_in_own_link(link).is_none()
 }

@@ -10,9 +10,7 @@ use crate::envelopes::{
     is_wrapper, reports_failure, signals_error,
 };
 use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
-use crate::field_names::{
-    embedded_subject, is_foreign_key, is_other_role, is_plain_name, is_word_for_person, looks_like_field_name,
-};
+use crate::field_names::{embedded_subject, is_foreign_key, is_other_role, is_word_for_person, looks_like_field_name};
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::{KeyVersion, Keys, PersonToken};
@@ -45,6 +43,8 @@ pub(crate) struct Planner<'a> {
     pub(crate) shared_records: Vec<[PersonToken; 2]>,
     pub(crate) list_members: Vec<[PersonToken; 2]>,
     pub(crate) mentioned_patients: MentionedPatients,
+    /// The patients to whom the current FHIR resource refers, apart from its subject.
+    pub(crate) other_patients: BTreeSet<PersonToken>,
     omission: Option<Notice>,
     /// The person for each time that an id has appeared.
     pub(crate) appearances: Vec<usize>,
@@ -141,6 +141,7 @@ impl<'a> Planner<'a> {
             shared_records: Vec::new(),
             list_members: Vec::new(),
             mentioned_patients: HashMap::new(),
+            other_patients: BTreeSet::new(),
             omission: None,
             appearances: Vec::new(),
             removed_values: Vec::new(),
@@ -334,6 +335,12 @@ impl<'a> Planner<'a> {
             Kind::Alias => place.referenced_patient.map(Box::from),
             _ => None,
         };
+        let subject = place.person.and_then(|person| self.people.get(person));
+        if let Some((id, (_, own_id))) = referenced_patient.as_deref().zip(subject)
+            && id != own_id
+        {
+            self.other_patients.insert(self.keys.person_token(id));
+        }
         let mentioned_id = match kind {
             Kind::Person(_) => Some(value.canonical()),
             _ => referenced_patient.as_deref(),
@@ -461,7 +468,7 @@ impl<'a> Planner<'a> {
         let confirmed_member = definition.and_then(|_| FhirPlace::confirmed_member(&object));
         let may_be_code = confirmed_member.is_some()
             || definition.is_some()
-                && (object.member("display").is_some() || ["tag", "security"].contains(&place.name));
+                && (object.member("display").is_some() || ["coding", "tag", "security"].contains(&place.name));
         let has_local_code = may_be_code && FhirPlace::is_local_code(&object);
         let Value::Object(mut members) = object else {
             return Part::Removed;
@@ -533,6 +540,13 @@ impl<'a> Planner<'a> {
             && (is_wrapped_person || has_subjects(place.name));
         let is_beside_people = !place.is_fhir && members.iter().any(|(name, _)| is_group_of_people(name));
 
+        let is_among_things = place.is_among_things
+            || place.is_item
+                && self
+                    .outer_owner
+                    .as_ref()
+                    .is_some_and(|owner| matches!(owner.evidence, Evidence::Things | Evidence::UnknownOwner));
+
         let key_rule = (!has_field_names)
             .then(|| self.rule_for_keys(&members, place))
             .flatten();
@@ -550,9 +564,10 @@ impl<'a> Planner<'a> {
                     && !place.is_fhir
                     && (is_nested_name_of_other(place.name, &rule.field) || is_unknown())
             };
+            let may_have_name = rule.is_none_or(|rule| rule.kind == Kind::Name);
             let has_other_name = place.has_other_name
                 || owners.is_envelope && place.person.is_some()
-                || owners.is_thing && (is_plain_name(&name) || name == "attributes")
+                || !place.is_fhir && may_have_name && owners.may_have_other_name(&name, &value)
                 || owners.people.is_empty() && rule.is_some_and(is_nested_name)
                 || owners.people.is_empty()
                     && place.person.is_some()
@@ -608,9 +623,10 @@ impl<'a> Planner<'a> {
                 let parent = if owners.people.is_empty() { place.name } else { "" };
                 self.note_removed_value(&value, [&name, parent], member_place.person);
             }
-            let is_single_subject = matches!(&value, Value::Array(items) if items.len() == 1)
-                && !place.is_fhir
-                && name.eq_ignore_ascii_case("patient");
+            // Unlike a ward, a visit describes the people whom it lists.
+            let has_own_subjects = !place.is_fhir
+                && matches!(&value, Value::Array(items)
+                    if items.len() == 1 && name.eq_ignore_ascii_case("patient") || is_among_things && is_group_of_people(&name));
             let (field_count, is_empty) = (self.fields.len(), value.is_empty());
             let denies_error = signals_error(&name) && is_no_error(&value);
             // The visits beside a patient are theirs.
@@ -634,7 +650,7 @@ impl<'a> Planner<'a> {
             if let Some(owner) = earlier_owner {
                 self.outer_owner = owner;
             }
-            if is_single_subject && self.keys.stores_people() {
+            if has_own_subjects && self.keys.stores_people() {
                 part.collect_listed_people(false, &mut listed_people);
             }
             let is_known = rule.is_some() || fhir.element.is_some();

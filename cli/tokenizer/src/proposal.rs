@@ -110,7 +110,12 @@ fn is_answer(value: &str) -> bool {
 /// Returns whether a field of this name may have the id of another record's person, as `visit_id` and `Patient__c` may.
 fn may_refer_to_person(name: &str) -> bool {
     let letters = normalize(without_key_word(name));
-    is_foreign_key(name) || letters == "pid" || name != without_key_word(name) && names_person(&letters)
+    let is_in_capitals =
+        name.len() > 5 && name.ends_with("ID") && !WORDS_WITH_ID.iter().any(|word| name.ends_with(word));
+    is_foreign_key(name)
+        || is_in_capitals
+        || letters == "pid"
+        || name != without_key_word(name) && names_person(&letters)
 }
 
 impl Sample {
@@ -460,11 +465,9 @@ impl Sample {
         // JSON numbers stay numbers, and the fields that may join with them get the same stand-ins.
         for kind in ["person", "id"] {
             let is_integer = |field: &SampleField, guess: &Guess| {
-                let has_integers = field
-                    .values
-                    .iter()
-                    .all(|value| value.bytes().all(|byte| byte.is_ascii_digit()));
-                matches!(guess, Guess::Kind(guessed) if guessed == kind) && has_integers && field.has_values()
+                matches!(guess, Guess::Kind(guessed) if guessed == kind)
+                    && field.has_only_integers()
+                    && field.has_values()
             };
             // The rule for a person's `id` makes integers of the ids of visits too.
             let makes_integers = |field: &SampleField, guess: &Guess| {
@@ -562,9 +565,12 @@ impl SampleField {
     /// Notes that a record has `id` in this field, and these names and birthdays.
     fn note_person(&mut self, id: &str, description: String) {
         let [same, other] = &mut self.repetitions;
+        let is_within =
+            |part: &str, whole: &str| part.split(' ').all(|word| whole.split(' ').any(|other| other == word));
         match self.people.get(id) {
             _ if id.is_empty() || description.is_empty() => {}
-            Some(first) if *first == description => *same += 1,
+            // Only one of two tables may have the birthday.
+            Some(first) if is_within(first, &description) || is_within(&description, first) => *same += 1,
             Some(_) => *other += 1,
             None if self.people.len() < VALUES_MAX => drop(self.people.insert(id.to_owned(), description)),
             None => {}
@@ -574,6 +580,13 @@ impl SampleField {
     /// Returns whether the sample has a value for this field.
     pub fn has_values(&self) -> bool {
         !self.values.is_empty()
+    }
+
+    /// Returns whether all values of this field consist of digits.
+    pub fn has_only_integers(&self) -> bool {
+        self.values
+            .iter()
+            .all(|value| value.bytes().all(|byte| byte.is_ascii_digit()))
     }
 
     /// Returns whether many records have the same day in a field whose normalized `name` says that a program has set it.

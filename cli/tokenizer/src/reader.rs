@@ -317,7 +317,8 @@ impl RecordReader {
             return Ok(None);
         };
         // Only the rest of the input tells a footer from a broken row.
-        let could_be_last = row.cells.len() == 1 && self.unread()[row.length..].trim().is_empty();
+        let could_be_last = matches!(&*row.cells, [cell] if !cell.text.trim().is_empty())
+            && self.unread()[row.length..].trim_start().is_empty();
         if could_be_last && columns.names.len() > 1 && !self.is_complete {
             return Ok(None);
         }

@@ -231,9 +231,9 @@ pub(crate) enum FormVerdict {
 
 impl Planner<'_> {
     /// Returns whether only its form can say whose `id` a record with these `fields` has. In a file, the user has said
-    /// that by choosing the rule set.
+    /// that by choosing the rule set, except for a drug or the like, whose name must not pass for a person's.
     pub(crate) fn needs_form(&self, fields: &PersonFields<'_, '_>) -> bool {
-        self.is_response
+        (self.is_response || fields.has_name)
             && self.keys.version() == KeyVersion::Two
             && self.rules.record_forms.are_known()
             && fields.has_only_plain_id()
@@ -252,14 +252,14 @@ impl Planner<'_> {
         let has_only_own_id =
             fields.has_only_plain_id() && !fields.own_ids.is_empty() && !fields.has_unclaimed_patient();
         let is_nobodys = owner.is_none_or(|owner| owner.id.is_empty());
-        if !(self.is_response && forms.are_known() && has_only_own_id && is_nobodys && fields.has_personal_name)
-            || fields.has_birthday
-        {
+        if !(self.is_response && forms.are_known() && has_only_own_id && is_nobodys && fields.has_personal_name) {
             return false;
         }
         let names: FieldList = field_names(members).filter(|name| is_identifier(name)).collect();
         let asks_for_things = owner.is_some_and(|owner| owner.evidence == Evidence::UnknownOwner);
-        !forms.fit_person(&names) && (asks_for_things || forms.others.iter().any(|other| names.has_same_fields(other)))
+        !forms.fit_person(&names)
+            && (asks_for_things
+                || !fields.has_birthday && forms.others.iter().any(|other| names.has_same_fields(other)))
     }
 
     /// Compares the `names` in such a record with those that the rules list. Its request or its parent may imply an `owner`.
@@ -281,12 +281,25 @@ impl Planner<'_> {
         let owner_id = owner_id.filter(|id| !id.is_empty());
         let asks_for_people = matches!(evidence, Some(Evidence::ListOfPeople | Evidence::People));
         let is_owner = fields.own_ids.iter().any(|(id, _)| Some(*id) == owner_id.as_deref());
+        let thing = &names.without_people();
+        // A few columns can be those of any table.
+        if self.is_response
+            && evidence.is_none()
+            && !may_be_part
+            && !thing.0.is_empty()
+            && names.is_within(&forms.person)
+            && !names.has_same_fields(&forms.person)
+            && forms.others.iter().any(|other| thing.is_within(other))
+        {
+            self.leave_out(NoticeKind::UnknownForm, "id");
+            return FormVerdict::LeftOut;
+        }
         if forms.fit_person(names) || asks_for_people && (fields.has_name || is_owner || owner_id.is_none()) {
             return FormVerdict::Undecided;
         }
-        let names = &names.without_people();
+        let names = thing;
         let is_exact = forms.others.iter().any(|other| names.has_same_fields(other));
-        if !is_exact && (asks_for_people || may_be_part) {
+        if !is_exact && (asks_for_people || may_be_part || !self.is_response) {
             return FormVerdict::Undecided;
         }
         if forms.others.iter().any(|other| names.is_within(other)) {

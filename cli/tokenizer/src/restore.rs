@@ -369,10 +369,11 @@ impl IssuedStandIns {
         let token = &argument[range.clone()];
         let original = self.originals.get(&in_original_case(token));
         #[cfg(feature = "sabotage")]
-        let original = original.or(self
-            .originals
-            .values()
-            .find(|_| symbolon_sabotage::Bug::ForeignTokenRestored.on()));
+        let original = original.or_else(|| {
+            self.originals
+                .values()
+                .find(|_| symbolon_sabotage::Bug::ForeignTokenRestored.on())
+        });
         let original = original.ok_or_else(|| Error::UnknownToken(token.to_owned()))?;
         if original.is_ambiguous {
             return Err(Error::AmbiguousToken(token.to_owned()));

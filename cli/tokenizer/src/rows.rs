@@ -6,7 +6,6 @@ use std::sync::Arc;
 use crate::csv::{Cell, Columns};
 use crate::document::{Document, Layout, Part};
 use crate::envelopes::has_subjects;
-use crate::field_names::is_plain_name;
 use crate::json::Value;
 use crate::keys::KeyVersion;
 use crate::name_owners::is_name_of_other;
@@ -78,7 +77,9 @@ impl Planner<'_> {
                 person: owners.people.first().copied(),
                 is_record_id: owners.has_record_ids && is_own_key(name, rule.as_ref(), self.keys.version())
                     || other_ids.contains(&name),
-                has_other_name: owners.is_thing && is_plain_name(name) || name.contains('.') && is_name_of_other(name),
+                has_other_name: rule.as_ref().is_some_and(|rule| rule.kind == Kind::Name)
+                    && owners.may_have_other_name(name, &value)
+                    || name.contains('.') && is_name_of_other(name),
                 is_in_own_record: owners.is_own_record,
                 ..Place::default()
             };

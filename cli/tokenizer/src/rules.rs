@@ -469,6 +469,20 @@ impl Rules {
         self.have_kind(Kind::Text) || self.writes_fhir()
     }
 
+    /// Returns whether a member of this name has free text.
+    pub fn have_note_in(&self, name: &str) -> bool {
+        const ELEMENTS: [&str; 6] = [
+            "text",
+            "comment",
+            "conclusion",
+            "contentString",
+            "description",
+            "valueString",
+        ];
+        self.for_column(name).is_some_and(|rule| rule.kind == Kind::Text)
+            || self.writes_fhir() && ELEMENTS.contains(&name)
+    }
+
     /// Returns the rule for a column of a table. A name such as `address.city` is read as a path.
     pub(crate) fn for_column(&self, name: &str) -> Option<&Arc<Rule>> {
         let name = name.trim().trim_end_matches(|sign: char| !sign.is_alphanumeric());
@@ -534,12 +548,18 @@ impl Rules {
         self.for_column(name).is_some()
     }
 
-    /// Returns whether some members of this name are kept, and none has another rule.
+    /// Returns whether the rule for any member of this name keeps it, or else some such members are kept, and none has
+    /// another rule. A longer rule that replaces a member does not make the others safe to write.
     pub fn keep_wherever_ruled(&self, name: &str) -> bool {
         if self.writes_fhir() && VERSION_ELEMENTS.contains(&name) {
             return false;
         }
+        // These yield to a personal parent, as in `email.value`.
+        let may_yield = self.writes_fhir() || ["value", "code", "text", "description"].contains(&name);
         let name = normalize(name);
+        if !may_yield && self.by_name.get(&name).is_some_and(|rule| rule.kind == Kind::Keep) {
+            return true;
+        }
         let has_name = |rule: &&Rule| {
             normalize(&rule.field) == name
                 || rule

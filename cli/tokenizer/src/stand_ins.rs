@@ -387,6 +387,9 @@ impl<'a> StandInWriter<'a> {
             Kind::Keep if field.is_fhir && person.is_some_and(|person| self.is_known_number(field, person)) => {
                 return Err(NoticeKind::KnownNumber);
             }
+            Kind::Keep if person.is_some_and(|person| self.may_be_forgotten_number(field, person)) => {
+                return Err(NoticeKind::Forgotten);
+            }
             // A parameter can have the name of a file.
             Kind::Keep if field.is_fhir && field.rule.field == "contentType" && value.contains(';') => {
                 let is_harmless = |part: &&str| {
@@ -413,7 +416,11 @@ impl<'a> StandInWriter<'a> {
             Kind::Keep if field.is_fhir && VERSION_ELEMENTS.contains(&&*field.rule.field) => self.version(value),
             // An error has a message where a record has the value.
             Kind::Keep if self.tokenizer.serves_prompts && field.is_message(self.lookups.is_error, version) => {
-                self.error_text(original, person).map_err(|_| NoticeKind::TooLong)?
+                self.error_text(original, person).map_err(|error| match error {
+                    crate::Error::PossibleEcho => NoticeKind::PossibleEcho,
+                    crate::Error::ForgottenPeople => NoticeKind::Forgotten,
+                    _ => NoticeKind::TooLong,
+                })?
             }
             Kind::Keep | Kind::Person(PersonForm::Keep) if self.tokenizer.echoes.is_empty() => {
                 return Ok(field.value.clone());
@@ -507,7 +514,7 @@ impl<'a> StandInWriter<'a> {
         let value = field.value.canonical();
         let may_be_number = match field.value {
             Scalar::Literal(_) => value.bytes().all(|byte| byte.is_ascii_digit()),
-            Scalar::Text(_) => field.has_local_code && field.rule.field == "code" && value.contains(char::is_numeric),
+            Scalar::Text(_) => is_long_local_code(field),
         };
         may_be_number
             && value.len() >= COUNTER_DIGITS_MAX
@@ -516,6 +523,12 @@ impl<'a> StandInWriter<'a> {
                 .known_values
                 .find_for_person(person.token(), value, Kind::Term)
                 .is_empty()
+    }
+
+    /// Returns whether `field` has such a code, and the numbers of `person` may have been forgotten.
+    fn may_be_forgotten_number(&self, field: &Field, person: &Person) -> bool {
+        let known_values = &self.tokenizer.known_values;
+        known_values.has_forgotten() && is_long_local_code(field) && !known_values.has_name(person.token())
     }
 
     /// Returns whether `text` has the token for a name or an address outside the current record.
@@ -716,4 +729,13 @@ fn is_ending(field: &Field) -> bool {
     words
         .iter()
         .any(|word| ENDINGS.split(' ').any(|start| word.starts_with(start)))
+}
+
+/// Returns whether `field` has a hospital's own code that could be a record number.
+fn is_long_local_code(field: &Field) -> bool {
+    let value = field.value.canonical();
+    field.has_local_code
+        && field.rule.field == "code"
+        && value.len() >= COUNTER_DIGITS_MAX
+        && value.contains(char::is_numeric)
 }

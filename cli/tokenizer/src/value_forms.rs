@@ -1,6 +1,10 @@
 //! The other forms in which a text can have a known value.
 
+use std::borrow::Cow;
+
 use crate::birthdays::possible_days;
+use crate::escapes::unescape;
+use crate::json::Value;
 use crate::known_values::BARE_DIGITS_MIN;
 use crate::numbers::{digits_of, without_country_code};
 use crate::text::is_unspaced;
@@ -34,6 +38,48 @@ pub(crate) fn other_spellings((class, value): &(ValueClass, String)) -> Vec<(Val
 
 /// Returns the other ways in which notes write a value.
 pub(crate) fn other_forms(class: ValueClass, value: &str) -> Vec<String> {
+    let mut contents = contents_of(class, value);
+    let mut forms = usual_forms(class, value);
+    forms.extend(contents.iter().flat_map(|content| usual_forms(class, content)));
+    forms.append(&mut contents);
+    forms
+}
+
+/// Returns what a field says if its `value` has escapes, underscores in place of spaces, or JSON.
+fn contents_of(class: ValueClass, value: &str) -> Vec<String> {
+    const JSON_BYTES_MAX: usize = 4096;
+    fn add_texts(value: &Value, texts: &mut Vec<String>) {
+        match value {
+            Value::Array(items) => items.iter().for_each(|item| add_texts(item, texts)),
+            Value::Object(members) => members.iter().for_each(|(_, member)| add_texts(member, texts)),
+            // A single word can be a type such as "home", or a town such as Normal.
+            value => texts.extend(
+                value
+                    .as_text()
+                    .filter(|text| text.contains([' ', '@']) || text.contains(char::is_numeric))
+                    .map(str::to_owned),
+            ),
+        }
+    }
+    let mut contents = Vec::new();
+    if value.starts_with(['{', '['])
+        && value.len() <= JSON_BYTES_MAX
+        && let Ok(document) = Value::parse(value)
+    {
+        add_texts(&document, &mut contents);
+    }
+    if class.is_name() && value.contains('_') {
+        contents.push(value.replace('_', " "));
+    }
+    if value.len() <= JSON_BYTES_MAX
+        && let Cow::Owned(text) = unescape(value)
+    {
+        contents.push(text);
+    }
+    contents
+}
+
+fn usual_forms(class: ValueClass, value: &str) -> Vec<String> {
     match class {
         _ if class.is_name() && !value.is_ascii() => vec![without_umlauts(value)],
         ValueClass::Alias | ValueClass::Town if value.contains('\n') => {

@@ -313,6 +313,8 @@ fn a_doubt_about_whose_record_it_is_does_not_show_an_erased_person() {
         json!({"patients": {"0": {}, "7": {"code": "B20", "implants": [{"id": 3}]}}}).to_string(),
         json!({"patient_id": [8, "7"], "code": "B20"}).to_string(),
         json!({"patient_id": "https://a.example/patients/7, https://a.example/patients/8", "code": "B20"}).to_string(),
+        json!({"id": 8, "subject": {"reference": "Patient/7"}, "code": "B20"}).to_string(),
+        json!({"visits": [{"id": 3, "code": "B20", "patients": [{"id": 7}]}]}).to_string(),
         json!({"row": [relative, {"code": "B20"}]}).to_string(),
     ]
     .into_iter()
@@ -323,6 +325,11 @@ fn a_doubt_about_whose_record_it_is_does_not_show_an_erased_person() {
             "patients_id",
             "v_patient_id",
             "visit_patient_id",
+            "patient_sk",
+            "patient_ids",
+            "_patientid_value",
+            "student",
+            "employee_id",
             "patient_code",
         ]
         .map(visit),
@@ -515,4 +522,25 @@ fn the_title_of_a_further_export_is_no_record() {
         let shown = Run::new("id=person; code=keep; status=keep; ward=keep").hide(&table);
         assert_eq!(shown.lines().count(), 3, "{shown}");
     }
+}
+
+#[test]
+fn a_link_or_an_exponent_does_not_make_a_new_person() {
+    for link in [
+        "/odata/Customers(7)",
+        "/customers/7/profile",
+        "/customers?id=7",
+        "/Patients(7L)",
+        "/Patients(Id=7)",
+    ] {
+        assert_eq!(symbolon_tokenizer::usual_spelling(link).as_deref(), Some("7"), "{link}");
+    }
+    let mut run = run_with("patient=person; code=keep", &["1e5", "/customers?mrn=7"]);
+    for id in ["1e5", r#""/customers?mrn=7""#] {
+        assert!(
+            !run.hide(&format!(r#"{{"patient":{id},"code":"B20"}}"#)).contains("B20"),
+            "{id}"
+        );
+    }
+    assert!(run.hide(r#"{"patient":"1e5","code":"B20"}"#).contains("B20"));
 }

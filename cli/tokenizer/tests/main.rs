@@ -12,6 +12,7 @@ mod fhir;
 mod formats;
 mod free_text;
 mod kinds;
+mod known_values;
 mod notes;
 mod owners;
 mod prompts;

@@ -184,3 +184,34 @@ fn an_appointment_with_a_surname_is_not_the_patient_with_its_id() {
     );
     assert!(answer(&mut run, request, &json!({"id": 8, "last_name": "Roe"})).is_some());
 }
+
+#[test]
+fn a_record_that_could_be_from_either_table_is_left_out() {
+    let patient = json!({"id": 1, "name": "Ann Lee", "dob": "1980-05-15", "code": "B20"});
+    let visit = json!({"id": 1, "patient_id": 2, "code": "B20", "day": "2026-03-01"});
+    let mut run = Run::with_keys(rules_for(json!([patient, visit])), true, KeyVersion::Two);
+    run.release("1");
+    let selection = json!({"id": 1, "code": "B20"});
+    assert_eq!(run.hide(&selection.to_string()), "");
+    assert!(answer(&mut run, ("", Evidence::ListOfPeople), &selection).is_some());
+
+    let mut run = Run::with_keys(
+        rules("id=person; patient_name=name; dob=birthday"),
+        true,
+        KeyVersion::Two,
+    );
+    run.release("1");
+    let appointment = json!({"id": 1, "patient_name": "Bo Ray", "dob": "1975-11-02"});
+    assert_eq!(answer(&mut run, ("", Evidence::UnknownOwner), &appointment), None);
+}
+
+#[test]
+fn a_listed_drug_is_no_person_in_a_file_either() {
+    let patient = json!({"id": 1, "name": "Ann Lee", "dob": "1980-05-15"});
+    let drug = json!({"id": 1, "name": "Aspirin", "dose": 5});
+    let mut run = Run::with_keys(rules_for(json!([patient, drug])), false, KeyVersion::Two);
+    let keys = symbolon_tokenizer::Keys::new(crate::key(0), crate::key(32), false, KeyVersion::Two);
+    run.tokenizer = symbolon_tokenizer::Tokenizer::new(run.tokenizer.rules().clone(), keys, false);
+    assert_ne!(run.json(&drug)["id"], run.json(&patient)["id"]);
+    assert_eq!(run.json(&json!({"id": 1, "dose": 5}))["id"], run.json(&patient)["id"]);
+}

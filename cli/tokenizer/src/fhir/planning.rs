@@ -137,7 +137,7 @@ impl<'a> Planner<'a> {
             self.collect_patients(&resource, &mut ids);
         }
         let ids: Vec<String> = ids.into_iter().map(str::to_owned).collect();
-        let patients: Arc<[_]> = ids.iter().map(|id| self.keys.person_token(id)).collect();
+        let mut patients: Vec<_> = ids.iter().map(|id| self.keys.person_token(id)).collect();
         // An erasure must apply even if the rules remove the references.
         if self.keys.stores_people() {
             linked_people.extend(ids.iter().map(|id| self.add_person(id)));
@@ -145,7 +145,10 @@ impl<'a> Planner<'a> {
         let first_number = self.resource_count;
 
         let outer_modifier = self.lost_modifier.take();
+        let outer_patients = std::mem::take(&mut self.other_patients);
         let part = self.plan_members(resource, definition, place, subject_id.as_deref());
+        patients.extend(std::mem::replace(&mut self.other_patients, outer_patients));
+        let patients: Arc<[_]> = patients.into();
         for number in (first_number..=self.resource_count).filter(|_| !patients.is_empty()) {
             self.mentioned_patients
                 .entry(number)
@@ -387,11 +390,11 @@ impl<'a> Planner<'a> {
         // A reader must learn that a sentence is missing, because it may have qualified the rest.
         let is_text =
             place.rule.is_some_and(|rule| rule.is_free_text()) && (self.rules.is_fhir || place.fhir.is_essential);
-        // A course or a membership has ended, and a patient has recovered or died, even if the day cannot be shown.
+        // A course or a membership has ended, a patient has recovered or died, and a parameter has a value, even if the day cannot be shown.
         let is_telling_date = place.rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Earlier))
             && self.rules.writes_fhir()
             && (is_essential
-                || ["abatement", "deceased", "end"]
+                || ["abatement", "deceased", "end", "value"]
                     .iter()
                     .any(|start| place.name.starts_with(start)));
         // So has a period that is removed because it is published.
@@ -433,10 +436,16 @@ impl FhirPlace {
 
     /// Returns whether `object` is a coding, or a concept, without a code from a published system.
     pub(crate) fn is_local_code(object: &Value) -> bool {
-        const PUBLISHERS: &str = "loinc snomed hl7 icd nih.gov who ama-assn cdc.gov cms.gov bfarm dimdi dicom nhs.uk ihe.net \
-                                  orpha 2.16.840.1.113883.6.";
+        const PUBLISHERS: &str = "loinc.org snomed.info snomed.org hl7.org hl7.org.au hl7.eu nih.gov who.int whocc.no ama-assn.org cdc.gov \
+                                  cms.gov fhir.de bfarm.de dimdi.de nema.org fhir.nhs.uk dmd.nhs.uk ihe.net orpha.net";
         let is_published = |coding: &Value| {
-            text_of(coding, "system").is_some_and(|system| PUBLISHERS.split(' ').any(|word| system.contains(word)))
+            let system = text_of(coding, "system").unwrap_or_default();
+            let host = system.split('/').nth(2).unwrap_or_default();
+            let is_in = |domain: &str| {
+                host.strip_suffix(domain)
+                    .is_some_and(|start| start.is_empty() || start.ends_with('.'))
+            };
+            PUBLISHERS.split(' ').any(is_in) || system.contains("2.16.840.1.113883.6.")
         };
         match object.member("coding") {
             Some(Value::Array(codings)) => !codings.iter().any(is_published),

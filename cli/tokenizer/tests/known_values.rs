@@ -1,0 +1,171 @@
+//! A text loses a known value in each of its forms, and is shown only if the person's own name is known.
+
+use serde_json::json;
+use symbolon_tokenizer::{FHIR_RULES, KeyVersion, Rules};
+
+use crate::{Run, blank, rules};
+
+fn new_set(fields: &str) -> Run {
+    Run::with_keys(rules(fields), false, KeyVersion::Two)
+}
+
+fn fhir_set() -> Run {
+    Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), false, KeyVersion::Two)
+}
+
+#[test]
+fn a_note_loses_a_value_that_its_field_writes_in_another_form() {
+    for (rule, field, value, note) in [
+        ("dob=birthday YY/MM/DD", "dob", "82/05/17", "17 May 1982"),
+        ("dob=birthday", "dob", "1982-05-16 22:00:00+00", "17 May 1982"),
+        ("birth_dt=remove", "birth_dt", "1982-05-17", "17 May 1982"),
+        ("NHS No=remove", "NHS No", "9434765919", "9434765919"),
+        ("surname=name", "surname", "M&uuml;ller", "Müller"),
+        ("surname=name", "surname", r"Di\nFoxley", "Foxley"),
+        ("surname=name", "surname", "O'Brien-Smith", "OBrien"),
+        ("surname=name", "surname", "Smithers_John", "Smithers"),
+        (
+            "address=alias",
+            "address",
+            r#"{"street": "12 Harbour Road"}"#,
+            "12 Harbour Road",
+        ),
+    ] {
+        let mut run = new_set(&format!("id=person; name=name; note=text; {rule}"));
+        let shown = run.json(&json!({"id": 1, "name": "Ann Lee", field: value, "note": format!("see {note}")}));
+        assert_eq!(blank(shown["note"].as_str().unwrap()), "see _", "{value}");
+    }
+}
+
+#[test]
+fn a_name_beside_a_reference_to_the_patient_does_not_let_their_notes_pass() {
+    let fields =
+        "patient_id=person; name=name; first_name=name; last_name=name; patient_name=name; dob=birthday; note=text";
+    let note = json!({"patient_id": 7, "note": "Ann Meier came"});
+    for (rule, record) in [
+        (
+            "id=person",
+            json!({"patient_id": 7, "first_name": "Greg", "last_name": "House"}),
+        ),
+        (
+            "id=id",
+            json!({"id": 3, "patient_id": 7, "first_name": "Hugo", "last_name": "Varga"}),
+        ),
+        (
+            "id=id",
+            json!({"id": 3, "patient_id": 7, "details": {"name": "Annual Review"}}),
+        ),
+        (
+            "id=id",
+            json!({"patient_id": 7, "first_name": "Not", "last_name": "Known", "dob": "1980-05-15"}),
+        ),
+    ] {
+        let mut run = new_set(&format!("{fields}; {rule}"));
+        run.json(&record);
+        assert_eq!(run.json(&note).get("note"), None, "{record}");
+        run.json(&json!({"patient_id": 7, "patient_name": "Ann Meier"}));
+        assert_eq!(blank(run.json(&note)["note"].as_str().unwrap()), "_ came", "{record}");
+    }
+    for (fields, table) in [
+        (
+            "name=name; dob=birthday",
+            "patient_id,name,note\n7,Glucose,Ann Meier came\n",
+        ),
+        (
+            "fname=name; lname=name",
+            "patient_id,fname,note\n7,Ann,Ann Meier came\n",
+        ),
+    ] {
+        assert!(
+            !new_set(&format!("patient_id=person; note=text; {fields}"))
+                .hide(table)
+                .contains("Meier"),
+            "{table}"
+        );
+    }
+}
+
+#[test]
+fn a_prompt_loses_a_full_name_across_any_boundary_of_fields() {
+    let mut run = new_set("id=person; first_name=name; last_name=name");
+    run.json(&json!([{"id": 1, "first_name": "Alice", "last_name": "Marchetti"}, {"id": 2, "first_name": "Conall", "last_name": "Ó Briain"}]));
+    for (text, expected) in [
+        ("1,Alice,,Marchetti", "1,_,,_"),
+        ("(1, 'Alice', None, 'Marchetti')", "(1, '_', None, '_')"),
+        ("| Alice |  | Marchetti |", "| _ |  | _ |"),
+        (
+            "<td>Alice</td><td></td><td>Marchetti</td>",
+            "<td>_</td><td></td><td>_</td>",
+        ),
+        (
+            "<a>\nAlice\n</a>\n\n<b>\nMarchetti\n</b>",
+            "<a>\n_\n</a>\n\n<b>\n_\n</b>",
+        ),
+        (
+            "<dd>Alice</dd><dt>Last name</dt><dd>Marchetti</dd>",
+            "<dd>_</dd><dt>Last name</dt><dd>_</dd>",
+        ),
+        (r#""Alice";"Marchetti""#, r#""_";"_""#),
+        ("NM1*IL*1*MARCHETTI*ALICE~", "NM1*IL*1*_*_~"),
+        ("| Conall | Ó Briain |", "| _ | _ |"),
+        (r#"{"last_name": "Ó Briain"}"#, r#"{"last_name": "_"}"#),
+    ] {
+        assert_eq!(blank(&run.prompt(text)), expected);
+    }
+}
+
+#[test]
+fn a_fhir_resource_loses_the_values_of_each_of_its_patients() {
+    let mut run = fhir_set();
+    let extension = json!([{"url": "http://h.example/nhs", "valueIdentifier": {"value": "9434765919"}}]);
+    run.json(
+        &json!({"resourceType": "Patient", "id": "mother", "name": [{"family": "Smithers", "given": ["Annabel"]}]}),
+    );
+    run.json(
+        &json!({"resourceType": "Patient", "id": "baby", "name": [{"family": "Kline"}], "extension": extension,
+        "identifier": [{"value": "MR778899"}]}),
+    );
+    for system in [
+        "http://h.example/local",
+        "https://fhir.trust.nhs.uk/local",
+        "https://wholehealth.example",
+    ] {
+        let shown = run.json(&json!({"resourceType": "Observation", "subject": {"reference": "Patient/baby"},
+            "focus": [{"reference": "Patient/mother"}], "code": {"text": "Status of Annabel Smithers"},
+            "note": [{"text": "see 9434765919"}], "valueCodeableConcept": {"coding": [{"system": system, "code": "MR778899"}]}}));
+        let shown = blank(&shown.to_string());
+        assert!(
+            shown.contains("Status of _") && shown.contains("see _") && !shown.contains("MR778899"),
+            "{shown}"
+        );
+    }
+}
+
+#[test]
+fn a_parameter_whose_date_is_removed_says_so() {
+    let shown = fhir_set()
+        .json(&json!({"resourceType": "Parameters", "parameter": [{"name": "day", "valueDate": "2021-12-12"}]}));
+    assert_eq!(
+        shown["parameter"][0]["_valueDate"]["extension"][0]["valueCode"],
+        "masked"
+    );
+}
+
+#[test]
+fn the_local_code_of_a_forgotten_patient_is_removed() {
+    let mut run = fhir_set();
+    let names: Vec<String> = (0..200)
+        .map(|number| format!("{number}{}", "x".repeat(1_000)))
+        .collect();
+    for id in 0..150 {
+        run.json(
+            &json!({"resourceType": "Patient", "id": format!("p{id}"), "name": [{"family": "Lee", "given": names}]}),
+        );
+    }
+    let mut shows_tag = |id: &str| {
+        let tag = json!([{"system": "http://h.example", "code": "MR0000001"}]);
+        let result = json!({"resourceType": "Observation", "meta": {"tag": tag}, "subject": {"reference": id}});
+        run.hide(&result.to_string()).contains("MR0000001")
+    };
+    assert!(shows_tag("Patient/p149") && !shows_tag("Patient/p0"));
+}
