@@ -49,6 +49,14 @@ async fn a_name_is_not_written_into_a_kept_field_and_a_header_can_name_a_person(
         format!(
             r#"--json '{{"UpdateExpression":"SET status = :a","ExpressionAttributeValues":{{":a":{{"S":"{name}"}}}}}}' $clinic/notes"#
         ),
+        format!(r#"--json '[["UPDATE notes SET status = ?","{name}"]]' $clinic/notes"#),
+        format!(
+            r#"--json '{{"sql":"INSERT INTO notes (status) VALUES (?)","params":[["a"],["{name}"]]}}' $clinic/notes"#
+        ),
+        format!(
+            r#"--json '{{"query":"mutation {{ save(status: [$s]) }}","variables":{{"s":"{name}"}}}}' $clinic/notes"#
+        ),
+        format!(r#"--json '{{"data":"[{{\"status\":\"{name}\"}}]"}}' $clinic/notes"#),
         format!(r#"--json '[{{"path":"/status","value":"{name}"}}]' $clinic/notes"#),
     ] {
         agent.expect(&write, ["403", "show unchanged"]);
@@ -153,4 +161,41 @@ async fn a_delete_needs_a_known_number_and_the_fields_of_a_graphql_query_share_n
     assert_eq!(api.take_requests(), "");
     agent.curl(&delete(after(&shown, r#""id":""#)));
     assert!(api.take_requests().contains("id = 123456789"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no_write() {
+    let rules = "--rule patient_id=person --rule note=text --rule status=keep --rule insurance.status=remove";
+    let world = World::with_rule_set(&format!("--key prod/clinic {rules}")).await;
+    let (api, agent) = start_writer(&world);
+    api.respond(JSON_HEAD, br#"{"id":"7","name":"Smith"}"#);
+    let record = agent.curl("$clinic/patients/7");
+    let name = after(&record, r#""name":""#);
+    let post = |path: &str, body: &str| format!("--json '{}' $clinic/{path}", body.replace("NAME", name));
+    for (path, body, reason) in [
+        (
+            "visits",
+            r#"{"patient_id":"8","note":"Duplicate of NAME"}"#,
+            "another's note",
+        ),
+        ("visits", r#"{"status":"NAME"}"#, "show unchanged"),
+        ("visits", r#"{"note":"see IMG-[removed].jpg"}"#, "moved or removed"),
+    ] {
+        agent.expect(&post(path, body), ["403", reason]);
+    }
+    for (path, body) in [
+        ("visits", r#"{"patient_id":"7","note":"Called NAME"}"#),
+        (
+            "query",
+            r#"{"sql":"UPDATE visits SET status = CASE WHEN name = \"NAME\" THEN 1 END"}"#,
+        ),
+        (
+            "patients/search",
+            r#"{"filter":{"propertyName":"name","value":"NAME"},"properties":["status"]}"#,
+        ),
+    ] {
+        api.take_requests();
+        agent.curl(&post(path, body));
+        assert!(api.take_requests().contains("Smith"), "{body}");
+    }
 }

@@ -139,11 +139,7 @@ impl Origin {
             Some(first) => (&first.named_people, &first.subject),
             None => (&self.named_people, &self.subject),
         };
-        let own_id = |id: &String| {
-            let restored = self.restored.iter().find(|restored| restored.value() == id);
-            let own_id = restored.and_then(|restored| tokenizer.person_with(restored));
-            own_id.unwrap_or(id).to_owned()
-        };
+        let own_id = |id: &String| self.own_id(id, tokenizer).to_owned();
         let mut ids: Vec<String> = named_people.iter().map(own_id).collect();
         // `8 7` can be a list, unless it has taken the place of one stand-in.
         let lists = named_people
@@ -191,6 +187,27 @@ impl Origin {
         };
         let owner = owner.map(|(id, evidence)| ImpliedOwner { id, evidence });
         Topic { ids, subject, owner }
+    }
+
+    /// Returns the id of the person whom the request names by `id`, which may be their record number.
+    fn own_id<'a>(&self, id: &'a str, tokenizer: &'a Tokenizer) -> &'a str {
+        let restored = self.restored.iter().find(|restored| restored.value() == id);
+        restored
+            .and_then(|restored| tokenizer.person_with(restored))
+            .unwrap_or(id)
+    }
+
+    /// Returns whether a note would get the name of somebody else than the people whom the request names.
+    pub(crate) fn writes_name_of_other(&self, tokenizer: &Tokenizer) -> bool {
+        let people = &self.unsafe_fields.people_in_notes;
+        let ids = self
+            .named_people
+            .iter()
+            .filter(|id| !people.is_empty() && *id != OTHER_PEOPLE);
+        let named: BTreeSet<_> = ids
+            .map(|id| tokenizer.keys().person_token(self.own_id(id, tokenizer)))
+            .collect();
+        !named.is_empty() && !people.is_subset(&named)
     }
 
     /// Returns whether `id` may be a word, as in `/patients/discharged/visits`, or only another key, as an email address.

@@ -46,7 +46,7 @@ impl Session {
     fn check_dates(&self, origin: &Origin) -> Result<(), Error> {
         match &origin.unsafe_fields.with_moved_date {
             Some(field) if self.tokenizer.lock().keys().version() == KeyVersion::Two => Err(usage(format!(
-                "'{}' repeats a note whose dates were moved, and a write would store them as real; send only your own text",
+                "'{}' repeats a note whose dates were moved or removed, and a write would store it so; send only your own text",
                 printable(field)
             ))),
             _ => Ok(()),
@@ -88,6 +88,11 @@ impl Session {
                 "this write would put the value of a stand-in into '{}', which the rules show unchanged; use a field of the kind text",
                 printable(field)
             )));
+        }
+        if tokenizer.keys().version() == KeyVersion::Two && origin.writes_name_of_other(&tokenizer) {
+            return Err(usage(
+                "this write would put one person's name into another's note, where a later run would show it; leave the name out",
+            ));
         }
         if origin.unsafe_fields.has_unknown_column && tokenizer.keys().version() == KeyVersion::Two {
             return Err(usage(

@@ -1,14 +1,15 @@
 //! Finds the fields of a request that must not be stored as they are.
 
+use std::collections::BTreeSet;
+
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    RestoredValue, Tokenizer, find_tokens, is_name_token, with_plain_hyphens, with_usual_prefixes,
+    PersonToken, RestoredValue, Tokenizer, find_tokens, is_name_token, with_plain_hyphens, with_usual_prefixes,
 };
 
 use crate::fhir_patches::patched_resources;
 use crate::named_people::{
-    PEOPLE_MAX, STATEMENT_NAMES, StoredValue, assignments, bound_values, may_have_statement, resembles_storing,
-    stored_values,
+    PEOPLE_MAX, StoredValue, assignments, bound_values, may_have_statement, resembles_storing, stored_values,
 };
 use crate::update_expressions::updated_attributes;
 
@@ -31,6 +32,9 @@ const OPERATORS: [&str; 11] = [
 /// The members that say to which field the `value` beside them goes, as `path` does in a JSON Patch.
 const TARGET_NAMES: [&str; 6] = ["path", "field", "column", "attribute", "key", "name"];
 
+/// The number of members of one object that are read as statements with placeholders.
+const STATEMENTS_MAX: usize = 8;
+
 /// The first fields of a request that must not be stored.
 #[derive(Default)]
 pub(crate) struct UnsafeFields {
@@ -41,6 +45,8 @@ pub(crate) struct UnsafeFields {
     pub(crate) has_unknown_column: bool,
     /// Whether SQL that cannot be parsed may store a real value.
     pub(crate) has_unparsed_write: bool,
+    /// The people whose names a note would get. A later run looks only for those of the note's own person.
+    pub(crate) people_in_notes: BTreeSet<PersonToken>,
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
 }
@@ -76,7 +82,7 @@ impl FieldChecker<'_> {
         self.check_member(field, &document, false);
         if let Some(field) = self
             .kept_field_among_values(&document)
-            .filter(|_| self.has_unruled_name("", &document))
+            .filter(|_| !is_search(path) && self.has_unruled_name("", &document))
         {
             self.found.kept.get_or_insert_with(|| field.to_owned());
         }
@@ -127,25 +133,35 @@ impl FieldChecker<'_> {
             Value::Scalar(text) => {
                 self.check_text(field, text.as_str());
                 if !is_embedded
-                    && text.as_str().starts_with("{\"")
+                    && ["{\"", "[{", "[\""]
+                        .iter()
+                        .any(|start| text.as_str().starts_with(start))
                     && let Ok(document) = Value::parse(text.as_str())
                 {
                     self.check_member(field, &document, true);
                 }
             }
-            Value::Array(items) => items
-                .iter()
-                .for_each(|item| self.check_member(field, item, is_embedded)),
+            Value::Array(items) => {
+                // rqlite has the values of a statement after it.
+                if let [first, values @ ..] = &**items
+                    && let Some(statement) = first
+                        .as_text()
+                        .filter(|text| !values.is_empty() && resembles_storing(text))
+                {
+                    self.check_bound_values(statement, &Value::Array(values.to_vec()));
+                }
+                items
+                    .iter()
+                    .for_each(|item| self.check_member(field, item, is_embedded));
+            }
             Value::Object(members) => {
                 let targets = members.iter().filter_map(|(name, path)| match path {
                     Value::Scalar(path) if TARGET_NAMES.contains(&name.as_str()) => Some(last_name_in(path.as_str())),
                     _ => None,
                 });
                 let targets: Vec<&str> = targets.take(TARGET_NAMES.len()).collect();
-                let statements = members
-                    .iter()
-                    .filter(|(name, _)| STATEMENT_NAMES.contains(&name.as_str()));
-                for (_, statement) in statements.take(STATEMENT_NAMES.len()) {
+                let statements = members.iter().filter(|(name, _)| may_have_statement(name));
+                for (_, statement) in statements.take(STATEMENTS_MAX) {
                     let Value::Scalar(statement) = statement else { continue };
                     self.check_bound_values(statement.as_str(), value);
                 }
@@ -185,17 +201,16 @@ impl FieldChecker<'_> {
     fn check_bound_values(&mut self, statement: &str, request: &Value) {
         let bound = bound_values(statement, request);
         for (field, value) in &bound {
-            if let Value::Scalar(text) = value.member("value").unwrap_or(value) {
-                self.check_kept(field, text.as_str());
+            match value.member("value").unwrap_or(value) {
+                Value::Scalar(text) => self.check_kept(field, text.as_str()),
+                list @ Value::Array(_) => self.check_kept(field, &list.to_json()),
+                _ => {}
             }
         }
-        // A placeholder whose value is not known, as in `lower(?)`, may have a name.
-        let Some(name) = self
-            .restored
-            .iter()
-            .map(RestoredValue::stand_in)
-            .find(|token| is_name_token(token))
-        else {
+        // A placeholder whose value is not known, as in `lower(?)`, may have a name or an email address.
+        let is_personal =
+            |restored: &&RestoredValue| is_name_token(restored.stand_in()) || restored.value().contains('@');
+        let Some(name) = self.restored.iter().find(is_personal).map(RestoredValue::stand_in) else {
             return;
         };
         let stored = stored_values(statement).into_iter().flatten();
@@ -222,7 +237,7 @@ impl FieldChecker<'_> {
         }
         self.found.has_unparsed_write |=
             has_values && stored.is_none() && may_have_statement(field) && resembles_storing(text);
-        match assignments(text) {
+        match assignments(text).filter(|_| stored.is_none()) {
             Some(pairs) => pairs
                 .into_iter()
                 .for_each(|(field, value)| self.check_kept(field, value)),
@@ -243,7 +258,15 @@ impl FieldChecker<'_> {
             || text.contains(char::is_numeric) && numbers.any(|number| text.contains(number))
     }
 
+    /// Notes a `text` that `field` must not store.
     fn check_kept(&mut self, field: &str, text: &str) {
+        let names = find_tokens(text)
+            .map(|range| &text[range])
+            .filter(|token| is_name_token(token));
+        let mut people = names.flat_map(str::parse::<PersonToken>).peekable();
+        if people.peek().is_some() && !may_have_statement(field) && self.tokenizer.rules().have_note_in(field) {
+            self.found.people_in_notes.extend(people);
+        }
         if self.found.kept.is_none()
             && !self.restored.is_empty()
             && !SEARCH_FIELDS.contains(&field)
@@ -261,4 +284,9 @@ fn last_name_in(path: &str) -> &str {
     names
         .find(|name| name.contains(char::is_alphabetic))
         .unwrap_or_default()
+}
+
+/// Returns whether a request for `path` only looks for records.
+fn is_search(path: &str) -> bool {
+    ["search", "_search", "_find"].contains(&last_name_in(path))
 }

@@ -143,9 +143,10 @@ impl ToolDataFilter {
             let numbers = self.session.check_no_numbers(&self.issued, arguments);
             return numbers.map(|()| line.to_vec()).map_err(|error| error.message.clone());
         }
+        let has_write = has_write(arguments);
         let mut origin = Origin::new(
             &self.issued,
-            declares_writes != Some(false) && !has_only_query(arguments),
+            has_write || declares_writes != Some(false) && !has_only_query(arguments),
         );
         let restored = self
             .session
@@ -163,7 +164,7 @@ impl ToolDataFilter {
                 self.session.rule_set()
             ));
         }
-        if declares_writes == Some(true) || has_write(arguments) {
+        if declares_writes == Some(true) || has_write {
             self.session
                 .check_write(&origin)
                 .map_err(|error| error.message.clone())?;

@@ -39,6 +39,11 @@ pub(super) fn without_values(error: &str) -> String {
                     .split(|sign: char| !sign.is_alphabetic())
                     .next()
                     .unwrap_or_default();
+                // Without its end, "can't" would say the opposite.
+                let negation = ["'t", "’t"]
+                    .iter()
+                    .find(|end| word.ends_with('n') && rest[word.len()..].starts_with(**end));
+                let word = &rest[..word.len() + negation.map_or(0, |end| end.len())];
                 &word[..tokens
                     .peek()
                     .map_or(word.len(), |token| word.len().min(token.start - position))]
@@ -46,7 +51,11 @@ pub(super) fn without_values(error: &str) -> String {
             None => &rest[..sign.len_utf8()],
         };
         position += part.len();
-        let is_common = |word: &str| word.eq_ignore_ascii_case(part);
+        let is_common = |word: &str| {
+            let stem = part.strip_suffix("n't").or(part.strip_suffix("n’t"));
+            word.eq_ignore_ascii_case(stem.unwrap_or(part))
+                || stem.is_some_and(|stem| ["ca", "wo", "do"].contains(&&*stem.to_lowercase()))
+        };
         if token.is_some() || sign.is_ascii() && !sign.is_alphabetic() || VOCABULARY.split(' ').any(is_common) {
             shown += part;
             continue;
@@ -75,6 +84,10 @@ mod tests {
             (
                 "no such user: zoë 山田, xTKN-aaaaaaaaaaaa",
                 "no such user: …, …TKN-aaaaaaaaaaaa",
+            ),
+            (
+                "It can't be used, and doesn’t exist",
+                "It can't be used, and doesn’t exist",
             ),
             ("Never retry this request", "Never retry this request"),
             ("duplicate key (name)=(Smith)", "duplicate key …"),

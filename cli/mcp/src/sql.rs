@@ -52,9 +52,17 @@ pub(super) fn has_only_query(arguments: &str) -> bool {
     })
 }
 
-/// Returns whether one of a tool's `arguments` is an SQL statement that changes rows.
+/// Returns whether a string in a tool's `arguments` is an SQL statement that changes rows.
 pub(super) fn has_write(arguments: &str) -> bool {
-    parse(arguments).is_some_and(|arguments| arguments.values().filter_map(Value::as_str).any(is_sql_write))
+    fn is_in(value: &Value) -> bool {
+        match value {
+            Value::String(text) => is_sql_write(text),
+            Value::Array(items) => items.iter().any(is_in),
+            Value::Object(members) => members.values().any(is_in),
+            _ => false,
+        }
+    }
+    parse(arguments).is_some_and(|arguments| arguments.values().any(is_in))
 }
 
 /// Returns whether all stand-ins in a tool's `arguments` are in a query.
@@ -77,6 +85,9 @@ mod tests {
         assert!(has_write(r#"{"query": "UPDATE visits SET status = 'x'"}"#));
         assert!(has_write(r#"{"query": "insert or ignore into visits values (1)"}"#));
         assert!(has_write(r#"{"query": "BEGIN; DELETE FROM patients WHERE id = 7"}"#));
+        assert!(has_write(
+            r#"{"params": {"batch": ["UPDATE visits SET status = 'x'"]}}"#
+        ));
         assert!(!has_write(r#"{"query": "Update on Ann"}"#));
     }
 

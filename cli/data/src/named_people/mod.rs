@@ -1,6 +1,7 @@
 //! Finds the people whom a request names, because its response can lack their ids.
 
 mod filters;
+mod mutations;
 mod paths;
 mod sql_columns;
 mod sql_parser;
@@ -21,7 +22,7 @@ pub(crate) use paths::{evidence_for_owner, in_path, subject_of};
 pub(crate) use sql_rows::{RowIds, has_things};
 pub use sql_writes::is_sql_write;
 pub(crate) use sql_writes::{StoredValue, resembles_storing, stored_values};
-pub(crate) use statements::{STATEMENT_NAMES, assignments, bound_values, is_graphql_request, may_have_statement};
+pub(crate) use statements::{assignments, bound_values, is_graphql_request, may_have_statement};
 use statements::{in_statement, only_table, where_clause};
 
 /// The maximum number of people that one request may name.
@@ -77,7 +78,7 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
         in_path(&without_aliases(path, &aliases), rules, ids);
     }
     let is_statement = |name: &str, value: &str| {
-        (STATEMENT_NAMES.contains(&name) || name == "q")
+        may_have_statement(name)
             && (only_table(value).is_some() || value.trim_end().ends_with('}') && value.contains('('))
     };
     if let Some((_, statement)) = parameters().find(|(name, value)| is_statement(name, value)) {
@@ -282,7 +283,7 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
                         {
                             in_filter(filter, parent, rules, &mut named)
                         }
-                        (name, Value::Scalar(Scalar::Text(statement))) if STATEMENT_NAMES.contains(&name) => {
+                        (name, Value::Scalar(Scalar::Text(statement))) if name != "q" && may_have_statement(name) => {
                             in_statement(statement, object, rules, &mut named);
                             // Elasticsearch has the value of a field in its `query`.
                             walk(value, names, rules, &mut named);
@@ -457,6 +458,9 @@ mod tests {
             ("/patients/7/children/8/visits?", "7 8 "),
             ("/patients/7/practitioners/8/visits?", "7 "),
             ("/patients/7/spouse/visits?", "7 "),
+            ("/patients/7/siblings/visits?", "7 "),
+            ("/patients/7/contacts/3/visits?", "7 3 "),
+            ("/patients/7/encounters/3/observations?", "7"),
             ("/patients/7/children?", "7"),
             ("/Visits?$apply=filter(patient_id+eq+7)", "7 "),
             ("/visits?formula={patient_id}=7&filter__patient_id__equal=8", "7 8 "),

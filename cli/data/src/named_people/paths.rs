@@ -192,6 +192,14 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
         .iter()
         .skip_while(|(name, _)| !is_person(name) && !has_key(name))
         .skip(1);
+    // No list has all words for such people, as in `/patients/7/siblings/visits`.
+    let are_things = |name: &str| evidence_for_owner(name, true) == Some(Evidence::Things);
+    let may_be_group =
+        |name: &str| name.ends_with('s') && !are_things(name) && !LOOKUP_WORDS.split(' ').any(|word| word == name);
+    let mut later_pairs = after_person.clone().skip(1).skip_while(|(name, _)| !may_be_group(name));
+    if later_pairs.any(|(_, next)| are_things(next)) {
+        add(OTHER_PEOPLE, ids);
+    }
     for (name, next) in after_person.filter(|(name, _)| is_somebody_else(name)) {
         if next.contains(char::is_numeric) && !is_staff(name) {
             add(&unescape(next), ids);

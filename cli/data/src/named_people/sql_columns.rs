@@ -1,5 +1,6 @@
 //! Traces each column of the results of SQL back to the tables that it comes from.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -24,6 +25,8 @@ pub(super) struct Source {
     pub(super) table: String,
     /// The column whose values are passed on, or `None` if they are computed.
     pub(super) column: Option<String>,
+    /// A number that differs for each time that the statement reads the table.
+    pub(super) mention: u64,
 }
 
 impl Source {
@@ -54,6 +57,7 @@ pub(super) fn result_columns(sql: &str, has_column: &(dyn Fn(&str, &str) -> bool
             definitions: Vec::new(),
             outer_scope: Vec::new(),
             has_column,
+            mention_count: Cell::new(0),
         };
         let results: Option<Vec<_>> = statements.iter().map(|statement| tracer.statement(statement)).collect();
         Some(results?.concat())
@@ -66,6 +70,8 @@ struct Tracer<'a> {
     /// The relations before the current subquery, which that can read if it is `LATERAL`.
     outer_scope: Vec<Relation>,
     has_column: &'a dyn Fn(&str, &str) -> bool,
+    /// The number of times that a table has been named.
+    mention_count: Cell<u64>,
 }
 
 impl Tracer<'_> {
@@ -138,6 +144,7 @@ impl Tracer<'_> {
                 let source = Source {
                     table: String::new(),
                     column: None,
+                    mention: 0,
                 };
                 let constant = Column {
                     name: String::new(),
@@ -201,7 +208,19 @@ impl Tracer<'_> {
         let table = last_part(name);
         let is_named = |relation: &&Relation| name.0.len() == 1 && relation.name.eq_ignore_ascii_case(table);
         let definition = self.definitions.iter().rfind(is_named);
-        definition.cloned().unwrap_or_else(|| whole_table(table))
+        let mut relation = definition.cloned().unwrap_or_else(|| whole_table(table));
+        self.mention_count.update(|count| count + 1);
+        let renumber = |source: Source| Source {
+            mention: source
+                .mention
+                .wrapping_mul(1_000_003)
+                .wrapping_add(self.mention_count.get()),
+            ..source
+        };
+        for column in &mut relation.columns {
+            column.sources = std::mem::take(&mut column.sources).into_iter().map(renumber).collect();
+        }
+        relation
     }
 
     fn projection(&self, items: &[SelectItem], scope: &[Relation]) -> Option<Vec<Column>> {
@@ -290,6 +309,7 @@ impl Tracer<'_> {
         let candidates = whole_tables.flat_map(|column| &column.sources).map(|source| Source {
             table: source.table.clone(),
             column: Some(wanted.clone()),
+            mention: source.mention,
         });
         // A database rejects a name that two joined tables have, so one that is known to have it rules out the others.
         let is_known = |source: &Source| (self.has_column)(&source.table, &wanted);
@@ -356,6 +376,7 @@ fn whole_table(table: &str) -> Relation {
     let source = Source {
         table: table.to_owned(),
         column: Some(ALL_COLUMNS.to_owned()),
+        mention: 0,
     };
     Relation {
         name: table.to_lowercase(),

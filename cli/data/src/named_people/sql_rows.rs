@@ -47,15 +47,21 @@ impl RowIds {
 
     fn of_parameter(name: &str, sql: &str, rules: &Rules) -> Option<Self> {
         static READS_ROWS: LazyLock<Regex> = LazyLock::new(|| {
-            compile(r"(?is-u)\bselect\b(?u:.*)\bfrom\b|\b(?:update|into|delete)\b(?u:.*)\b(?:returning|output)\b")
+            compile(
+                r"(?is-u)\bselect\b(?u:.*)\bfrom\b|^\s*from\s(?u:.*)\b(?:select|join)\b|\b(?:update|into|delete)\b(?u:.*)\b(?:returning|output)\b",
+            )
         });
         static JOINS: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is-u)\bfrom\b(?u:.*)(?:\bjoin\b|\bunion\b|=)"));
-        if !may_have_statement(name) || !READS_ROWS.is_match(sql) {
+        // A sentence can be like "Select one from the list".
+        static CODE: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is-u)^\s*(?:select|with)\s(?u:.*)(?:[=*]|\w\.\w)"));
+        let is_named = may_have_statement(name);
+        if !(is_named || CODE.is_match(sql)) || !READS_ROWS.is_match(sql) {
             return None;
         }
         let has_column = |table: &str, column: &str| rules.cover_people(table) && rules.is_own_key(column);
         match result_columns(sql, &has_column) {
             Some(columns) => Self::of_columns(&columns, rules),
+            None if !is_named => None,
             // This is GraphQL, or a search in plain words.
             None if sql.trim_end().ends_with('}')
                 || name == "q" && only_table(sql).is_none() && !JOINS.is_match(sql) =>
@@ -68,6 +74,9 @@ impl RowIds {
     }
 
     fn of_columns(columns: &[Column], rules: &Rules) -> Option<Self> {
+        if mix_people(columns, rules) {
+            return Some(Self::Unclear);
+        }
         let is_key = |column: &&Column| column.name == ALL_COLUMNS || rules.is_own_key(&column.name);
         let keys = columns.iter().filter(is_key).flat_map(|column| &column.sources);
         let Some(ids) = Self::merge(keys.map(|source| Self::of_key(source, rules))) else {
@@ -121,6 +130,22 @@ impl RowIds {
     }
 }
 
+/// Returns whether a row has the `columns` of two people, because their table is joined with itself.
+fn mix_people(columns: &[Column], rules: &Rules) -> bool {
+    let mentions_in = |column: &Column| -> BTreeSet<u64> {
+        let sources = column.sources.iter();
+        let sources = sources.filter(|source| source.column.is_some() || rules.have_identity_in(&column.name));
+        sources
+            .filter(|source| rules.cover_people(&source.table))
+            .map(|source| source.mention)
+            .collect()
+    };
+    let mut mentions = columns.iter().map(mentions_in).filter(|mentions| !mentions.is_empty());
+    mentions
+        .next()
+        .is_some_and(|first| mentions.any(|other| other.is_disjoint(&first)))
+}
+
 /// Returns whether a table of this name has visits or the like.
 pub(crate) fn has_things(table: &str) -> bool {
     evidence_for_owner(table, false) == Some(Evidence::Things)
@@ -156,6 +181,14 @@ mod tests {
         }
         assert_eq!(row_ids("insert into visits (day) select day from patients"), None);
         assert_eq!(row_ids("{ visits { id } }"), None);
+        for name in ["sql_query", "sqlStatements", "command"] {
+            let ids = RowIds::of_parameter(name, "select v.id from visits v", &Rules::default());
+            assert_eq!(ids, Some(RowIds::Table("visits".into())), "{name}");
+        }
+        assert_eq!(
+            RowIds::of_parameter("note", "select one from patients", &Rules::default()),
+            None
+        );
         let request = Value::parse(r#"{"batch": {"Statements": ["select id from visits"]}}"#).unwrap();
         assert_eq!(
             RowIds::of_request(&request, &Rules::default()),
@@ -180,6 +213,9 @@ mod tests {
                 "t,".repeat(200)
             ),
             "select doctor_id as id, dob from patients".to_owned(),
+            "from visits v join patients p on true select v.id, p.dob".to_owned(),
+            "select a.id, b.dob from patients a join patients b on b.id = a.mother_id".to_owned(),
+            "with p as (select * from patients) select a.id, b.status from p a, p b".to_owned(),
             "select v.id from visits v !! patients p join wards".to_owned(),
             format!(
                 "with t0 as (select * from visits) {} select * from t29",

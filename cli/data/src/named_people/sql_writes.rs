@@ -27,7 +27,7 @@ pub(crate) struct StoredValue {
 pub(crate) fn stored_values(sql: &str) -> Option<Vec<StoredValue>> {
     // Most texts of a request are not SQL, and parsing is slow.
     static VERB: LazyLock<Regex> =
-        LazyLock::new(|| compile(r"(?i-u)(?:^|[;()/\n])\s*(?:insert|replace|merge|update|delete)\s"));
+        LazyLock::new(|| compile(r"(?i-u)(?:^|[;()/\n])\s*(?:insert|replace|merge|update|delete|create)\s"));
     VERB.is_match(sql).then_some(())?;
     with_statements(sql, |statements| {
         let mut writes = Writes::default();
@@ -78,6 +78,8 @@ impl Visitor for Writes {
             Statement::Insert(insert) => self.add_insert(insert),
             Statement::Update(update) => self.add_assignments(&update.assignments),
             Statement::Merge(_) => self.add(None, statement),
+            Statement::CreateTable(table) if let Some(query) = &table.query => self.add(None, query),
+            Statement::CreateView(view) => self.add(None, &view.query),
             Statement::Delete(_) => {}
             _ => return ControlFlow::Continue(()),
         }
@@ -238,6 +240,7 @@ mod tests {
             ),
             ("insert visits (code) values ('x')", Some("code")),
             ("insert into visits values (1, 'x')", None),
+            ("create table flags as select 'x' as status", None),
             (
                 "with s as (select 'x' a) insert into visits (code) select a from s",
                 None,

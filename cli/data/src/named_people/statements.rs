@@ -5,14 +5,15 @@ use std::ops::Range;
 use std::sync::LazyLock;
 
 use regex::{Captures, Match, Regex};
-use symbolon_tokenizer::Rules;
 use symbolon_tokenizer::json::Value;
+use symbolon_tokenizer::{Rules, field_words};
 
 use super::filters::is_syntax;
+use super::mutations::written_values;
 use super::{PEOPLE_MAX, add, add_all, names_people};
 
 /// The members and parameters that have a statement.
-pub(crate) const STATEMENT_NAMES: [&str; 4] = ["sql", "query", "statement", "stmt"];
+const STATEMENT_NAMES: [&str; 4] = ["sql", "query", "statement", "stmt"];
 /// The number of bytes before a condition in which the GraphQL field that has it is looked for.
 const CONTEXT_BYTES: usize = 200;
 
@@ -31,8 +32,9 @@ pub(super) fn compile(expression: &str) -> Regex {
 
 /// Returns whether a parameter or a member of this `name` may have a statement, or a list of them.
 pub(crate) fn may_have_statement(name: &str) -> bool {
-    let mut known = STATEMENT_NAMES.into_iter().chain(["q", "querie"]);
-    known.any(|known| name.trim_end_matches('s').eq_ignore_ascii_case(known))
+    const NAME_BYTES_MAX: usize = 64;
+    let is_known = |word: &String| word == "queries" || STATEMENT_NAMES.contains(&word.trim_end_matches('s'));
+    name == "q" || name.len() <= NAME_BYTES_MAX && field_words(name).iter().any(is_known)
 }
 
 /// Returns the number of words in `statement` that are among `wanted`.
@@ -147,12 +149,13 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
 pub(crate) fn assignments(text: &str) -> Option<Vec<(&str, &str)>> {
     static STRING: LazyLock<Regex> = LazyLock::new(|| compile(r"'[^']*'"));
     static WRITE: LazyLock<Regex> = LazyLock::new(|| {
-        compile(
-            r"(?is-u)(?:^|[;)}\n])\s*(?:mutation\b[\s\w]*[({@]|update\s(?u:.*)\bset\b|(?:insert|merge|replace|upsert)\b[\s\w]*\binto\b)",
-        )
+        compile(r"(?is-u)(?:^|[;)}\n])\s*(?:update\s(?u:.*)\bset\b|(?:insert|merge|replace|upsert)\b[\s\w]*\binto\b)")
     });
     static INSERT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is)\(([^()]*)\)\s*values\b(.*)"));
     static ITEM: LazyLock<Regex> = LazyLock::new(|| compile(r"(?:'[^']*'|[\w%]+\([^()]*\)|[^\s,()])+"));
+    if let Some(pairs) = written_values(text) {
+        return Some(pairs);
+    }
     if !WRITE.is_match(text) {
         return None;
     }
@@ -168,7 +171,7 @@ pub(crate) fn assignments(text: &str) -> Option<Vec<(&str, &str)>> {
         );
     }
     let code = STRING.replace_all(text, |string: &Captures<'_>| " ".repeat(string[0].len()));
-    let end = where_clause(&code).filter(|_| !text.trim_end().ends_with('}'));
+    let end = where_clause(&code);
     let parts = CONDITION.captures_iter(&text[..end.map_or(text.len(), |clause| clause.start)]);
     let mut pairs: Vec<(&str, &str)> = parts.map(|parts| parts.extract().1.into()).collect();
     pairs.extend(assigned_expressions(text, &code));
@@ -200,16 +203,23 @@ pub(crate) fn bound_values<'a>(statement: &'a str, request: &'a Value) -> Vec<(&
         return Vec::new();
     };
     let placeholders = placeholder_offsets(statement);
-    let with_value = |(field, item): (&'a str, &'a str)| {
-        let offset = item.as_ptr().addr() - statement.as_ptr().addr();
-        let value = match item {
-            "?" | "%s" => positional_value(request, placeholders.binary_search(&offset).ok()?),
-            _ if let Some(name) = item.strip_prefix("%(") => named_value(request, name.strip_suffix(")s")?),
-            _ => value_of_placeholder(request, item.strip_prefix(['$', ':', '@', '?'])?),
-        };
-        Some((field, value?))
+    let pairs = pairs.into_iter().take(PEOPLE_MAX);
+    let value_in = |item: &str, request: &'a Value| match item {
+        "?" | "%s" => {
+            let offset = item.as_ptr().addr() - statement.as_ptr().addr();
+            positional_value(request, placeholders.binary_search(&offset).ok()?)
+        }
+        _ if let Some(name) = item.strip_prefix("%(") => named_value(request, name.strip_suffix(")s")?),
+        _ => value_of_placeholder(request, item.strip_prefix(['$', ':', '@', '?'])?),
     };
-    pairs.into_iter().take(PEOPLE_MAX).filter_map(with_value).collect()
+    // A driver runs the statement once for each row of values.
+    let rows = match parameter_list(request) {
+        Some(rows @ [Value::Array(_), ..]) if rows.iter().all(|row| matches!(row, Value::Array(_))) => rows,
+        _ => std::slice::from_ref(request),
+    };
+    let values_of =
+        |(field, item): (&'a str, &'a str)| rows.iter().filter_map(move |row| Some((field, value_in(item, row)?)));
+    pairs.flat_map(values_of).collect()
 }
 
 /// Returns the value of a placeholder with this number or `name`.
@@ -235,13 +245,20 @@ fn members_of(value: &Value) -> impl Iterator<Item = &(String, Value)> {
     }
 }
 
-/// Returns an item of the list that stands beside a statement.
-fn positional_value(request: &Value, position: usize) -> Option<&Value> {
+/// Returns the list of values that stands beside a statement. A `request` can be such a list itself.
+fn parameter_list(request: &Value) -> Option<&[Value]> {
     const NAMES: [&str; 5] = ["params", "parameters", "args", "values", "bindings"];
+    if let Value::Array(items) = request {
+        return Some(items);
+    }
     members_of(request).find_map(|(name, value)| match value {
-        Value::Array(items) if NAMES.contains(&name.as_str()) => items.get(position),
+        Value::Array(items) if NAMES.contains(&name.as_str()) => Some(&**items),
         _ => None,
     })
+}
+
+fn positional_value(request: &Value, position: usize) -> Option<&Value> {
+    parameter_list(request)?.get(position)
 }
 
 /// Returns the member `wanted` that stands beside a statement, or in an object such as `variables`.

@@ -1,0 +1,92 @@
+//! Finds the fields that a statement in GraphQL or Cypher writes. Both have values in nested `name: value` pairs.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::filters::is_syntax;
+use super::statements::compile;
+
+/// The arguments that only select records.
+const CONDITIONS: [&str; 3] = ["where", "filter", "pk_columns"];
+/// The members that only say how their parent gets its value.
+const OPERATORS: [&str; 6] = ["set", "add", "append", "push", "each", "value"];
+
+/// Returns each string, number and variable that `statement` stores, with its field, or `None` if it is no such write.
+pub(super) fn written_values(statement: &str) -> Option<Vec<(&str, &str)>> {
+    static GRAPHQL: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)(?:^|[;)}\n])\s*mutation\b[\s\w]*[({@]"));
+    static CYPHER: LazyLock<Regex> = LazyLock::new(|| {
+        compile(
+            r"(?is-u)^\s*(?:(?:create|merge)\s*\(|(?:(?:optional\s+)?match\s*\(|unwind\s)(?u:.*)\b(?:set\s|create\b|merge\b))",
+        )
+    });
+    static PART: LazyLock<Regex> = LazyLock::new(|| {
+        compile(
+            r#"(?s)""".*?"""|"(?:[^"\\]|\\.)*"|'(?:[^'\\\n]|\\.)*'|\#[^\n]*|[$]?[\w-]+(?:\s*(?::|\+?=))?|[(){}\[\]]"#,
+        )
+    });
+    let is_cypher = CYPHER.is_match(statement);
+    (is_cypher || GRAPHQL.is_match(statement)).then_some(())?;
+    let (mut pairs, mut field, mut outer_fields) = (Vec::new(), "", Vec::new());
+    // The depth of the argument that is a condition.
+    let mut condition_depth = None;
+    let mut is_in_write = !is_cypher;
+    for part in PART.find_iter(statement).map(|part| part.as_str()) {
+        let is_among = |words: &[&str]| words.iter().any(|word| part.eq_ignore_ascii_case(word));
+        match part {
+            "(" | "{" | "[" => outer_fields.push(field),
+            ")" | "}" | "]" => field = outer_fields.pop().unwrap_or_default(),
+            _ if part.starts_with('#') => {}
+            _ if let Some(name) = part.strip_suffix([':', '=']) => {
+                let name = name.trim_end_matches('+').trim_end();
+                condition_depth.take_if(|depth| *depth >= outer_fields.len());
+                if CONDITIONS.contains(&name) {
+                    condition_depth.get_or_insert(outer_fields.len());
+                }
+                let is_operator = OPERATORS.contains(&name) || name.starts_with('_') && is_syntax(name);
+                field = outer_fields
+                    .last()
+                    .filter(|outer| is_operator && !outer.is_empty())
+                    .unwrap_or(&name);
+            }
+            _ if is_cypher && is_among(&["set", "create", "merge"]) => is_in_write = true,
+            _ if is_cypher && is_among(&["match", "where", "return"]) => is_in_write = false,
+            _ if part.starts_with(['"', '\'', '$']) || part.starts_with(char::is_numeric) => {
+                pairs.extend((is_in_write && condition_depth.is_none()).then_some((field, part)));
+            }
+            _ => {}
+        }
+    }
+    Some(pairs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_stored_value_has_its_field_and_conditions_are_left_out() {
+        for (statement, expected) in [
+            (
+                r#"mutation { save(data: {status: {set: "x"}}) { id } }"#,
+                r#"status "x""#,
+            ),
+            (r#"mutation { save(status: """a "x" b""") }"#, r#"status """a "x" b""""#),
+            ("mutation($t: String!) { save(tags: [$t, 7]) }", "tags $t, tags 7"),
+            (
+                r#"mutation { save(where: {status: {_eq: "a"}}, _set: {code: "x"}) }"#,
+                r#"code "x""#,
+            ),
+            (
+                "MATCH (v:Visit {code: 'a'}) WHERE v.day = 3 SET v.status = 'x'",
+                "status 'x'",
+            ),
+            ("CREATE (v:Visit {status: $s})", "status $s"),
+        ] {
+            let pairs = written_values(statement).unwrap();
+            let pairs: Vec<String> = pairs.iter().map(|(field, value)| format!("{field} {value}")).collect();
+            assert_eq!(pairs.join(", "), expected, "{statement}");
+        }
+        assert_eq!(written_values("MATCH (v:Visit) RETURN v"), None);
+    }
+}
