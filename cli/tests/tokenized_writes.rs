@@ -168,7 +168,7 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
     let rules = "--rule patient_id=person --rule note=text --rule status=keep --rule insurance.status=remove";
     let world = World::with_rule_set(&format!("--key prod/clinic {rules}")).await;
     let (api, agent) = start_writer(&world);
-    api.respond(JSON_HEAD, br#"{"id":"7","name":"Smith"}"#);
+    api.respond(JSON_HEAD, br#"{"id":"7","name":"Smith","note":"IMG-2026-03-01.jpg"}"#);
     let record = agent.curl("$clinic/patients/7");
     let name = after(&record, r#""name":""#);
     let post = |path: &str, body: &str| format!("--json '{}' $clinic/{path}", body.replace("NAME", name));
@@ -179,12 +179,27 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
             "another's note",
         ),
         ("visits", r#"{"status":"NAME"}"#, "show unchanged"),
+        (
+            "query",
+            r#"{"sql":"UPDATE visits SET status = $1","params":[["x","NAME"]]}"#,
+            "show unchanged",
+        ),
+        (
+            "query",
+            r#"{"command":"UPDATE visits USING TTL 9 SET note = \"NAME\""}"#,
+            "cannot be checked",
+        ),
         ("visits", r#"{"note":"see IMG-[removed].jpg"}"#, "moved or removed"),
     ] {
         agent.expect(&post(path, body), ["403", reason]);
     }
     for (path, body) in [
         ("visits", r#"{"patient_id":"7","note":"Called NAME"}"#),
+        ("visits", r#"{"insurance":{"status":"NAME"}}"#),
+        (
+            "query",
+            r#"{"sql":"INSERT INTO p (status, name) VALUES (?, ?)","params":[["a","NAME"]]}"#,
+        ),
         (
             "query",
             r#"{"sql":"UPDATE visits SET status = CASE WHEN name = \"NAME\" THEN 1 END"}"#,

@@ -163,6 +163,9 @@ impl Origin {
         }
         let keys = tokenizer.keys();
         let owner = match (&*ids, evidence_for_owner(&subject, !ids.is_empty())) {
+            _ if self.row_ids == Some(RowIds::Mixed) && (keys.version() == KeyVersion::Two || keys.stores_people()) => {
+                Some((String::new(), Evidence::MixedRows))
+            }
             _ if self.row_ids == Some(RowIds::Unclear)
                 && (keys.version() == KeyVersion::Two || keys.stores_people()) =>
             {

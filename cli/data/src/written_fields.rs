@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    PersonToken, RestoredValue, Tokenizer, find_tokens, is_name_token, with_plain_hyphens, with_usual_prefixes,
+    PersonToken, RestoredValue, Tokenizer, find_tokens, in_original_case, is_name_token, with_plain_hyphens,
+    with_usual_prefixes,
 };
 
 use crate::fhir_patches::patched_resources;
@@ -166,7 +167,7 @@ impl FieldChecker<'_> {
                     self.check_bound_values(statement.as_str(), value);
                 }
                 for (attribute, value) in updated_attributes(value) {
-                    if self.found.kept.is_none() && self.tokenizer.rules().keep_wherever_ruled(attribute) {
+                    if self.is_kept(attribute) || self.has_note(attribute) {
                         self.check_kept(attribute, &value.to_json());
                     }
                 }
@@ -188,6 +189,7 @@ impl FieldChecker<'_> {
                         "value" if is_patch => targets.first().copied().unwrap_or(name),
                         "value" if !self.tokenizer.rules().have_rule_for(name) => field,
                         name if OPERATORS.contains(&name.trim_start_matches('$')) => field,
+                        name if self.tokenizer.rules().replace_only_under(field, name) => "",
                         name => name,
                     };
                     self.check_member(inner_field, value, is_embedded);
@@ -199,7 +201,10 @@ impl FieldChecker<'_> {
 
     /// Checks the values that a `request` has for the placeholders of its `statement`.
     fn check_bound_values(&mut self, statement: &str, request: &Value) {
-        let bound = bound_values(statement, request);
+        if self.restored.is_empty() {
+            return;
+        }
+        let bound = bound_values(statement, request, |field| self.is_kept(field) || self.has_note(field));
         for (field, value) in &bound {
             match value.member("value").unwrap_or(value) {
                 Value::Scalar(text) => self.check_kept(field, text.as_str()),
@@ -208,14 +213,17 @@ impl FieldChecker<'_> {
             }
         }
         // A placeholder whose value is not known, as in `lower(?)`, may have a name or an email address.
-        let is_personal =
-            |restored: &&RestoredValue| is_name_token(restored.stand_in()) || restored.value().contains('@');
+        let has_email_column = statement.to_ascii_lowercase().contains("mail");
+        let is_personal = |restored: &&RestoredValue| {
+            is_name_token(restored.stand_in()) || restored.value().contains('@') && !has_email_column
+        };
         let Some(name) = self.restored.iter().find(is_personal).map(RestoredValue::stand_in) else {
             return;
         };
         let stored = stored_values(statement).into_iter().flatten();
+        let bound_fields: BTreeSet<&str> = bound.iter().map(|(field, _)| *field).collect();
         for column in stored.filter_map(|value| value.column.filter(|_| value.has_placeholder)) {
-            if bound.iter().all(|(field, _)| *field != column) {
+            if !bound_fields.contains(&*column) && self.is_kept(&column) {
                 self.check_kept(&column, name);
             }
         }
@@ -236,7 +244,7 @@ impl FieldChecker<'_> {
             }
         }
         self.found.has_unparsed_write |=
-            has_values && stored.is_none() && may_have_statement(field) && resembles_storing(text);
+            has_values && stored.is_none() && resembles_storing(text) && !self.has_note(field);
         match assignments(text).filter(|_| stored.is_none()) {
             Some(pairs) => pairs
                 .into_iter()
@@ -258,21 +266,29 @@ impl FieldChecker<'_> {
             || text.contains(char::is_numeric) && numbers.any(|number| text.contains(number))
     }
 
+    fn has_note(&self, field: &str) -> bool {
+        !may_have_statement(field) && self.tokenizer.rules().have_note_in(field)
+    }
+
+    fn is_kept(&self, field: &str) -> bool {
+        let rules = self.tokenizer.rules();
+        !SEARCH_FIELDS.contains(&field) && (rules.keep_wherever_ruled(field) || field == "code" && rules.is_fhir)
+    }
+
     /// Notes a `text` that `field` must not store.
     fn check_kept(&mut self, field: &str, text: &str) {
-        let names = find_tokens(text)
-            .map(|range| &text[range])
-            .filter(|token| is_name_token(token));
-        let mut people = names.flat_map(str::parse::<PersonToken>).peekable();
-        if people.peek().is_some() && !may_have_statement(field) && self.tokenizer.rules().have_note_in(field) {
+        if self.restored.is_empty() {
+            return;
+        }
+        let plain_text = with_plain_hyphens(text);
+        let plain_text = with_usual_prefixes(&plain_text);
+        let tokens = find_tokens(&plain_text).map(|range| in_original_case(&plain_text[range]));
+        let names = tokens.filter(|token| is_name_token(token));
+        let mut people = names.flat_map(|token| token.parse::<PersonToken>()).peekable();
+        if people.peek().is_some() && self.has_note(field) {
             self.found.people_in_notes.extend(people);
         }
-        if self.found.kept.is_none()
-            && !self.restored.is_empty()
-            && !SEARCH_FIELDS.contains(&field)
-            && (self.tokenizer.rules().keep_wherever_ruled(field) || field == "code" && self.tokenizer.rules().is_fhir)
-            && self.has_stand_in(text)
-        {
+        if self.found.kept.is_none() && self.is_kept(field) && self.has_stand_in(text) {
             self.found.kept = Some(field.to_owned());
         }
     }

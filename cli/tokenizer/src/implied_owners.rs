@@ -42,6 +42,8 @@ pub enum Evidence {
     Staff,
     /// The request has SQL whose `id` may be that of another table, so that the id means nothing.
     OtherTable,
+    /// The request has SQL whose rows have the columns of two people, so that the id means nothing.
+    MixedRows,
     /// Each member of the response's `data` answers a query of its own, as in GraphQL. The id is empty.
     SeparateQueries,
 }

@@ -212,7 +212,7 @@ impl Keys {
 }
 
 /// Returns a data token as it was given out. Models sometimes change the case.
-pub(crate) fn in_original_case(token: &str) -> String {
+pub fn in_original_case(token: &str) -> String {
     token.to_ascii_lowercase().replacen("tkn", "TKN", 1)
 }
 

@@ -70,8 +70,8 @@ pub use fhir::{FHIR_RULES, RELEASED_FHIR_RULES};
 pub use field_words::field_words;
 pub use implied_owners::{Evidence, ImpliedOwner};
 pub use keys::{
-    KeyVersion, Keys, Person, PersonToken, find_tokens, is_integer_stand_in, is_name_token, with_plain_hyphens,
-    with_usual_prefixes,
+    KeyVersion, Keys, Person, PersonToken, find_tokens, in_original_case, is_integer_stand_in, is_name_token,
+    with_plain_hyphens, with_usual_prefixes,
 };
 pub use links::{ContinuedRequest, Link, page_parameter};
 pub use markup::Markup;

@@ -25,6 +25,9 @@ impl MovedDates {
     /// Remembers the dates in a `note` as it is shown.
     pub(crate) fn remember(&mut self, note: &str) {
         let note = unescape(note);
+        if note.contains(REMOVED) {
+            self.0.insert(REMOVED.to_owned(), (), 1);
+        }
         for date in find_iso_dates(&note) {
             let ([before, after], date) = (letters_around(&note, date.clone()), &note[date]);
             if !before.is_empty() || after.is_empty() {
@@ -43,7 +46,7 @@ impl MovedDates {
             let mut ends = letters.char_indices().map(|(end, _)| end).chain([letters.len()]);
             ends.any(|end| self.0.get(&format!("{}{side}{date}", &letters[..end])).is_some())
         };
-        text.contains(REMOVED)
+        text.contains(REMOVED) && self.0.get(&REMOVED.to_owned()).is_some()
             || find_iso_dates(&text).any(|date| {
                 let ([before, after], date) = (letters_around(&text, date.clone()), &text[date]);
                 is_known(&before, '<', date) || is_known(&after, '>', date)

@@ -49,6 +49,8 @@ pub enum NoticeKind {
     JoinedIds,
     /// The record has an `id` beside this field, and the rules do not say whether such a record is a person's.
     UnknownForm,
+    /// The record in a file has this field, and counts as a thing because the rules list its form.
+    ListedThing,
     /// The value is a JSON number, and its token is a string.
     NumberAsText,
     /// The name of a JSON member may be a value, and has become a token.
@@ -80,6 +82,9 @@ impl NoticeKind {
             Self::NoName => "removed free text whose person has no known name, or only a part of it",
             Self::Forgotten => "removed texts, because there are too many people to remember their names",
             Self::Unsearched => "kept the texts of codes without knowing their patient's name, which they may contain",
+            Self::ListedThing => {
+                "did not take some records for people, because 'other_records' in the rules lists their fields"
+            }
             Self::TooLong => "removed text with more than 8 MiB, or with too many values to replace",
             Self::Placeholder => "removed dates that may be placeholders",
             Self::EasternMidnight => {

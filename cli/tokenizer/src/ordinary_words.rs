@@ -91,12 +91,10 @@ const PLACEHOLDER_WORDS: [&str; 41] = [
     "contact",
 ];
 /// The words that are placeholders on their own too. Last and Given are surnames.
-const PLACEHOLDERS: [&str; 20] = [
+const PLACEHOLDERS: [&str; 18] = [
     "not",
     "known",
     "unk",
-    "fnu",
-    "lnu",
     "unidentified",
     "withheld",
     "redacted",

@@ -102,14 +102,12 @@ impl<'a> Planner<'a> {
             return None;
         }
         // An erasure depends on this, so it holds for the sets of earlier releases too.
-        if self
-            .requested_people
-            .as_ref()
-            .is_some_and(|request| request.evidence == Evidence::OtherTable)
-            && !is_owned
-            && fields.has_only_plain_id()
-            && !fields.own_ids.is_empty()
-        {
+        let is_unclear = match self.requested_people.as_ref().map(|request| request.evidence) {
+            Some(Evidence::OtherTable) => fields.has_only_plain_id() && !fields.own_ids.is_empty(),
+            Some(Evidence::MixedRows) => fields.first_rule().is_some(),
+            _ => false,
+        };
+        if is_unclear && !is_owned {
             self.leave_out(NoticeKind::JoinedIds, "id");
             return None;
         }

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use percent_encoding::percent_decode_str;
 use regex::Regex;
 
-use crate::field_names::precedes_person;
+use crate::field_names::{is_word_for_patient, precedes_person};
 use crate::implied_owners::Evidence;
 use crate::numbers::digits_of;
 use crate::rules::{Kind, Rule};
@@ -163,6 +163,10 @@ pub(crate) fn id_in_own_link(link: &str) -> Option<&str> {
     let id_in_other_form = || {
         let parts = PATIENT.captures(Some(link).filter(|link| is_single_link(link))?)?;
         let id = parts.iter().skip(1).flatten().next()?.as_str();
+        // In `/patients/2/contacts/3/details`, the last id may be unique only within the first.
+        let (start, matched) = (parts.get(0)?.start(), parts.get(0)?.as_str());
+        let is_nested = link[..start].split(['/', '(']).any(precedes_person);
+        (!is_nested || is_word_for_patient(matched)).then_some(())?;
         // OData marks a long integer.
         let integer = id
             .strip_suffix('L')

@@ -305,6 +305,9 @@ impl Planner<'_> {
         if forms.others.iter().any(|other| names.is_within(other)) {
             // A few of a thing's fields may be a selection from a person's record, whose erasure must apply too.
             let is_certain = is_exact && !asks_for_people || evidence == Some(Evidence::Things);
+            if !self.is_response {
+                self.notices.add(NoticeKind::ListedThing, "id");
+            }
             let own_ids = fields.own_ids.iter().map(|(id, _)| *id);
             let doubtful_ids = own_ids.filter(|id| !is_certain && owner_id.is_some() && is_person_id(id));
             let ids = owner_id.as_deref().into_iter().chain(doubtful_ids);

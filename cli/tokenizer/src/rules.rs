@@ -469,6 +469,12 @@ impl Rules {
         self.have_kind(Kind::Text) || self.writes_fhir()
     }
 
+    /// Returns whether a member of this `name` is kept, but has another rule under this `parent`.
+    pub fn replace_only_under(&self, parent: &str, name: &str) -> bool {
+        let is_kept = |path: &str| self.for_column(path).map(|rule| rule.kind == Kind::Keep);
+        is_kept(name) == Some(true) && is_kept(&format!("{parent}.{name}")) == Some(false)
+    }
+
     /// Returns whether a member of this name has free text.
     pub fn have_note_in(&self, name: &str) -> bool {
         const ELEMENTS: [&str; 6] = [

@@ -313,6 +313,7 @@ impl Tokenizer {
                         | Evidence::People
                         | Evidence::Staff
                         | Evidence::OtherTable
+                        | Evidence::MixedRows
                         | Evidence::SeparateQueries
                 ) =>
             {

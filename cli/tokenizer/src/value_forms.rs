@@ -51,8 +51,13 @@ fn contents_of(class: ValueClass, value: &str) -> Vec<String> {
     fn add_texts(value: &Value, texts: &mut Vec<String>) {
         match value {
             Value::Array(items) => items.iter().for_each(|item| add_texts(item, texts)),
-            Value::Object(members) => members.iter().for_each(|(_, member)| add_texts(member, texts)),
-            // A single word can be a type such as "home", or a town such as Normal.
+            Value::Object(members) => {
+                let contents = members
+                    .iter()
+                    .filter(|(name, _)| !["kind", "label", "type", "use"].contains(&name.as_str()));
+                contents.for_each(|(_, member)| add_texts(member, texts));
+            }
+            // A single word can be a town such as Normal.
             value => texts.extend(
                 value
                     .as_text()

@@ -535,8 +535,8 @@ fn a_link_or_an_exponent_does_not_make_a_new_person() {
     ] {
         assert_eq!(symbolon_tokenizer::usual_spelling(link).as_deref(), Some("7"), "{link}");
     }
-    let mut run = run_with("patient=person; code=keep", &["1e5", "/customers?mrn=7"]);
-    for id in ["1e5", r#""/customers?mrn=7""#] {
+    let mut run = run_with("patient=person; code=keep", &["1e5", "/customers?mrn=7", "3"]);
+    for id in ["1e5", r#""/customers?mrn=7""#, r#""/Patients(2)/Contacts(3)""#] {
         assert!(
             !run.hide(&format!(r#"{{"patient":{id},"code":"B20"}}"#)).contains("B20"),
             "{id}"

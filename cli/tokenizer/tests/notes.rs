@@ -564,6 +564,7 @@ fn a_name_is_found_with_its_umlauts_and_as_one_character() {
             "bo@1800.Flowers, bo.85@1200.Health, Pt.O2@2L.Then",
             "_, _, Pt.O2@2L.Then",
         ),
+        ("Ann Lee", "D5-0.45@100ml.Then", "D5-0.45@100ml.Then"),
         ("Ann Lee", "2mg@0800.Then stop", "2mg@0800.Then stop"),
     ]) {
         let shown = run.json(&json!({"id": id, "name": name, "note": note}));

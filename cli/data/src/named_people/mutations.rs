@@ -10,19 +10,19 @@ use super::statements::compile;
 /// The arguments that only select records.
 const CONDITIONS: [&str; 3] = ["where", "filter", "pk_columns"];
 /// The members that only say how their parent gets its value.
-const OPERATORS: [&str; 6] = ["set", "add", "append", "push", "each", "value"];
+const OPERATORS: [&str; 5] = ["set", "add", "append", "push", "each"];
 
 /// Returns each string, number and variable that `statement` stores, with its field, or `None` if it is no such write.
 pub(super) fn written_values(statement: &str) -> Option<Vec<(&str, &str)>> {
     static GRAPHQL: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)(?:^|[;)}\n])\s*mutation\b[\s\w]*[({@]"));
     static CYPHER: LazyLock<Regex> = LazyLock::new(|| {
         compile(
-            r"(?is-u)^\s*(?:(?:create|merge)\s*\(|(?:(?:optional\s+)?match\s*\(|unwind\s)(?u:.*)\b(?:set\s|create\b|merge\b))",
+            r"(?is-u)(?:^|\n|\bas\s+\w+\s)\s*(?:(?:create|merge)\s*\(\w*\s*[:)]|(?:optional\s+)?match\s*(?:\w+\s*=\s*)?\((?u:.*)\b(?:set\s|create\b|merge\b))",
         )
     });
     static PART: LazyLock<Regex> = LazyLock::new(|| {
         compile(
-            r#"(?s)""".*?"""|"(?:[^"\\]|\\.)*"|'(?:[^'\\\n]|\\.)*'|\#[^\n]*|[$]?[\w-]+(?:\s*(?::|\+?=))?|[(){}\[\]]"#,
+            r#"(?s)""".*?"""|"(?:[^"\\]|\\.)*"|'(?:[^'\\\n]|\\.)*'|\#[^\n]*|[$]?[\w-]+`?(?:\s*(?::|\+?=))?|[(){}\[\]]"#,
         )
     });
     let is_cypher = CYPHER.is_match(statement);
@@ -35,10 +35,13 @@ pub(super) fn written_values(statement: &str) -> Option<Vec<(&str, &str)>> {
         let is_among = |words: &[&str]| words.iter().any(|word| part.eq_ignore_ascii_case(word));
         match part {
             "(" | "{" | "[" => outer_fields.push(field),
-            ")" | "}" | "]" => field = outer_fields.pop().unwrap_or_default(),
+            ")" | "}" | "]" => {
+                field = outer_fields.pop().unwrap_or_default();
+                condition_depth.take_if(|depth| *depth >= outer_fields.len());
+            }
             _ if part.starts_with('#') => {}
             _ if let Some(name) = part.strip_suffix([':', '=']) => {
-                let name = name.trim_end_matches('+').trim_end();
+                let name = name.trim_end_matches(['+', ' ', '\n', '\t', '`']);
                 condition_depth.take_if(|depth| *depth >= outer_fields.len());
                 if CONDITIONS.contains(&name) {
                     condition_depth.get_or_insert(outer_fields.len());
@@ -52,7 +55,14 @@ pub(super) fn written_values(statement: &str) -> Option<Vec<(&str, &str)>> {
             _ if is_cypher && is_among(&["set", "create", "merge"]) => is_in_write = true,
             _ if is_cypher && is_among(&["match", "where", "return"]) => is_in_write = false,
             _ if part.starts_with(['"', '\'', '$']) || part.starts_with(char::is_numeric) => {
-                pairs.extend((is_in_write && condition_depth.is_none()).then_some((field, part)));
+                // A `value` can be a field of its own, or only hold that of its parent.
+                let parent = outer_fields.last().filter(|_| field == "value");
+                let fields = [field].into_iter().chain(parent.copied());
+                pairs.extend(
+                    fields
+                        .filter(|_| is_in_write && condition_depth.is_none())
+                        .map(|field| (field, part)),
+                );
             }
             _ => {}
         }
@@ -81,6 +91,12 @@ mod tests {
                 "MATCH (v:Visit {code: 'a'}) WHERE v.day = 3 SET v.status = 'x'",
                 "status 'x'",
             ),
+            ("// flag\nWITH 1 AS n MATCH p = (v) SET v.`status` = 'x'", "status 'x'"),
+            (
+                r#"mutation { patient(where: {id: 5}) { add(status: "x") } }"#,
+                r#"status "x""#,
+            ),
+            (r#"mutation { add(result: {value: "x"}) }"#, r#"value "x", result "x""#),
             ("CREATE (v:Visit {status: $s})", "status $s"),
         ] {
             let pairs = written_values(statement).unwrap();

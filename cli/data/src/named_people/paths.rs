@@ -13,6 +13,8 @@ use super::{OTHER_PEOPLE, add};
 /// The words that stand between `/patients/` and an id, or in place of it, and say nothing.
 const LOOKUP_WORDS: &str =
     "_doc detail details fetch get info item items lookup profile read record records rows show view";
+/// The words under which a person has groups of their own things.
+const CONTAINERS: &str = "cases charts courses cycles folders histories plans pregnancies programs series sessions";
 /// The other words that follow `/patients/` in a path without being an id.
 const OPERATIONS: [&str; 14] = [
     "active", "recent", "all", "bulk", "count", "export", "find", "list", "me", "new", "query", "search", "stats",
@@ -194,8 +196,14 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
         .skip(1);
     // No list has all words for such people, as in `/patients/7/siblings/visits`.
     let are_things = |name: &str| evidence_for_owner(name, true) == Some(Evidence::Things);
-    let may_be_group =
-        |name: &str| name.ends_with('s') && !are_things(name) && !LOOKUP_WORDS.split(' ').any(|word| word == name);
+    let may_be_group = |name: &str| {
+        name.ends_with('s')
+            && !are_things(name)
+            && !LOOKUP_WORDS
+                .split(' ')
+                .chain(CONTAINERS.split(' '))
+                .any(|word| word == name)
+    };
     let mut later_pairs = after_person.clone().skip(1).skip_while(|(name, _)| !may_be_group(name));
     if later_pairs.any(|(_, next)| are_things(next)) {
         add(OTHER_PEOPLE, ids);

@@ -19,6 +19,8 @@ pub(crate) enum RowIds {
     Table(String),
     /// The ids are computed, come from several tables, or stand beside the personal values of another table.
     Unclear,
+    /// A row has the columns of two people.
+    Mixed,
 }
 
 impl RowIds {
@@ -64,7 +66,7 @@ impl RowIds {
             None if !is_named => None,
             // This is GraphQL, or a search in plain words.
             None if sql.trim_end().ends_with('}')
-                || name == "q" && only_table(sql).is_none() && !JOINS.is_match(sql) =>
+                || !name.to_ascii_lowercase().contains("sql") && only_table(sql).is_none() && !JOINS.is_match(sql) =>
             {
                 None
             }
@@ -75,7 +77,7 @@ impl RowIds {
 
     fn of_columns(columns: &[Column], rules: &Rules) -> Option<Self> {
         if mix_people(columns, rules) {
-            return Some(Self::Unclear);
+            return Some(Self::Mixed);
         }
         let is_key = |column: &&Column| column.name == ALL_COLUMNS || rules.is_own_key(&column.name);
         let keys = columns.iter().filter(is_key).flat_map(|column| &column.sources);
@@ -124,6 +126,8 @@ impl RowIds {
                 .all(|part| matches!(part, Self::Table(table) if has_things(table)));
         if are_alike {
             parts.pop_first()
+        } else if parts.contains(&Self::Mixed) {
+            Some(Self::Mixed)
         } else {
             Some(Self::Unclear)
         }
@@ -133,17 +137,13 @@ impl RowIds {
 /// Returns whether a row has the `columns` of two people, because their table is joined with itself.
 fn mix_people(columns: &[Column], rules: &Rules) -> bool {
     let mentions_in = |column: &Column| -> BTreeSet<u64> {
-        let sources = column.sources.iter();
-        let sources = sources.filter(|source| source.column.is_some() || rules.have_identity_in(&column.name));
-        sources
-            .filter(|source| rules.cover_people(&source.table))
-            .map(|source| source.mention)
-            .collect()
+        let sources = column.sources.iter().filter(|source| rules.cover_people(&source.table));
+        sources.map(|source| source.mention).collect()
     };
     let mut mentions = columns.iter().map(mentions_in).filter(|mentions| !mentions.is_empty());
     mentions
         .next()
-        .is_some_and(|first| mentions.any(|other| other.is_disjoint(&first)))
+        .is_some_and(|first| mentions.any(|other| other != first))
 }
 
 /// Returns whether a table of this name has visits or the like.
@@ -214,8 +214,6 @@ mod tests {
             ),
             "select doctor_id as id, dob from patients".to_owned(),
             "from visits v join patients p on true select v.id, p.dob".to_owned(),
-            "select a.id, b.dob from patients a join patients b on b.id = a.mother_id".to_owned(),
-            "with p as (select * from patients) select a.id, b.status from p a, p b".to_owned(),
             "select v.id from visits v !! patients p join wards".to_owned(),
             format!(
                 "with t0 as (select * from visits) {} select * from t29",
@@ -233,8 +231,18 @@ mod tests {
     }
 
     #[test]
+    fn a_join_of_the_people_with_themselves_mixes_them() {
+        for sql in [
+            "select a.id as patient_id, b.dob from patients a join patients b on b.id = a.mother_id",
+            "with p as (select * from patients) select a.id, coalesce(b.status, a.status) from p a, p b",
+        ] {
+            assert_eq!(row_ids(sql), Some(RowIds::Mixed), "{sql}");
+        }
+    }
+
+    #[test]
     fn a_search_parameter_can_have_plain_words_or_a_join_that_cannot_be_parsed() {
-        let in_query = |text: &str| RowIds::of_parameter("q", text, &Rules::default());
+        let in_query = |text: &str| RowIds::of_parameter("search_query", text, &Rules::default());
         assert_eq!(in_query("how to select a plan from those from last year"), None);
         assert_eq!(
             in_query("select v.id from visits v !! join patients p"),

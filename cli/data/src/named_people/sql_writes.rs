@@ -46,8 +46,9 @@ pub fn is_sql_write(text: &str) -> bool {
 pub(crate) fn resembles_storing(text: &str) -> bool {
     static STATEMENT: LazyLock<Regex> = LazyLock::new(|| {
         compile(concat!(
-            r"(?is-u)(?:^|[;()/\n])\s*(?:update\s(?u:.*)\sset\s(?u:.*)=|alter\s+table\s(?u:.*)\supdate\s(?u:.*)=",
-            r"|(?:insert|merge|replace|upsert)(?:\s+\w+){0,2}\s+into\s(?u:.*)\b(?:values?|select|set|using|format|json)\b)"
+            r"(?is-u)(?:^|[;()/\n])\s*(?:update\s(?u:[^=:]*)\sset\s(?u:[^=]*)=|alter\s+table\s(?u:.*)\supdate\s(?u:.*)=",
+            r"|merge\s+into\s(?u:.*)\smatched\s|(?:insert|replace|upsert)(?:\s+\w+){0,2}\s+into\s(?u:.*)",
+            r"\b(?:values?\s*[({\[]|select\s(?u:.*)(?:\bfrom\b|['?$:])|set\s(?u:[^=]*)=|format\s+\w+\s*[({\[]|json\s*['?$:]))"
         ))
     });
     STATEMENT.is_match(text)
@@ -272,7 +273,9 @@ mod tests {
         ] {
             assert!(stored_values(sql).is_none() && is_sql_write(sql), "{sql}");
         }
-        assert!(!is_sql_write("Insert a cannula into the left arm"));
+        assert!(!is_sql_write(
+            "Insert a catheter into the bladder using sterile technique"
+        ));
         assert!(!is_sql_write("Update on Ann") && !is_sql_write("select 'update'"));
     }
 }

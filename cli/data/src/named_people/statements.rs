@@ -1,6 +1,7 @@
 //! Reads whom a statement in SQL or GraphQL selects, and which fields it writes. It does not parse either language, so it
 //! only helps an honest program.
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::LazyLock;
 
@@ -197,13 +198,24 @@ fn assigned_expressions<'a>(statement: &'a str, code: &str) -> Vec<(&'a str, &'a
         .collect()
 }
 
-/// Returns the fields that a `statement` writes through placeholders, each with its value in the `request`.
-pub(crate) fn bound_values<'a>(statement: &'a str, request: &'a Value) -> Vec<(&'a str, &'a Value)> {
+/// Returns the wanted fields that a `statement` writes through placeholders, each with its values in the `request`.
+pub(crate) fn bound_values<'a>(
+    statement: &'a str,
+    request: &'a Value,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Vec<(&'a str, &'a Value)> {
     let Some(pairs) = assignments(statement) else {
         return Vec::new();
     };
     let placeholders = placeholder_offsets(statement);
-    let pairs = pairs.into_iter().take(PEOPLE_MAX);
+    static NUMBERED: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)\$\d+"));
+    let numbered: HashSet<&str> = NUMBERED.find_iter(statement).map(|item| item.as_str()).collect();
+    let placeholder_count = placeholders.len() + numbered.len();
+    let mut seen = HashSet::new();
+    let pairs = pairs
+        .into_iter()
+        .filter(|pair @ (field, item)| (["?", "%s"].contains(item) || seen.insert(*pair)) && is_wanted(field));
+    let pairs: Vec<_> = pairs.collect();
     let value_in = |item: &str, request: &'a Value| match item {
         "?" | "%s" => {
             let offset = item.as_ptr().addr() - statement.as_ptr().addr();
@@ -212,14 +224,19 @@ pub(crate) fn bound_values<'a>(statement: &'a str, request: &'a Value) -> Vec<(&
         _ if let Some(name) = item.strip_prefix("%(") => named_value(request, name.strip_suffix(")s")?),
         _ => value_of_placeholder(request, item.strip_prefix(['$', ':', '@', '?'])?),
     };
-    // A driver runs the statement once for each row of values.
-    let rows = match parameter_list(request) {
-        Some(rows @ [Value::Array(_), ..]) if rows.iter().all(|row| matches!(row, Value::Array(_))) => rows,
-        _ => std::slice::from_ref(request),
+    let values_in = |request: &'a Value| {
+        pairs
+            .iter()
+            .filter_map(move |(field, item)| Some((*field, value_in(item, request)?)))
     };
-    let values_of =
-        |(field, item): (&'a str, &'a str)| rows.iter().filter_map(move |row| Some((field, value_in(item, row)?)));
-    pairs.flat_map(values_of).collect()
+    // A list of lists can have arrays, or the rows for each of which a driver runs the statement.
+    let rows = parameter_list(request).unwrap_or_default().iter();
+    let rows = rows.filter(|row| matches!(row, Value::Array(values) if values.len() == placeholder_count));
+    let mut values: Vec<_> = rows.flat_map(values_in).collect();
+    if values.is_empty() || parameter_list(request).is_some_and(|items| items.len() == placeholder_count) {
+        values.extend(values_in(request));
+    }
+    values
 }
 
 /// Returns the value of a placeholder with this number or `name`.

@@ -436,7 +436,7 @@ impl FhirPlace {
 
     /// Returns whether `object` is a coding, or a concept, without a code from a published system.
     pub(crate) fn is_local_code(object: &Value) -> bool {
-        const PUBLISHERS: &str = "loinc.org snomed.info snomed.org hl7.org hl7.org.au hl7.eu nih.gov who.int whocc.no ama-assn.org cdc.gov \
+        const PUBLISHERS: &str = "loinc.org snomed.info snomed.org nih.gov who.int whocc.no ama-assn.org cdc.gov \
                                   cms.gov fhir.de bfarm.de dimdi.de nema.org fhir.nhs.uk dmd.nhs.uk ihe.net orpha.net";
         let is_published = |coding: &Value| {
             let system = text_of(coding, "system").unwrap_or_default();
@@ -445,7 +445,9 @@ impl FhirPlace {
                 host.strip_suffix(domain)
                     .is_some_and(|start| start.is_empty() || start.ends_with('.'))
             };
-            PUBLISHERS.split(' ').any(is_in) || system.contains("2.16.840.1.113883.6.")
+            // HL7 has a domain in many countries.
+            let is_hl7 = host.rsplit('.').find(|label| label.len() > 3 || *label == "hl7") == Some("hl7");
+            is_hl7 || PUBLISHERS.split(' ').any(is_in) || system.contains("2.16.840.1.113883.6.")
         };
         match object.member("coding") {
             Some(Value::Array(codings)) => !codings.iter().any(is_published),
