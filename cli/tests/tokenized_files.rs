@@ -378,6 +378,15 @@ async fn further_tables_join_with_those_of_the_first_sample() {
         id=$(symbolon data hide later visits.json | grep -o '"id":[0-9]*' | cut -d: -f2)
         test -n "$id" && symbolon data hide later labs.json | grep "\"visit_id\":$id""#,
     );
+    let rules = world.expect_exit(
+        0,
+        r#"echo '{"clinic":{"id":1,"name":"St Mary"},"visits":[{"patient_id":1,"start_time":"2000-01-01T10:30:00.000Z"}]}' > export.json
+        symbolon data add export export.json --yes >/dev/null 2>&1 && symbolon get data/export/rules --reveal"#,
+    );
+    assert!(
+        rules.matches("\"person").count() == 1 && !rules.contains("\nstart_time"),
+        "{rules}"
+    );
     // Only one of these tables has the birthday.
     world.expect_exit(
         0,

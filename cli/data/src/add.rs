@@ -403,7 +403,7 @@ fn announce_changes(existing: &Rules, rules: &Rules) {
         ("keep_positions", existing.keeps_positions != rules.keeps_positions),
         (
             "person_record",
-            existing.record_forms.person != rules.record_forms.person,
+            existing.record_forms.names_in_person() != rules.record_forms.names_in_person(),
         ),
         (
             "other_records",

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::dates::Shift;
-use crate::envelopes::{Failure, is_group_of_people, is_wrapper};
+use crate::envelopes::{Failure, has_things, is_group_of_people, is_wrapper};
 use crate::fhir::Mask;
 use crate::free_text::KEPT_DIGITS_MAX;
 use crate::json::{Scalar, Value, is_number};
@@ -129,6 +129,12 @@ impl Document {
         }
         let root = std::mem::replace(&mut self.root, Part::Removed);
         self.root = Part::record(first_position..self.people.len(), root);
+    }
+
+    /// Keeps the names in this document from letting their people's notes pass, because they may be somebody else's.
+    pub fn distrust_names(&mut self) {
+        let names = self.fields.iter_mut().filter(|field| field.kind == Kind::Name);
+        names.for_each(|field| field.is_about_other = true);
     }
 
     /// Returns whether the document has values that are nobody's, apart from those that describe a page.
@@ -299,11 +305,13 @@ impl Part {
         }
     }
 
-    /// Returns whether this is an object with a member such as `patients`, even inside a wrapper such as `data`.
+    /// Returns whether this is an object with a list such as `patients` or `visits`, even inside a wrapper such as `data`.
     pub(crate) fn has_group_of_people(&self) -> bool {
         let is_group = |(name, part): &(MemberName, Self)| match name {
             MemberName::Plain(name) | MemberName::Known(name) => {
-                is_group_of_people(name) || is_wrapper(name) && part.has_group_of_people()
+                is_group_of_people(name)
+                    || matches!(part, Self::Array { .. }) && (has_things(name) || is_wrapper(name))
+                    || is_wrapper(name) && part.has_group_of_people()
             }
             _ => false,
         };

@@ -262,6 +262,18 @@ pub(crate) fn embedded_subject(name: &str) -> Option<(String, bool)> {
     is_subject_of_record(&word).then_some((word, may_be_appendix))
 }
 
+/// Returns whether a person under this name is the one whom the object around them is about, if they have a birthday.
+pub(crate) fn is_role_of_subject(name: &str) -> bool {
+    const ROLES: &str =
+        "applicant beneficiary claimant donor insured owner participant recipient resident student subject";
+    ROLES.split(' ').any(|role| role.eq_ignore_ascii_case(name))
+}
+
+/// Returns whether a list of this name has the people whom the object around it is about.
+pub(crate) fn is_word_for_attendees(name: &str) -> bool {
+    ["attendee", "participant", "subject"].contains(&normalize(name).trim_end_matches('s'))
+}
+
 /// Returns whether databases and queues use this word for any record, and not only for a patient's things.
 pub fn is_word_for_any_record(name: &str) -> bool {
     const WORDS: [&str; 7] = ["result", "document", "event", "message", "report", "sample", "test"];

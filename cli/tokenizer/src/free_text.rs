@@ -386,7 +386,8 @@ impl StandInWriter<'_> {
 
     /// Adds the patterns, the echoes, and the finder's names, which are attributed to `person`.
     fn add_other_findings(&self, text: &str, mut findings: Vec<Finding>, person: Option<&Arc<Person>>) -> Vec<Finding> {
-        findings.extend(find_patterns(text, self.tokenizer.keys.version()));
+        let are_known = |digits: &str| self.tokenizer.known_values.is_number(digits);
+        findings.extend(find_patterns(text, self.tokenizer.keys.version(), are_known));
         findings.extend(self.tokenizer.echoes.find(text, &self.lookups.echoes));
         let names = self.lookups.names.get(text).into_iter().flatten();
         findings

@@ -2,14 +2,16 @@
 
 use crate::dates::Shift;
 use crate::envelopes::{has_things, is_named_thing, is_type_of_patients, is_wrapped_value, stated_type};
-use crate::field_names::{embedded_subject, is_subject_of_record, is_word_for_person, personal_kind};
+use crate::field_names::{
+    embedded_subject, is_role_of_subject, is_subject_of_record, is_word_for_person, personal_kind,
+};
 use crate::json::{Value, is_identifier};
 use crate::keys::KeyVersion;
 use crate::owners::Owners;
 use crate::person_fields::{PersonFields, is_named_id, is_own_key, single_id};
 use crate::person_ids::{id_in_link, is_person_id};
 use crate::planner::{Place, Planner};
-use crate::record_forms::has_grouped_identity;
+use crate::record_forms::{field_names, has_grouped_identity};
 use crate::rules::{Kind, normalize};
 
 /// The person to whom an object with an `id` of its own probably belongs.
@@ -128,13 +130,15 @@ impl Planner<'_> {
                         })
                     }
                     // The envelope of an event has an id of its own.
-                    "data" | "payload" => self.person_id_among(fields, false).map(|id| ImpliedOwner {
-                        id,
-                        evidence: match members.iter().any(|(name, _)| name.starts_with("event")) {
-                            true => Evidence::NestedPatient,
-                            false => Evidence::Weak,
-                        },
-                    }),
+                    name @ ("data" | "payload" | "body") if is_new_set || name != "body" => {
+                        self.person_id_among(fields, false).map(|id| ImpliedOwner {
+                            id,
+                            evidence: match members.iter().any(|member| names_event(member, is_new_set)) {
+                                true => Evidence::NestedPatient,
+                                false => Evidence::Weak,
+                            },
+                        })
+                    }
                     // A query has joined a person under the usual alias of their table.
                     name if is_new_set && name == "p" && !is_person && is_join(members, fields) => {
                         self.person_id_among(fields, true).map(|id| ImpliedOwner {
@@ -160,6 +164,29 @@ impl Planner<'_> {
             })
             .or_else(|| (!is_person).then(|| self.deeper_patient(members))?)
             .or_else(|| (!is_person && !has_outer_owner).then(|| self.only_person_among(members))?)
+            .or_else(|| (!is_person).then(|| self.person_with_birthday_in(members))?)
+    }
+
+    /// Returns the only person with a birthday inside a visit, under a name such as `resident`.
+    fn person_with_birthday_in(&mut self, members: &[(String, Value)]) -> Option<ImpliedOwner> {
+        let may_be_subject = |(name, value): &&(String, Value)| value.is_object() && is_role_of_subject(name);
+        let mut candidates = members.iter().filter(may_be_subject).peekable();
+        candidates.peek()?;
+        let forms = &self.rules.record_forms;
+        let could_be_person = forms.are_known() && forms.fit_person(&field_names(members).collect());
+        (members.iter().any(|(name, _)| is_named_id(name)) && self.may_be_thing(members, could_be_person))
+            .then_some(())?;
+        let mut people = candidates.filter_map(|(name, value)| {
+            let fields = self
+                .person_fields_in(name, value)
+                .filter(|fields| fields.has_birthday)?;
+            Some(fields.own_ids.first()?.0).filter(|id| is_person_id(id))
+        });
+        let id = people.next().filter(|_| people.next().is_none())?;
+        Some(ImpliedOwner {
+            id: id.to_owned(),
+            evidence: Evidence::NestedPatient,
+        })
     }
 
     /// Returns the person in a row of a query such as `{"p": {…}, "v": {…}}`, whose names say nothing, if exactly one of its
@@ -380,6 +407,9 @@ impl Planner<'_> {
     fn is_other_record(&mut self, name: &str, members: &[(String, Value)]) -> bool {
         let is_person = is_word_for_person(name) && members.iter().any(|(name, _)| name == "id")
             || is_subject_of_record(name)
+            || self.keys.version() == KeyVersion::Two
+                && is_role_of_subject(name)
+                && members.iter().any(|(name, _)| is_named_id(name))
             || embedded_subject(name).is_some() && members.iter().any(|(name, _)| is_named_id(name));
         is_person && (self.keys.version() == KeyVersion::Two || self.person_id_among(members, true).is_some())
     }
@@ -396,21 +426,31 @@ impl Planner<'_> {
     }
 
     fn person_id_among(&mut self, members: &[(String, Value)], accepts_plain_id: bool) -> Option<String> {
-        members.iter().find_map(|(name, value)| {
-            self.path.push(name);
-            let names_person = || {
-                let rule = self.rules.for_path(&self.path).filter(|rule| rule.names_person());
-                rule.is_some() && (accepts_plain_id || !is_own_key(name, rule, self.keys.version()))
-            };
-            let id = match value {
-                Value::Scalar(id) if names_person() => Some(id.canonical().to_owned()),
-                Value::Object(fields) if name == "data" => self.person_id_among(fields, accepts_plain_id),
-                value if is_wrapped_value(value) && names_person() => single_id(value).map(str::to_owned),
-                _ => None,
-            };
-            self.path.pop();
-            id.filter(|id| is_person_id(id))
-        })
+        let has_plain_id = self.keys.version() == KeyVersion::Two && members.iter().any(|(name, _)| name == "id");
+        let prefers_plain_id = || {
+            self.rules
+                .for_column("id")
+                .is_some_and(|rule| rule.names_person() && rule.field != "_id")
+        };
+        let skips_underscore = has_plain_id && members.iter().any(|(name, _)| name == "_id") && prefers_plain_id();
+        members
+            .iter()
+            .filter(|(name, _)| !skips_underscore || name != "_id")
+            .find_map(|(name, value)| {
+                self.path.push(name);
+                let names_person = || {
+                    let rule = self.rules.for_path(&self.path).filter(|rule| rule.names_person());
+                    rule.is_some() && (accepts_plain_id || !is_own_key(name, rule, self.keys.version()))
+                };
+                let id = match value {
+                    Value::Scalar(id) if names_person() => Some(id.canonical().to_owned()),
+                    Value::Object(fields) if name == "data" => self.person_id_among(fields, accepts_plain_id),
+                    value if is_wrapped_value(value) && names_person() => single_id(value).map(str::to_owned),
+                    _ => None,
+                };
+                self.path.pop();
+                id.filter(|id| is_person_id(id))
+            })
     }
 }
 
@@ -422,4 +462,10 @@ fn is_join(members: &[(String, Value)], fields: &[(String, Value)]) -> bool {
             .any(|(name, _)| personal_kind([name, ""]) == Some(Kind::Name))
     };
     has_name(fields) && members.iter().any(|(name, _)| is_named_id(name)) && !has_name(members)
+}
+
+/// Returns whether a member is like `event_type`, or in new rule sets like `"type": "visit.created"`.
+fn names_event((name, value): &(String, Value), is_new_set: bool) -> bool {
+    let is_dotted = || value.as_text().is_some_and(|text| text.contains('.'));
+    name.starts_with("event") || is_new_set && ["type", "topic"].contains(&name.as_str()) && is_dotted()
 }

@@ -36,6 +36,8 @@ const SEARCHED_PEOPLE_MAX: usize = 2 * MEMORY_BYTES / (4 * ENTRY_OVERHEAD_BYTES)
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// The number of values of each class that are remembered for one person.
 const VALUES_MAX: usize = 256;
+/// The number of the first such values that later ones never displace, because they are from the person's own record.
+const LASTING_VALUES: usize = 16;
 const GUESSES_MAX: usize = 8;
 const VALUE_BYTES_MAX: usize = 1024;
 /// The fewest characters that a value other than a name must have. Shorter ones would match ordinary text.
@@ -64,6 +66,8 @@ struct KnownPerson {
     values: Vec<(ValueClass, String)>,
     has_given_name: bool,
     has_family_name: bool,
+    /// Whether there were too many names, as when all guests of a shop have one id.
+    has_lost_name: bool,
 }
 
 impl KnownPerson {
@@ -119,15 +123,16 @@ impl KnownPerson {
         if is_placeholder(&entry.1, class == ValueClass::Name) || ["N/A", "NMN", "NMI"].contains(&value) {
             return false;
         }
-        if self.values.iter().filter(|(other, _)| *other == class).count()
-            >= if matches!(class, ValueClass::Guess(_)) {
-                GUESSES_MAX
-            } else {
-                VALUES_MAX
-            }
-            && let Some(oldest) = self.values.iter().position(|(other, _)| *other == class)
+        let (count_max, lasting_count) = match class {
+            ValueClass::Guess(_) => (GUESSES_MAX, 0),
+            _ => (VALUES_MAX, LASTING_VALUES),
+        };
+        let mut positions = (0..).zip(&self.values).filter(|(_, (other, _))| *other == class);
+        if positions.clone().count() >= count_max
+            && let Some((oldest, _)) = positions.nth(lasting_count)
         {
             self.values.remove(oldest);
+            self.has_lost_name |= class == ValueClass::Name;
         }
         self.values.push(entry);
         true
@@ -336,6 +341,10 @@ impl KnownValues {
                 && value.contains(' ');
             let (class, part) = match class {
                 _ if is_phrase => (ValueClass::Phrase, None),
+                // These are initials.
+                ValueClass::Name if value.len() <= 3 && value.bytes().all(|byte| byte.is_ascii_uppercase()) => {
+                    (ValueClass::Display, None)
+                }
                 ValueClass::NamePart(part) => (ValueClass::Name, Some(part)),
                 class => (class, None),
             };
@@ -399,9 +408,10 @@ impl KnownValues {
     /// Returns whether a name of `person` is known.
     pub(crate) fn has_name(&self, person: PersonToken) -> bool {
         self.people.get(&person).is_some_and(|known| {
-            known
-                .names()
-                .any(|name| is_person_id(name) && has_word_of_name(name) && !is_code_or_date(name))
+            !known.has_lost_name
+                && known
+                    .names()
+                    .any(|name| is_person_id(name) && has_word_of_name(name) && !is_code_or_date(name))
         })
     }
 
@@ -413,6 +423,24 @@ impl KnownValues {
 
     pub(crate) fn has_surname(&self, person: PersonToken) -> bool {
         self.people.get(&person).is_some_and(|known| known.has_family_name)
+    }
+
+    /// Returns whether `host` has a long word of a name of `person`, even between other letters.
+    pub(crate) fn has_name_inside(&self, person: PersonToken, host: &str) -> bool {
+        let host = host.to_ascii_lowercase();
+        let mut own_words = self
+            .people
+            .get(&person)
+            .into_iter()
+            .flat_map(KnownPerson::names)
+            .flat_map(words);
+        own_words.any(|word| word.len() >= VALUE_CHARS_MIN && !TITLES.contains(&word) && host.contains(word))
+    }
+
+    /// Returns whether `digits` are somebody's number, as of the last [`Self::prepare_for_anyone`].
+    pub(crate) fn is_number(&self, digits: &str) -> bool {
+        let replacement = self.searcher.as_ref().and_then(|searcher| searcher.get(digits));
+        matches!(replacement, Some(Replacement::Field(Kind::Number, _)))
     }
 
     /// Returns whether `text` is somebody's town.

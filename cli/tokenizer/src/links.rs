@@ -62,11 +62,11 @@ impl StandInWriter<'_> {
             .and_then(|(_, rest)| rest.split(['/', ':', '?', '#']).next());
         let host = host.filter(|host| !host.eq_ignore_ascii_case(&self.lookups.api_host));
         host.is_some_and(|host| {
-            !self
-                .tokenizer
-                .known_values
-                .find_for_person(person.token(), host, Kind::Label)
-                .is_empty()
+            let known_values = &self.tokenizer.known_values;
+            known_values.has_name_inside(person.token(), host)
+                || !known_values
+                    .find_for_person(person.token(), host, Kind::Label)
+                    .is_empty()
         })
     }
 

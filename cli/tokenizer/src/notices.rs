@@ -85,7 +85,9 @@ impl NoticeKind {
             Self::ListedThing => {
                 "did not take some records for people, because 'other_records' in the rules lists their fields"
             }
-            Self::TooLong => "removed text with more than 8 MiB, or with too many values to replace",
+            Self::TooLong => {
+                "removed text with more than 8 MiB, or beyond 200,000 replacements in one record; write a large JSON array as NDJSON"
+            }
             Self::Placeholder => "removed dates that may be placeholders",
             Self::EasternMidnight => {
                 "took birthdays at their day in UTC, although their time is midnight further east, so ages may be a day too \

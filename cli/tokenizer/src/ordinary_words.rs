@@ -144,8 +144,12 @@ pub(crate) fn begins_prohibition(text: &str, range: Range<usize>) -> bool {
         && !previous.is_some_and(|word| ["Mr", "Mrs", "Ms", "Miss"].contains(&word))
 }
 
-/// Returns whether a folded `name` has more than initials, and than what programs make of two missing parts, as in `NA NA`.
+/// Returns whether a folded `name` has more than initials, titles and numbers, and than what programs make of two missing parts, as in `NA NA`.
 pub(crate) fn has_word_of_name(name: &str) -> bool {
-    let is_marker = |word: &str| ["na", "nan", "none", "null", "undefined"].contains(&word);
+    let is_marker = |word: &str| {
+        ["na", "nan", "none", "null", "undefined"].contains(&word)
+            || TITLES.contains(&word)
+            || !word.contains(char::is_alphabetic)
+    };
     name == "na" || name.contains(is_unspaced) || !words(name).all(is_marker)
 }

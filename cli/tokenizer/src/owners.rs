@@ -447,7 +447,7 @@ impl<'a> Planner<'a> {
             self.path.pop();
             (&**name, rule, value)
         };
-        let fields = PersonFields::collect(members.iter().map(with_rule), version);
+        let fields = PersonFields::collect(members.iter().map(with_rule), version).with_preferred_key(rules, version);
         self.path.pop();
         Some(fields)
     }
@@ -581,7 +581,13 @@ impl<'a> Planner<'a> {
 
 /// Returns the kind of a removed field such as `Previous Surname` or `Town`, for which no rule is proposed.
 fn kind_by_ending(name: &str) -> Option<Kind> {
-    ends_with_word(name, "surname")
+    const PARTS: [&str; 10] = [
+        "sur", "first", "middle", "last", "family", "maiden", "birth", "legal", "full", "billing",
+    ];
+    let stem = ends_with_word(name, "name").then(|| &name[..name.len() - "name".len()]);
+    let stem = stem.unwrap_or_default().trim_end_matches([' ', '_', '-']);
+    let is_name = PARTS.iter().any(|part| ends_with_word(stem, part));
+    is_name
         .then_some(Kind::Name)
         .or(ends_with_word(name, "town").then_some(Kind::Alias))
 }

@@ -42,8 +42,9 @@ fn compile_form(form: &str) -> Regex {
     crate::compile(&format!(r"(?-u:(?:{form})\b)"))
 }
 
-/// Finds email addresses, and formatted social security, phone and card numbers.
-pub(crate) fn find_patterns(text: &str, version: KeyVersion) -> Vec<Finding> {
+/// Finds email addresses, and formatted social security, phone and card numbers. A number whose digits `are_known` counts
+/// even among other numbers.
+pub(crate) fn find_patterns(text: &str, version: KeyVersion, are_known: impl Fn(&str) -> bool) -> Vec<Finding> {
     static EMAIL: LazyLock<Regex> = LazyLock::new(|| {
         // The last label begins with a letter, unlike the version in `react@18.2.0`.
         // These are Latin, Greek and Cyrillic letters, and accents. Other scripts touch an address without a space.
@@ -91,11 +92,15 @@ pub(crate) fn find_patterns(text: &str, version: KeyVersion) -> Vec<Finding> {
                 && follows_label(&text[..number.start()])
                 && !is_list_of_times(number.as_str());
             let is_replaced = (is_identifier(number.as_str()) || is_labelled_phone)
-                && !is_part_of_other_value(text, number.range())
+                && (!is_part_of_other_value(text, number.range()) || are_known(&digits_of(number.as_str())))
                 && !(is_doubtful
                     && could_be_measurements(number.as_str())
                     && starts_with_short_unit(&text[number.end()..]));
-            let kind = if is_doubtful { Kind::Id } else { Kind::Number };
+            let kind = if is_doubtful || may_end_with_quantity(number.as_str()) {
+                Kind::Id
+            } else {
+                Kind::Number
+            };
             findings.extend(is_replaced.then(|| finding(number.start()..number.start() + length, kind)));
             // Another number can begin inside one that was rejected.
             position = if is_replaced { number.end() } else { number.start() + 1 };
@@ -193,6 +198,20 @@ fn without_opening(text: &str, range: Range<usize>) -> Range<usize> {
     let is_literal = after.starts_with('\'') && address.get(1..2) == Some("'") && !text[..range.start].ends_with('\'');
     let is_emphasis = after.starts_with('_') && address.starts_with('_');
     range.start + 2 * usize::from(is_literal) + usize::from(is_emphasis)..range.end
+}
+
+/// Returns whether the last group of an international phone number may be the 3 of "3 times a day", or the 14 of 14:30.
+fn may_end_with_quantity(number: &str) -> bool {
+    let Some((start, last_group)) = number.rsplit_once(' ').filter(|_| number.starts_with('+')) else {
+        return false;
+    };
+    let previous_group = start
+        .rsplit(|sign: char| !sign.is_ascii_digit())
+        .next()
+        .unwrap_or_default();
+    last_group.len() < previous_group.len().min(4)
+        && digits_of(start).len() >= 10
+        && (last_group.len() <= 2 || digits_of(start).len() >= 11)
 }
 
 fn is_card(text: &str) -> bool {

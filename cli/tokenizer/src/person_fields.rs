@@ -14,7 +14,7 @@ use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken};
 use crate::name_owners::has_other_owner;
 use crate::person_ids::{ids_in_cell, is_indirect_link, is_person_id, is_placeholder_id, is_rounded};
-use crate::rules::{Kind, Rule, normalize};
+use crate::rules::{Kind, Rule, Rules, normalize};
 
 /// The words for the people whose ids are most likely those of the rule set.
 const PATIENT_WORDS: [&str; 4] = ["patient", "pat", "person", "subject"];
@@ -117,6 +117,8 @@ pub(crate) struct PersonFields<'v, 'r> {
     unclaimed_ids: Vec<UnclaimedId<'v>>,
     /// The name and the value of a field without a rule that a join has renamed, such as `id_1`.
     renamed_id: Option<(&'v str, &'v str)>,
+    /// The value of the person field `_id`.
+    underscored_id: Option<&'v str>,
     /// Whether two fields are both called `id`, and have different values.
     has_two_own_ids: bool,
     /// The rule of a person field whose value a spreadsheet has rounded.
@@ -215,6 +217,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                     let is_twin =
                         |(other_name, other_id): (&str, &str)| other_name.eq_ignore_ascii_case(name) && other_id != id;
                     fields.has_two_own_ids |= last_own_id.replace((name, id)).is_some_and(is_twin);
+                    fields.underscored_id = fields.underscored_id.or((name == "_id").then_some(id));
                     // Of `_id` and `id`, the one that is written like the rule decides.
                     let is_first = version == KeyVersion::Two && name == rule.field;
                     let position = if is_first { 0 } else { fields.own_ids.len() };
@@ -235,6 +238,24 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             fields.doubtful_id = fields.own_ids.first().map(|(id, _)| *id);
         }
         fields
+    }
+
+    /// Decides between `_id` and `id` as the rule for any `id` does, even under one such as `patient_id`.
+    pub(crate) fn with_preferred_key(mut self, rules: &Rules, version: KeyVersion) -> Self {
+        let Some(underscored_id) = self.underscored_id.filter(|_| version == KeyVersion::Two) else {
+            return self;
+        };
+        let rule = rules.for_column("id").filter(|rule| rule.names_person());
+        let prefers_underscore = rule.map(|rule| rule.field == "_id");
+        self.own_ids
+            .sort_by_key(|(id, _)| prefers_underscore == Some(*id != underscored_id));
+        // MongoDB returns its own key even if a projection leaves out the person's.
+        if let ([(_, rule)], [], Some(false)) = (&*self.own_ids, &*self.named_ids, prefers_underscore)
+            && rules.record_forms.person_has_two_ids
+        {
+            self.unreadable = Some(rule);
+        }
+        self
     }
 
     /// Returns the rule of the first person field, whether that has a value or not.

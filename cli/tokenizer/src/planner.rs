@@ -10,7 +10,9 @@ use crate::envelopes::{
     is_wrapper, reports_failure, signals_error,
 };
 use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
-use crate::field_names::{embedded_subject, is_foreign_key, is_other_role, is_word_for_person, looks_like_field_name};
+use crate::field_names::{
+    embedded_subject, is_foreign_key, is_other_role, is_word_for_attendees, is_word_for_person, looks_like_field_name,
+};
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::{KeyVersion, Keys, PersonToken};
@@ -497,9 +499,11 @@ impl<'a> Planner<'a> {
         let first_field = self.fields.len();
         let with_rules = members.iter().zip(&rules);
         let with_rules = with_rules.map(|((name, value), (rule, _))| (&**name, *rule, value));
-        let person_fields = PersonFields::collect(with_rules, self.keys.version());
+        let person_fields =
+            PersonFields::collect(with_rules, self.keys.version()).with_preferred_key(self.rules, self.keys.version());
         let mut listed_people = self.add_listed_people(&person_fields);
         listed_people.extend(self.add_possible_relative(&person_fields, place));
+        let (has_id, has_kept_value) = (person_fields.has_id, person_fields.has_kept_value);
         let has_name = person_fields.has_name || person_fields.has_birthday;
         let owners = match place.is_fhir {
             true => self.find_owners(person_fields, subject_id.is_some() || place.person.is_some(), None),
@@ -623,10 +627,12 @@ impl<'a> Planner<'a> {
                 let parent = if owners.people.is_empty() { place.name } else { "" };
                 self.note_removed_value(&value, [&name, parent], member_place.person);
             }
-            // Unlike a ward, a visit describes the people whom it lists.
+            // Unlike a ward, a visit describes the only person whom it lists.
             let has_own_subjects = !place.is_fhir
-                && matches!(&value, Value::Array(items)
-                    if items.len() == 1 && name.eq_ignore_ascii_case("patient") || is_among_things && is_group_of_people(&name));
+                && matches!(&value, Value::Array(items) if items.len() == 1)
+                && (name.eq_ignore_ascii_case("patient")
+                    || has_kept_value && is_word_for_attendees(&name)
+                    || has_id && is_among_things && is_group_of_people(&name));
             let (field_count, is_empty) = (self.fields.len(), value.is_empty());
             let denies_error = signals_error(&name) && is_no_error(&value);
             // The visits beside a patient are theirs.
@@ -642,10 +648,20 @@ impl<'a> Planner<'a> {
             });
             let earlier_owner = owner.map(|owner| self.outer_owner.replace(owner));
             self.path.push(&name);
-            let part = match definition {
+            let start = (self.fields.len(), self.appearances.len());
+            let mut part = match definition {
                 Some(_) => self.plan_element(value, member_place),
                 None => self.plan(value, member_place),
             };
+            // An entry of a map by ids is like an item of a list, and must not depend on the people of the others.
+            if !has_field_names
+                && member_place.person.is_none()
+                && self.appearances.len() > start.1
+                && !is_identifier(&name)
+                && name.contains(char::is_numeric)
+            {
+                part = self.guard_unowned_fields(part, start, None, false);
+            }
             self.path.pop();
             if let Some(owner) = earlier_owner {
                 self.outer_owner = owner;

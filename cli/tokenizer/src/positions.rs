@@ -10,7 +10,7 @@ use crate::json::Value;
 use crate::keys::Person;
 use crate::person_fields::is_named_id;
 use crate::rules::Kind;
-use crate::stand_ins::StandInWriter;
+use crate::stand_ins::{MissingKey, StandInWriter};
 
 /// The lists that describe a page, and are as long as its records only by chance.
 const PAGE_LISTS: [&str; 5] = ["links", "columns", "fields", "errors", "sort"];
@@ -61,6 +61,18 @@ impl<'a> StandInWriter<'a> {
             Part::Record(_, record) => self.note_shortened_lists(record),
             _ => {}
         }
+    }
+
+    /// Renders an item of a list that loses a record. If it describes somebody, its lists pair only with each other.
+    pub(crate) fn render_with_own_lists(&mut self, item: &Part) -> Result<Option<Value>, MissingKey> {
+        if self.is_plain_item(item) {
+            return self.render_item(item);
+        }
+        let outer_lists = std::mem::take(&mut self.shortened_lists);
+        self.note_shortened_lists(item);
+        let value = self.render_item(item);
+        self.shortened_lists = outer_lists;
+        value
     }
 
     /// Returns the value of a record's member `id`.

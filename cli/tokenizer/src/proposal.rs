@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use crate::csv::KNOWN_COLUMN_SCORE;
 use crate::date_guess::guess_date;
 use crate::dates::date_and_time;
-use crate::envelopes::unwrapped;
+use crate::envelopes::{has_things, is_named_thing, is_type_of_other_range, unwrapped};
 use crate::fhir::{Definition, imitates_resource};
 use crate::field_names::{
     DOUBTFUL_PEOPLE, has_fixed_format, has_own_text, header_score, is_foreign_key, is_kept_by_accident, is_other_role,
@@ -273,6 +273,12 @@ impl Sample {
         let is_doubtful = |name: &str| DOUBTFUL_PEOPLE.iter().any(|word| name.starts_with(word));
         let has_only_doubtful = !candidates.is_empty() && candidates.iter().all(|(_, name, _)| is_doubtful(name));
         let is_among_people = path.last().is_some_and(|name| is_word_for_people(&normalize(name)));
+        // A clinic or a drug has an id and a name too.
+        let is_named_like_thing =
+            |parent: &String| is_type_of_other_range(parent) || has_things(parent) || is_named_thing(parent);
+        let is_thing = is_thing
+            || path.last().is_some_and(is_named_like_thing)
+                && scalars.iter().all(|(_, name, _)| name == "name" || !is_personal(name));
         if is_among_people || !is_thing && (!personal.is_empty() || has_only_doubtful) {
             let is_renamed = |(position, ..): &&(usize, String, &str)| {
                 self.fields
@@ -597,9 +603,12 @@ impl SampleField {
             .values
             .iter()
             .map(|value| date_and_time(value).map_or(&**value, |(_, time)| &value[..value.len() - time.len()]));
-        self.values.len() >= RECORDS_MIN
-            && WORDS.split(' ').any(|word| name.contains(word))
-            && days.next().is_some_and(|first| days.all(|day| day == first))
+        // Rails gives this day to a time without one.
+        let is_only_time = |value: &String| value.starts_with("2000-01-01T");
+        name.contains("time") && self.has_values() && self.values.iter().all(is_only_time)
+            || self.values.len() >= RECORDS_MIN
+                && WORDS.split(' ').any(|word| name.contains(word))
+                && days.next().is_some_and(|first| days.all(|day| day == first))
     }
 
     /// Returns whether the field is like `dob.date`, as PHP writes it.

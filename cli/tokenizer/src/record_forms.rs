@@ -12,7 +12,7 @@ use crate::keys::KeyVersion;
 use crate::name_owners::has_other_owner;
 use crate::notices::NoticeKind;
 use crate::owners::Owners;
-use crate::person_fields::{PersonFields, is_general_key, is_named_id, key_of_reference};
+use crate::person_fields::{PersonFields, is_general_key, is_named_id, key_of_reference, single_id};
 use crate::person_ids::is_person_id;
 use crate::planner::Planner;
 use crate::rules::{Kind, normalize};
@@ -78,6 +78,8 @@ impl<'n> FromIterator<&'n str> for FieldList {
 pub struct RecordForms {
     /// The fields of a person's own record.
     pub person: FieldList,
+    /// Whether that has both `id` and an `_id` with another value. The rules then list `_id` among its fields.
+    pub person_has_two_ids: bool,
     /// The fields of each other kind of record.
     pub others: Vec<FieldList>,
 }
@@ -88,8 +90,17 @@ impl RecordForms {
         !self.person.0.is_empty()
     }
 
+    /// Returns the fields of a person's record as the rules list them.
+    pub fn names_in_person(&self) -> Vec<&str> {
+        self.person_has_two_ids
+            .then_some("_id")
+            .into_iter()
+            .chain(self.person.names())
+            .collect()
+    }
+
     /// Returns whether `fields` are a selection from a person's record, or all of it with further ones.
-    fn fit_person(&self, fields: &FieldList) -> bool {
+    pub(crate) fn fit_person(&self, fields: &FieldList) -> bool {
         // Many things have a name and more.
         fields.is_within(&self.person) || self.person.0.len() > 1 && self.person.is_within(fields)
     }
@@ -113,6 +124,7 @@ impl RecordForms {
             let is_listed = self.others.iter().any(|other| other.has_same_fields(&thing));
             if *sign >= needed_sign || *sign != PersonSign::Excluded && self.fit_person(&fields) {
                 self.person.add(fields.names());
+                self.person_has_two_ids |= names.contains("id") && names.contains("_id");
             } else if self.are_known() && !is_listed && !self.fit_person(&thing) && self.others.len() < OTHER_FORMS_MAX
             {
                 assumed.add(
@@ -178,7 +190,14 @@ impl SampledForms {
         };
         // The other names in an object may be values, which must not be stored with the rules.
         let names = field_names(members).map(str::trim);
-        let names = names.filter(|name| is_row || is_identifier(name));
+        let id_in = |wanted: &str| {
+            members
+                .iter()
+                .find(|(name, _)| name == wanted)
+                .and_then(|(_, id)| single_id(id))
+        };
+        let is_copy = |name: &str| name == "_id" && id_in("id") == id_in("_id");
+        let names = names.filter(|name| (is_row || is_identifier(name)) && !is_copy(name));
         self.0.insert((sign, names.map(str::to_owned).collect()));
     }
 }

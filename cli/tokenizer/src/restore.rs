@@ -540,7 +540,7 @@ impl IssuedStandIns {
             };
             let encoded = value.replace('+', " ");
             let decoded = percent_decode_str(&encoded).decode_utf8_lossy();
-            if !decoded.starts_with('{') || parse_raw(&decoded).is_err() {
+            if !decoded.starts_with(['{', '[']) || parse_raw(&decoded).is_err() {
                 return Ok(name + &self.restore_encoded(value, &encoded, is_fhir)?);
             }
             // In a filter such as `where={"patient_id":7}`, an id needs its type.

@@ -21,7 +21,8 @@ impl Planner<'_> {
         let values: Vec<Value> = cells.into_iter().map(|cell| Value::text(cell.text)).collect();
         let members = columns.headings.iter().zip(rules).zip(&values);
         let members = members.map(|((name, rule), value)| (&**name, rule.as_ref(), value));
-        let person_fields = PersonFields::collect(members, self.keys.version());
+        let person_fields =
+            PersonFields::collect(members, self.keys.version()).with_preferred_key(self.rules, self.keys.version());
         let person_column = person_fields.first_rule();
         // The rule for a person's `id` matches `doctor.id` too. The sets of earlier releases keep the token that it had.
         let is_other_id = |name: &str, rule: &Rule| {

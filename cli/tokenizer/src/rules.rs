@@ -261,6 +261,7 @@ impl Rules {
             is_fhir: file.standard.is_some(),
             record_forms: RecordForms {
                 person: file.person_record.iter().map(String::as_str).collect(),
+                person_has_two_ids: file.person_record.iter().any(|name| name == "_id"),
                 others: file
                     .other_records
                     .iter()
@@ -320,7 +321,7 @@ impl Rules {
                 "# In a response, an id beside only these fields is a person's.\nperson_record = {}\n\
                  # Otherwise, an id beside the fields in one of these lists is that of a visit, a drug or the like.\n\
                  other_records = [\n{}]\n",
-                toml::Value::from(self.record_forms.person.names()),
+                toml::Value::from(self.record_forms.names_in_person()),
                 self.record_forms.others.iter().map(line).collect::<String>(),
             );
             text.insert_str(0, &forms);
@@ -510,7 +511,7 @@ impl Rules {
     }
 
     /// Returns whether a member of this name has a person's name. Things have a `name` too.
-    pub(crate) fn have_personal_name_in(&self, name: &str) -> bool {
+    pub fn have_personal_name_in(&self, name: &str) -> bool {
         let rule = self
             .for_column(name)
             .filter(|rule| rule.kind == Kind::Name && !rule.is_name_of_other);

@@ -97,12 +97,15 @@ impl<'a> StandInWriter<'a> {
                 let (mut has_value, mut has_lost_record) = (false, false);
                 let is_missing = |item: &Part| matches!(item, Part::Record(..)) && item.is_withheld(self.people);
                 let lacks_person = self.lacks_key && items.iter().any(is_missing);
+                let is_shortened =
+                    !self.shortened_lists.is_empty() && items.iter().any(|item| item.is_withheld(self.people));
                 for item in items {
                     let value = match self.is_unpaired_list(item) {
                         true => Ok(self.render_unpaired_list(item, None)),
                         false if self.is_incomplete_row(item) || lacks_person && self.is_unowned_object(item) => {
                             Err(MissingKey)
                         }
+                        false if is_shortened => self.render_with_own_lists(item),
                         false => self.render_item(item),
                     };
                     match value {
@@ -142,8 +145,9 @@ impl<'a> StandInWriter<'a> {
         let is_map_of_records = is_map_of_records && !members.iter().all(is_withheld);
         // In `{"Patient Info": {…}, "diagnosis": "B20"}`, the diagnosis is that person's.
         let is_known = |(name, _): &(MemberName, Part)| matches!(name, MemberName::Known(_));
-        let has_one_owner =
-            members.iter().filter(|(_, part)| is_record(part)).count() == 1 && members.iter().any(is_known);
+        let has_one_owner = members.iter().filter(|(_, part)| is_record(part)).count() == 1
+            && (members.iter().any(is_known)
+                || self.lacks_key && members.iter().any(|(_, part)| self.is_unowned_object(part)));
         let is_map_by_id = !members.iter().any(is_known);
         for (name, part) in members {
             let is_entry = match name {
@@ -211,7 +215,7 @@ impl<'a> StandInWriter<'a> {
     }
 
     /// Renders an item of an array or a map. If that is left out, its stand-ins are not given out either.
-    fn render_item(&mut self, item: &Part) -> Result<Option<Value>, MissingKey> {
+    pub(crate) fn render_item(&mut self, item: &Part) -> Result<Option<Value>, MissingKey> {
         let count_before = self.stand_ins.len();
         self.render(item)
             .inspect_err(|MissingKey| self.stand_ins.truncate(count_before))

@@ -544,3 +544,26 @@ fn a_link_or_an_exponent_does_not_make_a_new_person() {
     }
     assert!(run.hide(r#"{"patient":"1e5","code":"B20"}"#).contains("B20"));
 }
+
+#[test]
+fn an_erasure_removes_its_persons_record_in_any_envelope_and_nobody_elses() {
+    let fields =
+        "id=person; patient_id=person; name=name; dob=birthday; address=alias; code=keep; type=keep; allergies=keep";
+    let person = |id: u32| json!({"patient_id": id, "name": "Ann Lee"});
+    let resident = |id: u32| json!({"id": id, "name": "Ann Lee", "dob": "1980-05-15"});
+    let both = |record: &dyn Fn(u32, &str) -> serde_json::Value| json!([record(7, "B20"), record(8, "E11")]);
+    let entry = |id: u32, code: &str| json!({"patient": person(id), "doctor": {"name": "Greg"}, "code": code});
+    for input in [
+        both(&|id, code| json!({"Patient Details": person(id), "Lab Results": {"code": code}})),
+        both(&|id, code| json!({"code": code, "participants": [person(id)]})),
+        both(&|id, code| json!({"patient": person(id), "allergies": [code, "nuts"]})),
+        both(&|id, code| json!({"id": 15 - id, "type": "visit.created", "payload": {"patient_id": id, "code": code}})),
+        both(&|id, code| json!({"id": 15 - id, "code": code, "resident": resident(id)})),
+        json!({"clinic": {"address": "1 Main St"}, "visits": both(&|id, code| json!({"patient_id": id, "code": code}))}),
+        json!({"visits": [{"id": 4, "code": "E11", "patients": [person(8), person(7)]}]}),
+        json!({"7": entry(7, "B20"), "8": entry(8, "E11")}),
+    ] {
+        let shown = run_with(fields, &["8"]).hide(&input.to_string());
+        assert!(shown.contains("E11") && !shown.contains("B20"), "{input}: {shown}");
+    }
+}

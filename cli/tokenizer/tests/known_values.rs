@@ -20,6 +20,8 @@ fn a_note_loses_a_value_that_its_field_writes_in_another_form() {
         ("dob=birthday", "dob", "1982-05-16 22:00:00+00", "17 May 1982"),
         ("birth_dt=remove", "birth_dt", "1982-05-17", "17 May 1982"),
         ("NHS No=remove", "NHS No", "9434765919", "9434765919"),
+        ("x=keep", "previous_last_name", "Kowalski", "Kowalski"),
+        ("phone=number", "phone", "+44 20 7946 0958", "+44 20 7946 0958 3"),
         ("surname=name", "surname", "M&uuml;ller", "Müller"),
         ("surname=name", "surname", r"Di\nFoxley", "Foxley"),
         ("surname=name", "surname", "O'Brien-Smith", "OBrien"),
@@ -168,4 +170,43 @@ fn the_local_code_of_a_forgotten_patient_is_removed() {
         run.hide(&result.to_string()).contains("MR0000001")
     };
     assert!(shows_tag("Patient/p149") && !shows_tag("Patient/p0"));
+}
+
+#[test]
+fn neither_initials_nor_a_title_are_a_name() {
+    for name in ["Mr. A. S.", "AS", "Mrs", "Patient 4"] {
+        let shown =
+            new_set("id=person; name=name; note=text").json(&json!({"id": 1, "name": name, "note": "Adam Smith came"}));
+        assert_eq!(shown.get("note"), None, "{name}");
+    }
+}
+
+#[test]
+fn a_host_loses_a_name_between_other_letters_and_a_time_may_have_a_narrow_space() {
+    let record =
+        json!({"id": 1, "name": "Donald Davis", "url": "https://dondavis.example/", "day": "3/14/2026 1:05\u{202f}PM"});
+    let shown = new_set("id=person; name=name; url=link; day=date MM/DD/YYYY").json(&record);
+    assert_eq!(blank(shown["url"].as_str().unwrap()), "_");
+    assert!(shown["day"].as_str().unwrap().ends_with("1:05\u{202f}PM"));
+}
+
+#[test]
+fn many_values_neither_displace_the_first_nor_let_a_name_pass() {
+    let word = |number: u32| format!("Xiaob{}", "b".repeat(number as usize));
+    let mut run = new_set("id=person; name=name; address=alias; note=text");
+    run.json(&json!({"id": 1, "name": "Ann Lee", "address": "12 Elm Street"}));
+    run.json(&json!({"id": 1, "address": (0..300).map(word).collect::<Vec<_>>()}));
+    assert_eq!(
+        blank(&run.json(&json!({"id": 1, "note": "12 Elm Street"}))["note"].to_string()),
+        r#""_""#
+    );
+    let orders = (0..300).map(|number| json!({"id": 2, "name": word(number), "note": word(number)}));
+    assert!(!run.json(&orders.collect()).to_string().contains("Xi"));
+}
+
+#[test]
+fn a_known_number_is_found_beside_another() {
+    let mut run = new_set("id=person; ssn=number");
+    run.json(&json!({"id": 1, "ssn": "523-45-6789"}));
+    assert!(!run.prompt("523 45 6789 1961-04-12").contains("523 45 6789"));
 }

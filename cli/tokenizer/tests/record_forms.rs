@@ -215,3 +215,18 @@ fn a_listed_drug_is_no_person_in_a_file_either() {
     assert_ne!(run.json(&drug)["id"], run.json(&patient)["id"]);
     assert_eq!(run.json(&json!({"id": 1, "dose": 5}))["id"], run.json(&patient)["id"]);
 }
+
+#[test]
+fn mongodbs_key_does_not_take_the_place_of_the_persons_id() {
+    let patient = json!({"_id": "6b3cea17e9ecbeea1d52d079", "id": 1, "name": "Ann Lee", "dob": "1980-05-15"});
+    let mut rules = Rules::parse(&rules_for(patient.clone()).to_toml()).unwrap();
+    rules.set(symbolon_tokenizer::Rule::new("patient_id", "person").unwrap());
+    let mut run = Run::with_keys(rules, true, KeyVersion::Two);
+    ["1", "6b3cea17e9ecbeea1d52d079"].iter().for_each(|id| run.release(id));
+    let visit = run.json(&json!({"id": 5, "patient_id": 1, "patient": patient}));
+    assert_eq!(visit["patient"]["name"], run.json(&patient)["name"]);
+    assert_eq!(
+        run.hide(r#"{"_id": "6b3cea17e9ecbeea1d52d079", "dob": "1980-05-15"}"#),
+        ""
+    );
+}
