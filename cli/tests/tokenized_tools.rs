@@ -92,6 +92,7 @@ async fn an_mcp_server_returns_only_stand_ins() {
     assert!(call("add_note", smith, text("Failed: 0, inserted: 3")).contains(r#""isError":false"#));
     assert!(call("add_note", smith, text("Failed: 2, imported: 98")).contains(r#""isError":false"#));
     assert!(call("add_note", smith, text("Failed: 403 Forbidden (request 12)")).contains(r#""isError":true"#));
+    assert!(call("query", "DELETE FROM visits", text("1 row")).contains(r#""isError":false"#));
     assert!(call("query", "", json!({"content": [{"text": "null"}]})).contains(r#""text":"null""#));
     assert!(call("list_tables", "", text("John Smith.md")).contains(&format!("{smith}.md")));
     for (result, expected) in [
@@ -164,7 +165,7 @@ async fn a_tool_writes_only_for_the_numbers_that_its_server_has_given_out() {
         writeln!(server.0.stdin.as_mut().unwrap(), "{message}").unwrap();
         server.read_line().replace('\\', "")
     };
-    let tools = json!([{"name": "update_patient", "annotations": {"readOnlyHint": false}}]);
+    let tools = json!([{"name": "update_patient"}]);
     request("tools/list", json!({}), json!({"tools": tools}));
     let mut update = |arguments: Value| {
         let result = json!({"content": [{"type": "text", "text": r#"{"id": "123456789"}"#}]});

@@ -38,6 +38,7 @@ async fn a_name_is_not_written_into_a_kept_field_and_a_header_can_name_a_person(
     let [id, name] = ["patient_id", "name"].map(|field| after(&patient, &format!(r#""{field}":""#)));
     for write in [
         format!("-d status={name} $clinic/notes"),
+        format!("-d 'sql=update+notes+set+status=:s&s={name}' $clinic/notes"),
         format!("-d 'note[status]={name}' $clinic/notes"),
         format!("-X POST $clinic/notes?status={name}"),
         format!(r#"--json '{{"field":"status","value":"{name}"}}' $clinic/notes"#),
@@ -179,6 +180,17 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
             "another's note",
         ),
         ("visits", r#"{"status":"NAME"}"#, "show unchanged"),
+        ("visits", r#"{"update":"{ \"status\": \"NAME\" }"}"#, "show unchanged"),
+        (
+            "visits",
+            r#"{"$set":{"status":{"$concat":["call ","NAME"]}}}"#,
+            "show unchanged",
+        ),
+        (
+            "visits",
+            r#"{"columns":["status"],"rows":[["NAME"]]}"#,
+            "show unchanged",
+        ),
         (
             "query",
             r#"{"sql":"UPDATE visits SET status = $1","params":[["x","NAME"]]}"#,

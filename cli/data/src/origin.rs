@@ -108,7 +108,7 @@ impl Origin {
     pub(crate) fn set_subject(&mut self, subject: &str) {
         let is_general = evidence_for_owner(subject, false) == Some(Evidence::Weak);
         self.subject = match &self.row_ids {
-            Some(RowIds::People) => "people",
+            Some(RowIds::People | RowIds::PeopleBesideOtherNames) => "people",
             Some(RowIds::Table(table)) if (is_general || has_things(table)) && is_telling(table) => table,
             _ => subject,
         }
@@ -123,6 +123,9 @@ impl Origin {
             .as_ref()
             .is_some_and(|owner| owner.evidence == Evidence::UnknownOwner)
             || ids.iter().any(|id| id == OTHER_PEOPLE) && evidence_for_owner(subject, true).is_some();
+        if self.row_ids.as_ref().is_some_and(RowIds::have_other_names) {
+            document.distrust_names();
+        }
         document.attribute_to(ids, has_things, tokenizer.keys());
         document
     }

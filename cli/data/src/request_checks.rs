@@ -90,6 +90,11 @@ impl Session {
             )));
         }
         if tokenizer.keys().version() == KeyVersion::Two && origin.writes_name_of_other(&tokenizer) {
+            if origin.named_people.len() > PEOPLE_MAX {
+                return Err(usage(format!(
+                    "a write with names in its notes may name at most {PEOPLE_MAX} people; split it"
+                )));
+            }
             return Err(usage(
                 "this write would put one person's name into another's note, where a later run would show it; leave the name out",
             ));

@@ -70,8 +70,13 @@ impl FieldChecker<'_> {
     }
 
     pub(crate) fn check_form(&mut self, form: &str) {
-        form_urlencoded::parse(form.as_bytes())
-            .for_each(|(path, text)| self.check_member(last_name_in(&path), &Value::text(&*text), false));
+        let parameters =
+            form_urlencoded::parse(form.as_bytes()).map(|(path, text)| (path.into_owned(), Value::text(&*text)));
+        let parameters: Vec<_> = parameters.collect();
+        parameters
+            .iter()
+            .for_each(|(path, text)| self.check_member(last_name_in(path), text, false));
+        self.check_statements(&Value::Object(parameters));
     }
 
     /// Checks a document. A single value or a list goes to the field that ends its `path`.
@@ -121,7 +126,7 @@ impl FieldChecker<'_> {
             Value::Array(items) => items.iter().any(|item| self.has_unruled_name(field, item)),
             Value::Object(members) => members.iter().any(|(name, value)| self.has_unruled_name(name, value)),
             value => value.as_text().is_some_and(|text| {
-                field.to_ascii_lowercase().contains("value")
+                (field.to_ascii_lowercase().contains("value") || ["row", "rows", "data"].contains(&field))
                     && !self.tokenizer.rules().have_rule_for(field)
                     && find_tokens(text).any(|range| is_name_token(&text[range]))
             }),
@@ -134,9 +139,7 @@ impl FieldChecker<'_> {
             Value::Scalar(text) => {
                 self.check_text(field, text.as_str());
                 if !is_embedded
-                    && ["{\"", "[{", "[\""]
-                        .iter()
-                        .any(|start| text.as_str().starts_with(start))
+                    && text.as_str().trim_start().starts_with(['{', '['])
                     && let Ok(document) = Value::parse(text.as_str())
                 {
                     self.check_member(field, &document, true);
@@ -161,11 +164,7 @@ impl FieldChecker<'_> {
                     _ => None,
                 });
                 let targets: Vec<&str> = targets.take(TARGET_NAMES.len()).collect();
-                let statements = members.iter().filter(|(name, _)| may_have_statement(name));
-                for (_, statement) in statements.take(STATEMENTS_MAX) {
-                    let Value::Scalar(statement) = statement else { continue };
-                    self.check_bound_values(statement.as_str(), value);
-                }
+                self.check_statements(value);
                 for (attribute, value) in updated_attributes(value) {
                     if self.is_kept(attribute) || self.has_note(attribute) {
                         self.check_kept(attribute, &value.to_json());
@@ -188,7 +187,7 @@ impl FieldChecker<'_> {
                     let inner_field = match name {
                         "value" if is_patch => targets.first().copied().unwrap_or(name),
                         "value" if !self.tokenizer.rules().have_rule_for(name) => field,
-                        name if OPERATORS.contains(&name.trim_start_matches('$')) => field,
+                        name if name.starts_with('$') || OPERATORS.contains(&name) => field,
                         name if self.tokenizer.rules().replace_only_under(field, name) => "",
                         name => name,
                     };
@@ -199,7 +198,19 @@ impl FieldChecker<'_> {
         }
     }
 
-    /// Checks the values that a `request` has for the placeholders of its `statement`.
+    /// Checks the values for the placeholders of the statements among the members of a `request`.
+    fn check_statements(&mut self, request: &Value) {
+        let Value::Object(members) = request else { return };
+        let statements = members.iter().filter(|(name, _)| may_have_statement(name));
+        for statement in statements
+            .take(STATEMENTS_MAX)
+            .filter_map(|(_, statement)| statement.as_text())
+        {
+            self.check_bound_values(statement, request);
+        }
+    }
+
+    /// Does the same for one `statement`.
     fn check_bound_values(&mut self, statement: &str, request: &Value) {
         if self.restored.is_empty() {
             return;

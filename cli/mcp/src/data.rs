@@ -164,7 +164,8 @@ impl ToolDataFilter {
                 self.session.rule_set()
             ));
         }
-        if declares_writes == Some(true) || has_write {
+        let is_listed = declares_writes.is_none() && !has_only_query(arguments) && self.session.with_rules(may_write);
+        if declares_writes == Some(true) || has_write || is_listed {
             self.session
                 .check_write(&origin)
                 .map_err(|error| error.message.clone())?;
@@ -176,7 +177,7 @@ impl ToolDataFilter {
             let (pending, mut calls) = (self.pending.lock(), self.calls.lock());
             // A call that was denied after this step has no response.
             calls.retain(|other, _| pending.contains_key(other));
-            let is_write = declares_writes == Some(true) && !has_only_query(arguments);
+            let is_write = has_write || declares_writes == Some(true) && !has_only_query(arguments);
             calls.entry(key).or_insert(Call { origin, is_write });
         }
         if written_arguments.is_none() {

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use regex::Regex;
+use symbolon_tokenizer::field_names::{has_only_staff, is_word_for_patient, is_word_for_person};
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{Evidence, Rules};
+use symbolon_tokenizer::{Evidence, Rules, field_words};
 
 use super::evidence_for_owner;
 use super::sql_columns::{ALL_COLUMNS, Column, Source, result_columns};
@@ -15,6 +16,8 @@ use super::statements::{compile, may_have_statement, only_table};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RowIds {
     People,
+    /// The people, beside names from the table of their doctors, their relatives or their drugs.
+    PeopleBesideOtherNames,
     /// The rows of another table.
     Table(String),
     /// The ids are computed, come from several tables, or stand beside the personal values of another table.
@@ -62,6 +65,7 @@ impl RowIds {
         }
         let has_column = |table: &str, column: &str| rules.cover_people(table) && rules.is_own_key(column);
         match result_columns(sql, &has_column) {
+            Some(_) if joins_people_twice(sql, rules) => Some(Self::Mixed),
             Some(columns) => Self::of_columns(&columns, rules),
             None if !is_named => None,
             // This is GraphQL, or a search in plain words.
@@ -86,7 +90,14 @@ impl RowIds {
             let sources = columns.iter().flat_map(|column| &column.sources);
             return Self::merge(sources.map(|source| Self::of_table(&source.table, rules)));
         };
-        let Self::Table(table) = &ids else { return Some(ids) };
+        let Self::Table(table) = &ids else {
+            let has_other_names = ids == Self::People && columns.iter().any(|column| has_other_name(column, rules));
+            return Some(if has_other_names {
+                Self::PeopleBesideOtherNames
+            } else {
+                ids
+            });
+        };
         let describes_others = |column: &Column| {
             let mut others = column.sources.iter().filter(|source| source.table != *table);
             others.any(|source| {
@@ -117,6 +128,17 @@ impl RowIds {
         }
     }
 
+    /// Returns whether the names in the rows may be those of doctors, contacts or things.
+    pub(crate) fn have_other_names(&self) -> bool {
+        let has_other_people = |table: &str| {
+            has_only_staff(table)
+                || field_words(table)
+                    .last()
+                    .is_some_and(|word| is_word_for_person(word) && !is_word_for_patient(word))
+        };
+        *self == Self::PeopleBesideOtherNames || matches!(self, Self::Table(table) if has_other_people(table))
+    }
+
     /// Returns what all `parts` have in common. The ids of visits and of results are alike in being no people's.
     pub(crate) fn merge(parts: impl Iterator<Item = Self>) -> Option<Self> {
         let mut parts: BTreeSet<Self> = parts.collect();
@@ -132,6 +154,28 @@ impl RowIds {
             Some(Self::Unclear)
         }
     }
+}
+
+/// Returns whether `column` would pass for a person's name, although it is from another table than the people's.
+fn has_other_name(column: &Column, rules: &Rules) -> bool {
+    let is_other = |source: &Source| !rules.cover_people(&source.table) && !is_word_for_patient(&source.table);
+    let is_name =
+        column.name == "name" || rules.have_personal_name_in(&column.name) && !is_word_for_patient(&column.name);
+    is_name
+        && column.sources.iter().any(is_other)
+        && !column.sources.iter().any(|source| rules.cover_people(&source.table))
+}
+
+/// Returns whether `sql` joins the people twice, so that its columns may be those of a relative.
+fn joins_people_twice(sql: &str, rules: &Rules) -> bool {
+    static JOIN: LazyLock<Regex> = LazyLock::new(|| compile(r#"(?i-u)\bjoin\s+(?:\w+\.)?["`\[]?(\w+)|\bselect\b"#));
+    let mut count = 0;
+    JOIN.captures_iter(sql).any(|parts| {
+        count = parts
+            .get(1)
+            .map_or(0, |table| count + usize::from(rules.cover_people(table.as_str())));
+        count > 1
+    })
 }
 
 /// Returns whether a row has the `columns` of two people, because their table is joined with itself.
@@ -234,10 +278,23 @@ mod tests {
     fn a_join_of_the_people_with_themselves_mixes_them() {
         for sql in [
             "select a.id as patient_id, b.dob from patients a join patients b on b.id = a.mother_id",
+            "select v.patient_id, m.dob from visits v join patients a on true join patients m on true",
             "with p as (select * from patients) select a.id, coalesce(b.status, a.status) from p a, p b",
         ] {
             assert_eq!(row_ids(sql), Some(RowIds::Mixed), "{sql}");
         }
+    }
+
+    #[test]
+    fn a_joined_doctors_name_is_not_the_patients() {
+        let ids = |column: &str| row_ids(&format!("select p.id, {column} from patients p join doctors d on true"));
+        assert!(
+            row_ids("select id, name from emergency_contacts")
+                .unwrap()
+                .have_other_names()
+        );
+        assert_eq!(ids("d.name"), Some(RowIds::PeopleBesideOtherNames));
+        assert_eq!(ids("p.name, d.name as doctor_name"), Some(RowIds::People));
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub fn is_sql_write(text: &str) -> bool {
 pub(crate) fn resembles_storing(text: &str) -> bool {
     static STATEMENT: LazyLock<Regex> = LazyLock::new(|| {
         compile(concat!(
-            r"(?is-u)(?:^|[;()/\n])\s*(?:update\s(?u:[^=:]*)\sset\s(?u:[^=]*)=|alter\s+table\s(?u:.*)\supdate\s(?u:.*)=",
+            r"(?is-u)\b(?:update\s(?u:[^=:]*)\sset\s(?u:[^=]*)=|alter\s+table\s(?u:.*)\supdate\s(?u:.*)=",
             r"|merge\s+into\s(?u:.*)\smatched\s|(?:insert|replace|upsert)(?:\s+\w+){0,2}\s+into\s(?u:.*)",
             r"\b(?:values?\s*[({\[]|select\s(?u:.*)(?:\bfrom\b|['?$:])|set\s(?u:[^=]*)=|format\s+\w+\s*[({\[]|json\s*['?$:]))"
         ))
@@ -77,7 +77,12 @@ impl Visitor for Writes {
     fn pre_visit_statement(&mut self, statement: &Statement) -> ControlFlow<Self::Break> {
         match statement {
             Statement::Insert(insert) => self.add_insert(insert),
-            Statement::Update(update) => self.add_assignments(&update.assignments),
+            Statement::Update(update) => {
+                self.add_assignments(&update.assignments);
+                // A value in a joined subquery can reach any column.
+                self.add(None, &update.from);
+                self.add(None, &update.table);
+            }
             Statement::Merge(_) => self.add(None, statement),
             Statement::CreateTable(table) if let Some(query) = &table.query => self.add(None, query),
             Statement::CreateView(view) => self.add(None, &view.query),
@@ -241,6 +246,10 @@ mod tests {
             ),
             ("insert visits (code) values ('x')", Some("code")),
             ("insert into visits values (1, 'x')", None),
+            (
+                "update visits set code = n.a from (values ('x')) n(a) where id = 1",
+                None,
+            ),
             ("create table flags as select 'x' as status", None),
             (
                 "with s as (select 'x' a) insert into visits (code) select a from s",
@@ -268,6 +277,7 @@ mod tests {
         for sql in [
             "UPDATE visits USING TTL 60 SET code = 'x' WHERE id = 7",
             "/* a */ UPSERT INTO visits (KEY, VALUE) VALUES ('1', {'code': 'x'})",
+            "DO $$ BEGIN UPDATE visits SET code = 'x'; END $$",
             "ALTER TABLE visits UPDATE code = 'x' WHERE id = 7",
             "DELETE FROM patients USING TIMESTAMP 5 WHERE id = 7",
         ] {

@@ -1,6 +1,7 @@
 //! Reads whom a statement in SQL or GraphQL selects, and which fields it writes. It does not parse either language, so it
 //! only helps an honest program.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -11,6 +12,7 @@ use symbolon_tokenizer::{Rules, field_words};
 
 use super::filters::is_syntax;
 use super::mutations::written_values;
+use super::sql_writes::stored_values;
 use super::{PEOPLE_MAX, add, add_all, names_people};
 
 /// The members and parameters that have a statement.
@@ -22,7 +24,7 @@ const CONTEXT_BYTES: usize = 200;
 static CONDITION: LazyLock<Regex> = LazyLock::new(|| {
     compile(concat!(
         r#"(?i-u)(\w+)["`\]]?(?:\s*(?:==?|:)\s*(?:\{\s*_?(?:eq|equals|in)\s*:\s*)?|\s+in\b\s*)"#,
-        r#"((?u:[(\[][^()\[\]]*[)\]]|'[^']*'|"[^"]*")|[0-9][\w-]*|[$:@?]\w+|\?|%s)"#
+        r#"((?u:[(\[][^()\[\]]*[)\]]|'[^']*'|"[^"]*")|[0-9][\w-]*|[$:@?]\w+|\?|%s|%\(\w+\)s)"#
     ))
 });
 
@@ -55,10 +57,22 @@ pub(super) fn only_table(statement: &str) -> Option<&str> {
     Some(parts.get(1)?.as_str()).filter(|_| count_words(statement, &["from", "join"]) == 1)
 }
 
+/// Returns `statement` with a space in place of each comment of SQL.
+fn without_comments(statement: &str) -> Cow<'_, str> {
+    static PART: LazyLock<Regex> = LazyLock::new(|| compile(r#"(?s)('[^']*'|"[^"]*")|--\s[^\n]*|/\*[^!].*?\*/"#));
+    match statement.contains("--") || statement.contains("/*") {
+        true => PART.replace_all(statement, |parts: &Captures<'_>| {
+            parts.get(1).map_or(" ", |string| string.as_str()).to_owned()
+        }),
+        false => statement.into(),
+    }
+}
+
 /// Returns the table that an SQL statement changes.
 fn written_table(statement: &str) -> Option<&str> {
-    static TABLE: LazyLock<Regex> =
-        LazyLock::new(|| compile(r#"(?i)^\s*(?:update|delete\s+from|insert\s+into)\s+(?:\S+\.)?["`\[]?(\w+)"#));
+    static TABLE: LazyLock<Regex> = LazyLock::new(|| {
+        compile(r#"(?i)(?:^|[;)\n])\s*(?:update|delete\s+from|insert\s+into)\s+(?:\S+\.)?["`\[]?(\w+)"#)
+    });
     Some(TABLE.captures(statement)?.get(1)?.as_str())
 }
 
@@ -94,6 +108,7 @@ fn placeholder_offsets(statement: &str) -> Vec<usize> {
 
 /// Adds the ids in conditions such as `patient_id = 7` and `patient(id: $id)`. `request` has the values of placeholders.
 pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids: &mut Vec<String>) {
+    let statement = &*without_comments(statement);
     let (table, written_table, mut named) = (only_table(statement), written_table(statement), Vec::new());
     let is_sql = count_words(statement, &["from", "set"]) > 0 && !statement.trim_end().ends_with('}');
     let (clause, placeholders) = (
@@ -125,6 +140,7 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
                 "?" | "%s" => positions
                     .next()
                     .and_then(|position| positional_value(request, position)),
+                _ if let Some(name) = item.strip_prefix("%(") => named_value(request, name.trim_end_matches(")s")),
                 _ if item.starts_with(['$', ':', '@', '?']) => value_of_placeholder(request, &item[1..]),
                 // In SQL, double quotes are usually around the name of a column.
                 _ if item.starts_with('"') && is_sql => Some(&literal).filter(|_| item.contains(char::is_numeric)),
@@ -137,11 +153,19 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
             }
         }
     }
-    for (column, value) in assignments(statement).into_iter().flatten().take(PEOPLE_MAX) {
+    let has_person = |column: &str| names_people(column, written_table.unwrap_or_default(), rules);
+    let stored = stored_values(statement).unwrap_or_default();
+    let parsed = stored
+        .iter()
+        .filter_map(|value| Some((value.column.as_deref()?, &*value.text)));
+    for (column, value) in assignments(statement).into_iter().flatten().chain(parsed) {
         let id = value.trim_matches('\'');
-        if id.starts_with(char::is_numeric) && names_people(column, written_table.unwrap_or_default(), rules) {
+        if id.starts_with(char::is_numeric) && has_person(column) {
             add(id, &mut named);
         }
+    }
+    for (_, value) in bound_values(statement, request, has_person) {
+        add_values(value, &mut named);
     }
     add_all(named, may_select_others, ids);
 }
@@ -153,7 +177,6 @@ pub(crate) fn assignments(text: &str) -> Option<Vec<(&str, &str)>> {
         compile(r"(?is-u)(?:^|[;)}\n])\s*(?:update\s(?u:.*)\bset\b|(?:insert|merge|replace|upsert)\b[\s\w]*\binto\b)")
     });
     static INSERT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is)\(([^()]*)\)\s*values\b(.*)"));
-    static ITEM: LazyLock<Regex> = LazyLock::new(|| compile(r"(?:'[^']*'|[\w%]+\([^()]*\)|[^\s,()])+"));
     if let Some(pairs) = written_values(text) {
         return Some(pairs);
     }
@@ -164,12 +187,7 @@ pub(crate) fn assignments(text: &str) -> Option<Vec<(&str, &str)>> {
         let columns = columns
             .split(',')
             .map(|name| name.trim_matches(|sign: char| !sign.is_alphanumeric()));
-        return Some(
-            columns
-                .cycle()
-                .zip(ITEM.find_iter(rows).map(|item| item.as_str()))
-                .collect(),
-        );
+        return Some(columns.cycle().zip(items_of_rows(rows)).collect());
     }
     let code = STRING.replace_all(text, |string: &Captures<'_>| " ".repeat(string[0].len()));
     let end = where_clause(&code);
@@ -177,6 +195,30 @@ pub(crate) fn assignments(text: &str) -> Option<Vec<(&str, &str)>> {
     let mut pairs: Vec<(&str, &str)> = parts.map(|parts| parts.extract().1.into()).collect();
     pairs.extend(assigned_expressions(text, &code));
     Some(pairs)
+}
+
+/// Returns the expressions in the `rows` after `VALUES`.
+fn items_of_rows(rows: &str) -> Vec<&str> {
+    let (mut items, mut start, mut depth, mut is_in_string) = (Vec::new(), 0, 0_usize, false);
+    for (position, sign) in rows.char_indices() {
+        is_in_string ^= sign == '\'';
+        match sign {
+            _ if is_in_string => {}
+            '(' | '[' => {
+                start = if depth == 0 { position + 1 } else { start };
+                depth += 1;
+            }
+            ',' | ')' | ']' if depth == 1 => {
+                items.push(rows[start..position].trim());
+                (start, depth) = (position + 1, usize::from(sign == ','));
+            }
+            ')' | ']' => depth = depth.saturating_sub(1),
+            // A clause such as `ON CONFLICT` follows.
+            _ if depth == 0 && sign.is_alphabetic() => break,
+            _ => {}
+        }
+    }
+    items
 }
 
 /// Returns each column that an `UPDATE` sets, with its whole expression. `code` is the `statement` without its strings.
@@ -324,7 +366,14 @@ mod tests {
                 "7",
             ),
             ("SELECT code FROM visits ORDER BY patient_id = 7", "7 "),
-            ("SELECT code FROM visits -- WHERE patient_id = 7", "7 "),
+            ("SELECT code FROM visits -- WHERE patient_id = 7", ""),
+            ("-- her chart\nSELECT code FROM patients WHERE id = 7 /* or not */", "7"),
+            ("BEGIN; DELETE FROM patients WHERE id = %(who)s", "7 8 "),
+            (
+                "INSERT INTO visits (day, patient_id) VALUES (now() + interval '1 day', $2)",
+                "7 ",
+            ),
+            ("INSERT INTO visits (patient_id) SELECT 7", "7 "),
             ("SELECT code FROM visits WHERE patient_id IN (7, mother_id)", "7 "),
             ("SELECT code FROM visits WHERE id = 7 AND patient_id != 8", ""),
             ("SELECT patient_id, count(*) FROM visits WHERE ward = 3", ""),
