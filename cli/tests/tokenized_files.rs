@@ -387,6 +387,12 @@ async fn further_tables_join_with_those_of_the_first_sample() {
         rules.matches("\"person").count() == 1 && !rules.contains("\nstart_time"),
         "{rules}"
     );
+    world.expect_exit(
+        0,
+        r#"echo '{"id":2,"diagnosis":"B20","resident":{"id":7,"name":"Ann Smith","dob":"1980-05-15"}}' > stays.json
+        symbolon data add home patients.json stays.json --store --yes && symbolon data hide home stays.json | grep B20 &&
+        symbolon data erase home 7 --yes && test -z "$(symbolon data hide home stays.json)""#,
+    );
     // Only one of these tables has the birthday.
     world.expect_exit(
         0,

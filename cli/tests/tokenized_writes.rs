@@ -180,6 +180,11 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
             "another's note",
         ),
         ("visits", r#"{"status":"NAME"}"#, "show unchanged"),
+        (
+            "query",
+            r#"{"sql":"UPDATE v SET status = ?1 WHERE id = ?2 AND status <> ?1","params":[["a",1],["NAME",2]]}"#,
+            "show unchanged",
+        ),
         ("visits", r#"{"update":"{ \"status\": \"NAME\" }"}"#, "show unchanged"),
         (
             "visits",

@@ -30,6 +30,8 @@ const OPERATORS: [&str; 11] = [
     "push",
     "each",
 ];
+/// The operators of MongoDB that only select records.
+const COMPARISONS: [&str; 5] = ["$eq", "$ne", "$in", "$nin", "$regex"];
 /// The members that say to which field the `value` beside them goes, as `path` does in a JSON Patch.
 const TARGET_NAMES: [&str; 6] = ["path", "field", "column", "attribute", "key", "name"];
 
@@ -187,7 +189,9 @@ impl FieldChecker<'_> {
                     let inner_field = match name {
                         "value" if is_patch => targets.first().copied().unwrap_or(name),
                         "value" if !self.tokenizer.rules().have_rule_for(name) => field,
-                        name if name.starts_with('$') || OPERATORS.contains(&name) => field,
+                        name if name.starts_with('$') && !COMPARISONS.contains(&name) || OPERATORS.contains(&name) => {
+                            field
+                        }
                         name if self.tokenizer.rules().replace_only_under(field, name) => "",
                         name => name,
                     };
@@ -224,10 +228,8 @@ impl FieldChecker<'_> {
             }
         }
         // A placeholder whose value is not known, as in `lower(?)`, may have a name or an email address.
-        let has_email_column = statement.to_ascii_lowercase().contains("mail");
-        let is_personal = |restored: &&RestoredValue| {
-            is_name_token(restored.stand_in()) || restored.value().contains('@') && !has_email_column
-        };
+        let is_personal =
+            |restored: &&RestoredValue| is_name_token(restored.stand_in()) || restored.value().contains('@');
         let Some(name) = self.restored.iter().find(is_personal).map(RestoredValue::stand_in) else {
             return;
         };
@@ -254,8 +256,10 @@ impl FieldChecker<'_> {
                 None => self.found.has_unknown_column |= *has_placeholder || self.has_stand_in(text),
             }
         }
-        self.found.has_unparsed_write |=
-            has_values && stored.is_none() && resembles_storing(text) && !self.has_note(field);
+        self.found.has_unparsed_write |= has_values
+            && stored.is_none()
+            && resembles_storing(text)
+            && (may_have_statement(field) || begins_like_sql(text) && !self.has_note(field));
         match assignments(text).filter(|_| stored.is_none()) {
             Some(pairs) => pairs
                 .into_iter()
@@ -316,4 +320,14 @@ fn last_name_in(path: &str) -> &str {
 /// Returns whether a request for `path` only looks for records.
 fn is_search(path: &str) -> bool {
     ["search", "_search", "_find"].contains(&last_name_in(path))
+}
+
+/// Returns whether the first word of `text` can begin SQL that writes.
+fn begins_like_sql(text: &str) -> bool {
+    const WORDS: &str = "-- /* alter begin declare do insert merge prepare replace set update upsert with";
+    let first_word = text
+        .split([' ', '\n', '\t', ';'])
+        .find(|word| !word.is_empty())
+        .unwrap_or_default();
+    WORDS.split(' ').any(|word| word.eq_ignore_ascii_case(first_word))
 }

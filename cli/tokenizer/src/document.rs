@@ -305,13 +305,14 @@ impl Part {
         }
     }
 
-    /// Returns whether this is an object with a list such as `patients` or `visits`, even inside a wrapper such as `data`.
-    pub(crate) fn has_group_of_people(&self) -> bool {
+    /// Returns whether this is an object with a list such as `patients`, or `visits` if it `accepts_things`, even inside a
+    /// wrapper such as `data`.
+    pub(crate) fn has_group_of_people(&self, accepts_things: bool) -> bool {
         let is_group = |(name, part): &(MemberName, Self)| match name {
             MemberName::Plain(name) | MemberName::Known(name) => {
                 is_group_of_people(name)
-                    || matches!(part, Self::Array { .. }) && (has_things(name) || is_wrapper(name))
-                    || is_wrapper(name) && part.has_group_of_people()
+                    || accepts_things && matches!(part, Self::Array { .. }) && (has_things(name) || is_wrapper(name))
+                    || is_wrapper(name) && part.has_group_of_people(accepts_things)
             }
             _ => false,
         };

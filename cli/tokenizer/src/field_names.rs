@@ -264,8 +264,7 @@ pub(crate) fn embedded_subject(name: &str) -> Option<(String, bool)> {
 
 /// Returns whether a person under this name is the one whom the object around them is about, if they have a birthday.
 pub(crate) fn is_role_of_subject(name: &str) -> bool {
-    const ROLES: &str =
-        "applicant beneficiary claimant donor insured owner participant recipient resident student subject";
+    const ROLES: &str = "applicant beneficiary claimant insured owner participant resident student subject";
     ROLES.split(' ').any(|role| role.eq_ignore_ascii_case(name))
 }
 

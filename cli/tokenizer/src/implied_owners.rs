@@ -173,7 +173,8 @@ impl Planner<'_> {
         let mut candidates = members.iter().filter(may_be_subject).peekable();
         candidates.peek()?;
         let forms = &self.rules.record_forms;
-        let could_be_person = forms.are_known() && forms.fit_person(&field_names(members).collect());
+        let could_be_person = forms.are_known()
+            && forms.fit_person(&field_names(members).filter(|name| !is_role_of_subject(name)).collect());
         (members.iter().any(|(name, _)| is_named_id(name)) && self.may_be_thing(members, could_be_person))
             .then_some(())?;
         let mut people = candidates.filter_map(|(name, value)| {

@@ -91,7 +91,9 @@ const PLACEHOLDER_WORDS: [&str; 41] = [
     "contact",
 ];
 /// The words that are placeholders on their own too. Last and Given are surnames.
-const PLACEHOLDERS: [&str; 18] = [
+const PLACEHOLDERS: [&str; 20] = [
+    "fnu",
+    "lnu",
     "not",
     "known",
     "unk",

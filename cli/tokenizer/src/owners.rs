@@ -518,11 +518,16 @@ impl<'a> Planner<'a> {
                     .iter()
                     .any(|person| token_of(person) != listed.first().and_then(token_of))
                 && own_fields().all(|field| match field.kind {
-                    Kind::Alias | Kind::Number => part.has_group_of_people(),
+                    Kind::Alias | Kind::Number => part.has_group_of_people(true),
                     kind => matches!(kind, Kind::Name | Kind::Id | Kind::IntegerId),
                 });
+            // Beside an address and results, a kept value may be a household's or a person's, and not a clinic's.
+            let may_describe_people = !part.has_group_of_people(false)
+                && own_fields().any(|field| matches!(field.kind, Kind::Alias | Kind::Number));
             for field in self.fields.iter_mut().skip(first_field) {
-                field.needs_everyone |= is_list && identifies(&&*field);
+                let is_unowned =
+                    field.person.is_none() && !field.is_guarded && !field.is_fhir && !field.describes_page();
+                field.needs_everyone |= is_list && (identifies(&&*field) || may_describe_people && is_unowned);
                 field.is_guarded = true;
             }
             return Part::record(people.iter().copied().filter(|_| !is_list), part);
@@ -586,7 +591,10 @@ fn kind_by_ending(name: &str) -> Option<Kind> {
     ];
     let stem = ends_with_word(name, "name").then(|| &name[..name.len() - "name".len()]);
     let stem = stem.unwrap_or_default().trim_end_matches([' ', '_', '-']);
-    let is_name = PARTS.iter().any(|part| ends_with_word(stem, part));
+    // The words in `drug_full_name` must stay in notes.
+    let is_of_other =
+        || !ends_with_word(stem, "sur") && field_words(name).first().is_some_and(|word| has_other_owner(word));
+    let is_name = PARTS.iter().any(|part| ends_with_word(stem, part)) && !is_of_other();
     is_name
         .then_some(Kind::Name)
         .or(ends_with_word(name, "town").then_some(Kind::Alias))

@@ -183,7 +183,7 @@ fn is_shorthand(address: &str) -> bool {
         let rate_or_time = "(?i:[0-9]{1,4}(?:l|lpm|ml|cc|mg|am|pm|h)|q?hs|q?am|q?pm|night|noon|bedtime|rest)";
         let (word, dose) = (
             "^[A-Za-z0-9%+-]+",
-            r"(?:^[0-9]+|(?:^|[.-])(?:O2|[0-9]+[A-Za-z]{1,5})|^(?:[0-9]+[.-]|[A-Z][A-Z0-9]*-(?:[0-9]+\.)?)[0-9]+)",
+            r"(?:^[0-9]+|(?:^|[.-])(?:O2|[0-9]+[A-Za-z]{1,5})|^(?:[0-9]+[.-]|[A-Z][A-Z0-9]*-[0-9]+\.)[0-9]+)",
         );
         let start = format!("(?:{word}|{dose})@{rate_or_time}|{dose}@(?:[01][0-9]|2[0-4])[0-5][05]");
         crate::compile(&format!(r"(?-u)(?:{start})\.([A-Z][a-z]+|min|prn|po|daily)$"))

@@ -503,7 +503,13 @@ impl<'a> Planner<'a> {
             PersonFields::collect(with_rules, self.keys.version()).with_preferred_key(self.rules, self.keys.version());
         let mut listed_people = self.add_listed_people(&person_fields);
         listed_people.extend(self.add_possible_relative(&person_fields, place));
-        let (has_id, has_kept_value) = (person_fields.has_id, person_fields.has_kept_value);
+        let is_page = || {
+            members
+                .iter()
+                .any(|(name, value)| value.is_array() && (is_wrapper(name) || has_things(name)))
+        };
+        let has_list = !place.is_fhir && members.iter().any(|(_, value)| value.is_array());
+        let could_be_visit = has_list && (person_fields.has_id || person_fields.has_kept_value && !is_page());
         let has_name = person_fields.has_name || person_fields.has_birthday;
         let owners = match place.is_fhir {
             true => self.find_owners(person_fields, subject_id.is_some() || place.person.is_some(), None),
@@ -627,12 +633,10 @@ impl<'a> Planner<'a> {
                 let parent = if owners.people.is_empty() { place.name } else { "" };
                 self.note_removed_value(&value, [&name, parent], member_place.person);
             }
-            // Unlike a ward, a visit describes the only person whom it lists.
+            // Unlike a ward, a visit describes the people whom it lists.
             let has_own_subjects = !place.is_fhir
-                && matches!(&value, Value::Array(items) if items.len() == 1)
-                && (name.eq_ignore_ascii_case("patient")
-                    || has_kept_value && is_word_for_attendees(&name)
-                    || has_id && is_among_things && is_group_of_people(&name));
+                && matches!(&value, Value::Array(items) if items.len() == 1 && name.eq_ignore_ascii_case("patient")
+                    || could_be_visit && (items.len() == 1 && is_word_for_attendees(&name) || is_among_things && is_group_of_people(&name)));
             let (field_count, is_empty) = (self.fields.len(), value.is_empty());
             let denies_error = signals_error(&name) && is_no_error(&value);
             // The visits beside a patient are theirs.
@@ -659,6 +663,7 @@ impl<'a> Planner<'a> {
                 && self.appearances.len() > start.1
                 && !is_identifier(&name)
                 && name.contains(char::is_numeric)
+                && !name.contains(' ')
             {
                 part = self.guard_unowned_fields(part, start, None, false);
             }

@@ -9,8 +9,9 @@ use crate::envelopes::{has_things, is_named_thing, is_type_of_other_range, unwra
 use crate::fhir::{Definition, imitates_resource};
 use crate::field_names::{
     DOUBTFUL_PEOPLE, has_fixed_format, has_own_text, header_score, is_foreign_key, is_kept_by_accident, is_other_role,
-    is_subject_of_record, is_word_for_people, is_word_for_person, is_word_for_relative, is_word_for_staff,
-    kind_by_name, kind_of_parent, kind_of_people, may_be_personal_heading, names_own_birthday, names_person,
+    is_role_of_subject, is_subject_of_record, is_word_for_people, is_word_for_person, is_word_for_relative,
+    is_word_for_staff, kind_by_name, kind_of_parent, kind_of_people, may_be_personal_heading, names_own_birthday,
+    names_person,
 };
 use crate::field_words::field_words;
 use crate::json::{Scalar, Value, is_identifier};
@@ -152,7 +153,14 @@ impl Sample {
                 path.extend(own_type.map(str::to_owned));
                 self.type_names.extend(own_type.map(str::to_owned));
                 // An insurer or a product inside a record has an id and a name too.
-                let shares_ids = |name: &String| is_word_for_person(name) && !is_word_for_staff(name);
+                let shares_ids = |name: &String| {
+                    is_word_for_person(name) && !is_word_for_staff(name)
+                        || self.person_depth == 0
+                            && is_role_of_subject(name)
+                            && members
+                                .iter()
+                                .any(|(name, _)| kind_by_name(&normalize(name)) == Some("birthday"))
+                };
                 let is_thing = self.record_depth > 0 && !path.last().is_some_and(shares_ids);
                 let is_record = members
                     .iter()

@@ -543,7 +543,7 @@ impl IssuedStandIns {
             if !decoded.starts_with(['{', '[']) || parse_raw(&decoded).is_err() {
                 return Ok(name + &self.restore_encoded(value, &encoded, is_fhir)?);
             }
-            // In a filter such as `where={"patient_id":7}`, an id needs its type.
+            // In a filter such as `where={"patient_id":7}`, or a list of them, an id needs its type.
             Ok(match self.restore_json(&decoded)? {
                 restored if restored == decoded => name + value,
                 restored => format!("{name}{}", utf8_percent_encode(&restored, RESERVED)),

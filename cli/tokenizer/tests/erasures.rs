@@ -560,7 +560,8 @@ fn an_erasure_removes_its_persons_record_in_any_envelope_and_nobody_elses() {
         both(&|id, code| json!({"id": 15 - id, "type": "visit.created", "payload": {"patient_id": id, "code": code}})),
         both(&|id, code| json!({"id": 15 - id, "code": code, "resident": resident(id)})),
         json!({"clinic": {"address": "1 Main St"}, "visits": both(&|id, code| json!({"patient_id": id, "code": code}))}),
-        json!({"visits": [{"id": 4, "code": "E11", "patients": [person(8), person(7)]}]}),
+        json!({"visits": both(&|id, code| json!({"code": code, "patients": [person(id), person(8)]}))}),
+        json!({"address": "1 Main St", "code": "B20", "results": both(&|id, code| json!({"patient_id": id, "code": code}))}),
         json!({"7": entry(7, "B20"), "8": entry(8, "E11")}),
     ] {
         let shown = run_with(fields, &["8"]).hide(&input.to_string());

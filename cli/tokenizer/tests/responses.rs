@@ -47,6 +47,11 @@ fn an_id_in_a_filter_inside_a_query_keeps_its_type() {
         run.issued.restore_form(&query, false).unwrap(),
         "where=%7B%22patient_id%22%3A7%7D&other={}"
     );
+    let list = format!(r#"where=[{{"patient_id":{}}}]"#, shown["id"]);
+    assert_eq!(
+        run.issued.restore_form(&list, false).unwrap(),
+        "where=%5B%7B%22patient_id%22%3A7%7D%5D"
+    );
 }
 
 #[test]

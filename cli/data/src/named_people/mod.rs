@@ -460,7 +460,7 @@ mod tests {
             ("/patients/7/spouse/visits?", "7 "),
             ("/patients/7/siblings/visits?", "7 "),
             ("/patients/7/contacts/3/visits?", "7 3 "),
-            ("/patients/7/cases/3/encounters/3/observations?", "7"),
+            ("/patients/7/pregnancies/3/encounters/3/observations?", "7"),
             ("/patients/7/children?", "7"),
             ("/Visits?$apply=filter(patient_id+eq+7)", "7 "),
             ("/visits?formula={patient_id}=7&filter__patient_id__equal=8", "7 8 "),

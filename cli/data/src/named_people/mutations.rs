@@ -17,7 +17,7 @@ pub(super) fn written_values(statement: &str) -> Option<Vec<(&str, &str)>> {
     static GRAPHQL: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)(?:^|[;)}\n])\s*mutation\b[\s\w]*[({@]"));
     static CYPHER: LazyLock<Regex> = LazyLock::new(|| {
         compile(
-            r"(?is-u)(?:^|\n|\bas\s+\w+\s)\s*(?:(?:create|merge)\s*\(\w*\s*[:)]|(?:optional\s+)?match\s*(?:\w+\s*=\s*)?\((?u:.*)\b(?:set\s|create\b|merge\b))",
+            r"(?is-u)(?:^|\n|\bas\s+\w+\s)\s*(?:(?:create|merge)\s*\(\s*\w*\s*[:){]|(?:optional\s+)?match\s*(?:\w+\s*=\s*)?\((?u:.*)\b(?:set\s|create\b|merge\b))",
         )
     });
     static PART: LazyLock<Regex> = LazyLock::new(|| {
@@ -56,7 +56,10 @@ pub(super) fn written_values(statement: &str) -> Option<Vec<(&str, &str)>> {
             _ if is_cypher && is_among(&["match", "where", "return"]) => is_in_write = false,
             _ if part.starts_with(['"', '\'', '$']) || part.starts_with(char::is_numeric) => {
                 // A `value` can be a field of its own, or only hold that of its parent.
-                let parent = outer_fields.last().filter(|_| field == "value");
+                let parent = outer_fields
+                    .iter()
+                    .rfind(|outer| **outer != "value")
+                    .filter(|_| field == "value");
                 let fields = [field].into_iter().chain(parent.copied());
                 pairs.extend(
                     fields
@@ -97,6 +100,7 @@ mod tests {
                 r#"status "x""#,
             ),
             (r#"mutation { add(result: {value: "x"}) }"#, r#"value "x", result "x""#),
+            ("CREATE ( v {status: 'x'})", "status 'x'"),
             ("CREATE (v:Visit {status: $s})", "status $s"),
         ] {
             let pairs = written_values(statement).unwrap();

@@ -13,8 +13,8 @@ use super::{OTHER_PEOPLE, add};
 /// The words that stand between `/patients/` and an id, or in place of it, and say nothing.
 const LOOKUP_WORDS: &str =
     "_doc detail details fetch get info item items lookup profile read record records rows show view";
-/// The words under which a person has groups of their own things.
-const CONTAINERS: &str = "cases charts courses cycles folders histories plans pregnancies programs series sessions";
+/// The words under which a person has groups of their own things. A case or a program can be shared.
+const CONTAINERS: &str = "charts cycles folders histories pregnancies";
 /// The other words that follow `/patients/` in a path without being an id.
 const OPERATIONS: [&str; 14] = [
     "active", "recent", "all", "bulk", "count", "export", "find", "list", "me", "new", "query", "search", "stats",

@@ -46,9 +46,8 @@ pub fn is_sql_write(text: &str) -> bool {
 pub(crate) fn resembles_storing(text: &str) -> bool {
     static STATEMENT: LazyLock<Regex> = LazyLock::new(|| {
         compile(concat!(
-            r"(?is-u)\b(?:update\s(?u:[^=:]*)\sset\s(?u:[^=]*)=|alter\s+table\s(?u:.*)\supdate\s(?u:.*)=",
-            r"|merge\s+into\s(?u:.*)\smatched\s|(?:insert|replace|upsert)(?:\s+\w+){0,2}\s+into\s(?u:.*)",
-            r"\b(?:values?\s*[({\[]|select\s(?u:.*)(?:\bfrom\b|['?$:])|set\s(?u:[^=]*)=|format\s+\w+\s*[({\[]|json\s*['?$:]))"
+            r"(?is-u)\b(?:update\s(?u:.*)\sset\s(?u:.*)=|alter\s+table\s(?u:.*)\supdate\s(?u:.*)=|merge\s+into\s(?u:.*)\smatched\s",
+            r"|(?:insert|replace|upsert)(?:\s+\w+){0,2}\s+into\s(?u:.*)\b(?:values?|select|set|format|json)\b)"
         ))
     });
     STATEMENT.is_match(text)
@@ -278,6 +277,7 @@ mod tests {
             "UPDATE visits USING TTL 60 SET code = 'x' WHERE id = 7",
             "/* a */ UPSERT INTO visits (KEY, VALUE) VALUES ('1', {'code': 'x'})",
             "DO $$ BEGIN UPDATE visits SET code = 'x'; END $$",
+            "INSERT INTO visits (code) FORMAT CSV !",
             "ALTER TABLE visits UPDATE code = 'x' WHERE id = 7",
             "DELETE FROM patients USING TIMESTAMP 5 WHERE id = 7",
         ] {

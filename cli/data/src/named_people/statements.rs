@@ -2,7 +2,7 @@
 //! only helps an honest program.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::LazyLock;
 
@@ -59,7 +59,8 @@ pub(super) fn only_table(statement: &str) -> Option<&str> {
 
 /// Returns `statement` with a space in place of each comment of SQL.
 fn without_comments(statement: &str) -> Cow<'_, str> {
-    static PART: LazyLock<Regex> = LazyLock::new(|| compile(r#"(?s)('[^']*'|"[^"]*")|--\s[^\n]*|/\*[^!].*?\*/"#));
+    static PART: LazyLock<Regex> =
+        LazyLock::new(|| compile(r#"(?s)('[^']*'|"[^"]*"|\$\$.*?\$\$)|--(?:[ \t][^\n]*|\r?\n|$)|/\*(?:[^!].*?)??\*/"#));
     match statement.contains("--") || statement.contains("/*") {
         true => PART.replace_all(statement, |parts: &Captures<'_>| {
             parts.get(1).map_or(" ", |string| string.as_str()).to_owned()
@@ -250,7 +251,7 @@ pub(crate) fn bound_values<'a>(
         return Vec::new();
     };
     let placeholders = placeholder_offsets(statement);
-    static NUMBERED: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)\$\d+"));
+    static NUMBERED: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)[$:]\d+"));
     let numbered: HashSet<&str> = NUMBERED.find_iter(statement).map(|item| item.as_str()).collect();
     let placeholder_count = placeholders.len() + numbered.len();
     let mut seen = HashSet::new();
@@ -258,13 +259,21 @@ pub(crate) fn bound_values<'a>(
         .into_iter()
         .filter(|pair @ (field, item)| (["?", "%s"].contains(item) || seen.insert(*pair)) && is_wanted(field));
     let pairs: Vec<_> = pairs.collect();
+    // The first of two equal names decides, as in `named_value`.
+    let mut named = HashMap::new();
+    for (name, value) in named_values(request) {
+        named.entry(name).or_insert(value);
+    }
     let value_in = |item: &str, request: &'a Value| match item {
         "?" | "%s" => {
             let offset = item.as_ptr().addr() - statement.as_ptr().addr();
             positional_value(request, placeholders.binary_search(&offset).ok()?)
         }
-        _ if let Some(name) = item.strip_prefix("%(") => named_value(request, name.strip_suffix(")s")?),
-        _ => value_of_placeholder(request, item.strip_prefix(['$', ':', '@', '?'])?),
+        _ if let Some(name) = item.strip_prefix("%(") => named.get(name.strip_suffix(")s")?).copied(),
+        _ => match item.strip_prefix(['$', ':', '@', '?'])? {
+            name if let Ok(number) = name.parse::<usize>() => positional_value(request, number.wrapping_sub(1)),
+            name => named.get(name).copied(),
+        },
     };
     let values_in = |request: &'a Value| {
         pairs
@@ -273,7 +282,8 @@ pub(crate) fn bound_values<'a>(
     };
     // A list of lists can have arrays, or the rows for each of which a driver runs the statement.
     let rows = parameter_list(request).unwrap_or_default().iter();
-    let rows = rows.filter(|row| matches!(row, Value::Array(values) if values.len() == placeholder_count));
+    let has_only_lists = rows.clone().all(|row| matches!(row, Value::Array(_)));
+    let rows = rows.filter(|_| has_only_lists);
     let mut values: Vec<_> = rows.flat_map(values_in).collect();
     if values.is_empty() || parameter_list(request).is_some_and(|items| items.len() == placeholder_count) {
         values.extend(values_in(request));
@@ -320,13 +330,16 @@ fn positional_value(request: &Value, position: usize) -> Option<&Value> {
     parameter_list(request)?.get(position)
 }
 
-/// Returns the member `wanted` that stands beside a statement, or in an object such as `variables`.
-fn named_value<'a>(request: &'a Value, wanted: &str) -> Option<&'a Value> {
-    let mut members = members_of(request)
+/// Returns the members that stand in an object such as `variables`, and then those beside a statement.
+fn named_values(request: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    let members = members_of(request)
         .flat_map(|(_, value)| members_of(value))
         .chain(members_of(request));
-    let member = members.find(|(name, _)| name.trim_start_matches(['$', ':', '@']) == wanted);
-    member.map(|(_, value)| value)
+    members.map(|(name, value)| (name.trim_start_matches(['$', ':', '@']), value))
+}
+
+fn named_value<'a>(request: &'a Value, wanted: &str) -> Option<&'a Value> {
+    named_values(request).find_map(|(name, value)| (name == wanted).then_some(value))
 }
 
 #[cfg(test)]
@@ -368,6 +381,11 @@ mod tests {
             ("SELECT code FROM visits ORDER BY patient_id = 7", "7 "),
             ("SELECT code FROM visits -- WHERE patient_id = 7", ""),
             ("-- her chart\nSELECT code FROM patients WHERE id = 7 /* or not */", "7"),
+            ("SELECT code FROM visits WHERE patient_id = 7 --\n OR ward = 3", "7 "),
+            (
+                "SELECT code FROM visits WHERE patient_id = 7 /**/ OR ward = 3 /* x */",
+                "7 ",
+            ),
             ("BEGIN; DELETE FROM patients WHERE id = %(who)s", "7 8 "),
             (
                 "INSERT INTO visits (day, patient_id) VALUES (now() + interval '1 day', $2)",

@@ -446,7 +446,11 @@ impl FhirPlace {
                     .is_some_and(|start| start.is_empty() || start.ends_with('.'))
             };
             // HL7 has a domain in many countries.
-            let is_hl7 = host.rsplit('.').find(|label| label.len() > 3 || *label == "hl7") == Some("hl7");
+            let mut labels = host
+                .rsplit('.')
+                .skip(1)
+                .skip_while(|label| ["org", "co", "com"].contains(label));
+            let is_hl7 = labels.next() == Some("hl7");
             is_hl7 || PUBLISHERS.split(' ').any(is_in) || system.contains("2.16.840.1.113883.6.")
         };
         match object.member("coding") {
