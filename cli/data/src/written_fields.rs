@@ -214,7 +214,7 @@ impl FieldChecker<'_> {
         }
     }
 
-    /// Does the same for one `statement`.
+    /// Checks the values that a `request` has for the placeholders of `statement`.
     fn check_bound_values(&mut self, statement: &str, request: &Value) {
         if self.restored.is_empty() {
             return;
