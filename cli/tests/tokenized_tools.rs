@@ -165,8 +165,18 @@ async fn a_tool_writes_only_for_the_numbers_that_its_server_has_given_out() {
         writeln!(server.0.stdin.as_mut().unwrap(), "{message}").unwrap();
         server.read_line().replace('\\', "")
     };
-    let tools = json!([{"name": "update_patient"}]);
+    let tools = json!([
+        {"name": "update_patient"},
+        {"name": "annotated", "annotations": {"destructiveHint": true}},
+        {"name": "query", "annotations": {"readOnlyHint": true}},
+    ]);
     request("tools/list", json!({}), json!({"tools": tools}));
+    for call in [
+        json!({"name": "annotated", "arguments": {"patient_id": "555123456"}}),
+        json!({"name": "query", "arguments": {"sql": "DELETE FROM patients WHERE id = 555123456"}}),
+    ] {
+        assert!(request("tools/call", call, json!({})).contains("has not given out"));
+    }
     let mut update = |arguments: Value| {
         let result = json!({"content": [{"type": "text", "text": r#"{"id": "123456789"}"#}]});
         request(

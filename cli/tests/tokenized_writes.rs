@@ -1,5 +1,9 @@
 //! Tests the checks of writes and statements in `run --proxy`, against real nodes.
 
+use std::fs;
+
+use serde_json::{Value, json};
+
 use crate::on_a_cluster::World;
 use crate::tokenized_apis::{Agent, Api, after};
 
@@ -228,6 +232,48 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
     ] {
         api.take_requests();
         agent.curl(&post(path, body));
+        assert!(api.take_requests().contains("Smith"), "{body}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_whose_fields_cannot_be_paired_with_its_values_is_refused_if_it_mentions_a_kept_one() {
+    let world = World::with_rule_set("--key prod/clinic --rule status=keep --rule note=text").await;
+    let (api, agent) = start_writer(&world);
+    api.respond(JSON_HEAD, br#"{"id":"7","name":"Smith"}"#);
+    let record = agent.curl("$clinic/patients/7");
+    let name = after(&record, r#""name":""#);
+    let post = |body: Value| {
+        fs::write(world.path("body.json"), body.to_string().replace("NAME", name)).unwrap();
+        format!("--json @{} $clinic/query", world.path("body.json").display())
+    };
+    let mutation = "mutation($s: String) { save(status: $s) }";
+    let mut many_statements = json!({"params": ["NAME"], "sql_9": "UPDATE v SET status = ?"});
+    (1..9).for_each(|number| many_statements[format!("sql_{number}")] = json!("SELECT 1"));
+    let long_expression = format!("SET {}status = :a", " ".repeat(4096));
+    api.take_requests();
+    for body in [
+        json!({"script": {"source": "ctx._source.status = params.text", "params": {"text": "NAME"}}}),
+        json!({"command": "HSET visit:7 status NAME"}),
+        json!({"query": "UNWIND $rows AS r MATCH (v) SET v.status = r.a", "params": {"rows": [{"a": "NAME"}]}}),
+        json!({"query": mutation, "variables": r#"{"s": "NAME"}"#}),
+        json!({"query": mutation.replace("String", r#"String = "NAME""#)}),
+        json!({"sql": r#"UPDATE v SET doc = jsonb_set(doc, '{status}', '"NAME"')"#}),
+        json!({"sql": "UPDATE v SET doc = json_set(doc, '$.status', ?)", "params": ["NAME"]}),
+        json!({"sql": r#"UPDATE v SET doc = '{"status": "NAME"}'"#}),
+        json!({"UpdateExpression": long_expression, "ExpressionAttributeValues": {":a": "NAME"}}),
+        many_statements,
+    ] {
+        agent.expect(&post(body), ["403", "this write"]);
+    }
+    assert_eq!(api.take_requests(), "");
+    for body in [
+        json!({"script": {"source": "ctx._source.note = params.text", "params": {"text": "NAME"}}}),
+        json!({"note": "update status=done for NAME"}),
+        json!({"query": "mutation($s: String) { save(name: $s) { status } }", "variables": r#"{"s": "NAME"}"#}),
+        json!({"sql": r#"UPDATE v SET doc = '{"name": "NAME", "status": "new"}'"#}),
+    ] {
+        agent.curl(&post(body.clone()));
         assert!(api.take_requests().contains("Smith"), "{body}");
     }
 }

@@ -106,9 +106,18 @@ impl Session {
         }
         if origin.unsafe_fields.has_unparsed_write && tokenizer.keys().version() == KeyVersion::Two {
             return Err(usage(
-                "this write has stand-ins, but is too long or in an unknown dialect of SQL, so its columns cannot be checked; \
+                "this write has stand-ins, but is too long, has too many statements or is in an unknown dialect of SQL, so its fields cannot be checked; \
                  split it, or write a plain INSERT or UPDATE",
             ));
+        }
+        if let Some(field) = &origin.unsafe_fields.in_script
+            && tokenizer.keys().version() == KeyVersion::Two
+        {
+            return Err(usage(format!(
+                "this write has the stand-in of a name or an address, and code that cannot be checked mentions '{}', which the rules \
+                 show unchanged; select the record by its id, and write that field in a request of its own",
+                printable(field)
+            )));
         }
         let is_checked = tokenizer.keys().version() == KeyVersion::Two && tokenizer.rules().have_person_numbers();
         let is_unknown =

@@ -7,12 +7,13 @@ use symbolon_tokenizer::json::Value;
 /// DynamoDB rejects a longer expression.
 const EXPRESSION_BYTES_MAX: usize = 4096;
 
-/// Returns each attribute that `request` sets or adds to, with a value that it gets.
-pub(crate) fn updated_attributes(request: &Value) -> Vec<(&str, &Value)> {
+/// Returns each attribute that `request` sets or adds to, with a value that it gets, or `None` if it is too long.
+pub(crate) fn updated_attributes(request: &Value) -> Option<Vec<(&str, &Value)>> {
     let expression = request.member("UpdateExpression").and_then(Value::as_text);
-    let Some(expression) = expression.filter(|text| text.len() <= EXPRESSION_BYTES_MAX) else {
-        return Vec::new();
+    let Some(expression) = expression else {
+        return Some(Vec::new());
     };
+    (expression.len() <= EXPRESSION_BYTES_MAX).then_some(())?;
     let members_of = |name: &str| match request.member(name) {
         Some(Value::Object(members)) => members.iter().map(|(name, value)| (name.as_str(), value)).collect(),
         _ => HashMap::new(),
@@ -41,7 +42,7 @@ pub(crate) fn updated_attributes(request: &Value) -> Vec<(&str, &Value)> {
         depth += i64::from(part.ends_with('(')) - i64::from(part.ends_with(')'));
         target.take_if(|_| depth == 0 && part.ends_with(','));
     }
-    pairs
+    Some(pairs)
 }
 
 #[cfg(test)]
@@ -58,7 +59,7 @@ mod tests {
             "ExpressionAttributeValues": {":a": "A", ":b": "B", ":c": "C", ":unused": "D"},
         });
         let request = Value::parse(&request.to_string()).unwrap();
-        let pairs = updated_attributes(&request).into_iter();
+        let pairs = updated_attributes(&request).unwrap().into_iter();
         let pairs: Vec<_> = pairs.map(|(name, value)| (name, value.as_text().unwrap())).collect();
         assert_eq!(
             pairs,

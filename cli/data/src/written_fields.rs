@@ -10,26 +10,16 @@ use symbolon_tokenizer::{
 
 use crate::fhir_patches::patched_resources;
 use crate::named_people::{
-    PEOPLE_MAX, StoredValue, assignments, bound_values, may_have_statement, resembles_storing, stored_values,
+    ASSIGNING_OPERATORS, PEOPLE_MAX, StoredValue, assignments, bound_values, may_have_statement, resembles_storing,
+    stored_values,
 };
 use crate::update_expressions::updated_attributes;
+use crate::write_scripts::{defines_variables, is_write_script, names_in};
 
 /// The fields that have what a search looks for.
 const SEARCH_FIELDS: [&str; 4] = ["q", "query", "search", "filter"];
-/// The members that only state the type of their parent's value, or how it is assigned.
-const OPERATORS: [&str; 11] = [
-    "S",
-    "N",
-    "SS",
-    "NS",
-    "L",
-    "stringValue",
-    "set",
-    "add",
-    "append",
-    "push",
-    "each",
-];
+/// The members that only state the type of their parent's value.
+const TYPE_WRAPPERS: [&str; 6] = ["S", "N", "SS", "NS", "L", "stringValue"];
 /// The operators of MongoDB that only select records.
 const COMPARISONS: [&str; 5] = ["$eq", "$ne", "$in", "$nin", "$regex"];
 /// The members that say to which field the `value` beside them goes, as `path` does in a JSON Patch.
@@ -46,8 +36,10 @@ pub(crate) struct UnsafeFields {
     pub(crate) kept: Option<String>,
     /// Whether SQL would store a real value without naming its column, which may be a kept one.
     pub(crate) has_unknown_column: bool,
-    /// Whether SQL that cannot be parsed may store a real value.
+    /// Whether a statement that cannot be parsed, or is beyond the limits, may store a real value.
     pub(crate) has_unparsed_write: bool,
+    /// A kept field that a script mentions, whose request has a name or an email address.
+    pub(crate) in_script: Option<String>,
     /// The people whose names a note would get. A later run looks only for those of the note's own person.
     pub(crate) people_in_notes: BTreeSet<PersonToken>,
     /// A field that repeats a passage of a note in which a date was moved.
@@ -62,7 +54,7 @@ pub(crate) struct FieldChecker<'a> {
     pub(crate) found: &'a mut UnsafeFields,
 }
 
-impl FieldChecker<'_> {
+impl<'a> FieldChecker<'a> {
     /// Checks a path such as `/tags/TKN-…`. With the token of an id, it would only select a record.
     pub(crate) fn check_path(&mut self, path: &str) {
         let pairs = path.split('/').zip(path.split('/').skip(1));
@@ -167,7 +159,9 @@ impl FieldChecker<'_> {
                 });
                 let targets: Vec<&str> = targets.take(TARGET_NAMES.len()).collect();
                 self.check_statements(value);
-                for (attribute, value) in updated_attributes(value) {
+                let attributes = updated_attributes(value);
+                self.found.has_unparsed_write |= attributes.is_none() && !self.restored.is_empty();
+                for (attribute, value) in attributes.into_iter().flatten() {
                     if self.is_kept(attribute) || self.has_note(attribute) {
                         self.check_kept(attribute, &value.to_json());
                     }
@@ -189,9 +183,8 @@ impl FieldChecker<'_> {
                     let inner_field = match name {
                         "value" if is_patch => targets.first().copied().unwrap_or(name),
                         "value" if !self.tokenizer.rules().have_rule_for(name) => field,
-                        name if name.starts_with('$') && !COMPARISONS.contains(&name) || OPERATORS.contains(&name) => {
-                            field
-                        }
+                        name if name.starts_with('$') && !COMPARISONS.contains(&name) => field,
+                        name if TYPE_WRAPPERS.contains(&name) || ASSIGNING_OPERATORS.contains(&name) => field,
                         name if self.tokenizer.rules().replace_only_under(field, name) => "",
                         name => name,
                     };
@@ -206,12 +199,15 @@ impl FieldChecker<'_> {
     fn check_statements(&mut self, request: &Value) {
         let Value::Object(members) = request else { return };
         let statements = members.iter().filter(|(name, _)| may_have_statement(name));
-        for statement in statements
-            .take(STATEMENTS_MAX)
-            .filter_map(|(_, statement)| statement.as_text())
-        {
-            self.check_bound_values(statement, request);
+        let mut statements = statements.filter_map(|(_, statement)| statement.as_text()).peekable();
+        if self.restored.is_empty() || statements.peek().is_none() {
+            return;
         }
+        let request = with_parsed_members(members);
+        for statement in statements.by_ref().take(STATEMENTS_MAX) {
+            self.check_bound_values(statement, &request);
+        }
+        self.found.has_unparsed_write |= statements.any(|text| resembles_storing(text) || assignments(text).is_some());
     }
 
     /// Checks the values that a `request` has for the placeholders of `statement`.
@@ -228,9 +224,7 @@ impl FieldChecker<'_> {
             }
         }
         // A placeholder whose value is not known, as in `lower(?)`, may have a name or an email address.
-        let is_personal =
-            |restored: &&RestoredValue| is_name_token(restored.stand_in()) || restored.value().contains('@');
-        let Some(name) = self.restored.iter().find(is_personal).map(RestoredValue::stand_in) else {
+        let Some(name) = self.personal_stand_in() else {
             return;
         };
         let stored = stored_values(statement).into_iter().flatten();
@@ -251,7 +245,10 @@ impl FieldChecker<'_> {
         } in stored.iter().flatten().filter(|_| has_values)
         {
             match column {
-                Some(column) => self.check_kept(column, text),
+                Some(column) => {
+                    self.check_kept(column, text);
+                    self.check_document_in_column(column, text);
+                }
                 // A placeholder can have any of the request's values.
                 None => self.found.has_unknown_column |= *has_placeholder || self.has_stand_in(text),
             }
@@ -260,7 +257,11 @@ impl FieldChecker<'_> {
             && stored.is_none()
             && resembles_storing(text)
             && (may_have_statement(field) || begins_like_sql(text) && !self.has_note(field));
-        match assignments(text).filter(|_| stored.is_none()) {
+        let pairs = assignments(text).filter(|_| stored.is_none());
+        if has_values && stored.is_none() {
+            self.check_script(field, text, pairs.is_some());
+        }
+        match pairs {
             Some(pairs) => pairs
                 .into_iter()
                 .for_each(|(field, value)| self.check_kept(field, value)),
@@ -271,6 +272,53 @@ impl FieldChecker<'_> {
         if self.found.with_moved_date.is_none() && self.tokenizer.has_moved_date_in(text) {
             self.found.with_moved_date = Some(field.to_owned());
         }
+    }
+
+    /// Notes a kept field that `text` mentions, if that is code in which any value of the request could reach the field.
+    /// `has_pairs` says whether its fields were paired with their values.
+    fn check_script(&mut self, field: &str, text: &str, has_pairs: bool) {
+        let may_be_code =
+            may_have_statement(field) || !self.tokenizer.rules().have_rule_for(field) && !self.has_note(field);
+        let is_unchecked = || match has_pairs {
+            true => defines_variables(text),
+            false => is_write_script(text) && Value::parse(text).is_err(),
+        };
+        if self.found.in_script.is_none() && may_be_code && is_unchecked() {
+            self.note_kept_among(names_in(text));
+        }
+    }
+
+    /// Checks the `literals` of an SQL expression that may build or change a document, as `jsonb_set` does.
+    fn check_document_in_column(&mut self, column: &str, literals: &str) {
+        if self.tokenizer.rules().have_rule_for(column) {
+            return;
+        }
+        let strings: Vec<&str> = literals.split('\'').skip(1).step_by(2).collect();
+        let mut paths = Vec::new();
+        for string in &strings {
+            match Value::parse(string) {
+                Ok(document) if !matches!(document, Value::Scalar(_)) => self.check_member(column, &document, true),
+                _ => paths.extend(Some(*string).filter(|text| !text.contains(' '))),
+            }
+        }
+        // One string on its own is a value, and no path.
+        if strings.len() > 1 || paths.iter().any(|path| path.starts_with(['{', '$'])) {
+            self.note_kept_among(paths.into_iter().filter_map(|path| names_in(path).last()));
+        }
+    }
+
+    fn note_kept_among<'n>(&mut self, mut names: impl Iterator<Item = &'n str>) {
+        let kept = names.find(|name| self.is_kept(name));
+        if self.found.in_script.is_none() && kept.is_some() && self.personal_stand_in().is_some() {
+            self.found.in_script = kept.map(str::to_owned);
+        }
+    }
+
+    /// Returns the first stand-in of a name, an address or an email address in the request. An id may only select a record.
+    fn personal_stand_in(&self) -> Option<&'a str> {
+        let is_personal =
+            |restored: &&RestoredValue| is_name_token(restored.stand_in()) || restored.value().contains('@');
+        self.restored.iter().find(is_personal).map(RestoredValue::stand_in)
     }
 
     fn has_stand_in(&self, text: &str) -> bool {
@@ -307,6 +355,17 @@ impl FieldChecker<'_> {
             self.found.kept = Some(field.to_owned());
         }
     }
+}
+
+/// Returns an object with these `members`. Strings of JSON are parsed, because GraphQL accepts its `variables` as one.
+fn with_parsed_members(members: &[(String, Value)]) -> Value {
+    let parse = |(name, value): &(String, Value)| {
+        let json = value.as_text().filter(|text| text.trim_start().starts_with(['{', '[']));
+        let json = json.filter(|_| ["variables", "params", "parameters", "args"].contains(&name.as_str()));
+        let parsed = json.and_then(|json| Value::parse(json).ok());
+        (name.clone(), parsed.unwrap_or_else(|| value.clone()))
+    };
+    Value::Object(members.iter().map(parse).collect())
 }
 
 /// Returns the field to which a path such as `patient[status]` or `/tags/0` leads.

@@ -17,12 +17,13 @@ use symbolon_tokenizer::json::{Scalar, Value};
 use symbolon_tokenizer::{Evidence, Rules, field_words, id_in_link};
 
 use filters::{id_in_unknown_syntax, in_filter, is_syntax, is_widening};
+pub(crate) use mutations::ASSIGNING_OPERATORS;
 use paths::{FILLER_WORDS, without_lookup_words};
 pub(crate) use paths::{evidence_for_owner, in_path, subject_of};
 pub(crate) use sql_rows::{RowIds, has_things};
 pub use sql_writes::is_sql_write;
 pub(crate) use sql_writes::{StoredValue, resembles_storing, stored_values};
-pub(crate) use statements::{assignments, bound_values, is_graphql_request, may_have_statement};
+pub(crate) use statements::{assignments, bound_values, compile, is_graphql_request, may_have_statement};
 use statements::{in_statement, only_table, where_clause};
 
 /// The maximum number of people that one request may name.

@@ -10,7 +10,7 @@ use super::statements::compile;
 /// The arguments that only select records.
 const CONDITIONS: [&str; 3] = ["where", "filter", "pk_columns"];
 /// The members that only say how their parent gets its value.
-const OPERATORS: [&str; 5] = ["set", "add", "append", "push", "each"];
+pub(crate) const ASSIGNING_OPERATORS: [&str; 5] = ["set", "add", "append", "push", "each"];
 
 /// Returns each string, number and variable that `statement` stores, with its field, or `None` if it is no such write.
 pub(super) fn written_values(statement: &str) -> Option<Vec<(&str, &str)>> {
@@ -46,7 +46,7 @@ pub(super) fn written_values(statement: &str) -> Option<Vec<(&str, &str)>> {
                 if CONDITIONS.contains(&name) {
                     condition_depth.get_or_insert(outer_fields.len());
                 }
-                let is_operator = OPERATORS.contains(&name) || name.starts_with('_') && is_syntax(name);
+                let is_operator = ASSIGNING_OPERATORS.contains(&name) || name.starts_with('_') && is_syntax(name);
                 field = outer_fields
                     .last()
                     .filter(|outer| is_operator && !outer.is_empty())

@@ -29,7 +29,7 @@ static CONDITION: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 #[expect(clippy::expect_used, reason = "the tests use every expression")]
-pub(super) fn compile(expression: &str) -> Regex {
+pub(crate) fn compile(expression: &str) -> Regex {
     Regex::new(expression).expect("a valid regular expression")
 }
 
