@@ -134,8 +134,8 @@ async fn hide_files(hide: &Hide, session: &Session) -> Result<(), Error> {
     }
     if session.has_lost_texts() {
         return Err(usage("the output lacks some notes, or the texts of some codes")
-            .because("there are too many people to remember all their names")
-            .next("pass the patients in a file of their own, with --names-from, and at most 250,000 at a time"));
+            .because("one JSON document is too large, or there are too many people to remember all their names")
+            .next("write a JSON array as NDJSON, with jq -c '.[]'; pass up to 250,000 patients in a file of their own, with --names-from"));
     }
     let mut unusable = Vec::new();
     for (field, counts) in session.take_wrong_forms() {

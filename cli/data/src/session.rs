@@ -238,7 +238,7 @@ impl Session {
         self.tokenizer.lock().remember_more_people();
     }
 
-    /// Returns whether texts were removed only because there were too many people to remember.
+    /// Returns whether texts were removed only because of the number of people or of other texts.
     pub(crate) fn has_lost_texts(&self) -> bool {
         self.tokenizer.lock().has_lost_texts()
     }

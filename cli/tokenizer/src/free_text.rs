@@ -19,7 +19,7 @@ use crate::patterns::{could_be_amount, find_labelled_names, find_patterns};
 use crate::rules::{Kind, PersonForm};
 use crate::stand_ins::StandInWriter;
 use crate::text::{Finding, Replacement, disjoint, find_through_escapes, splice, widen};
-use crate::tokenizer::StandInKind;
+use crate::tokenizer::{LARGE_DOCUMENT_FIELDS, StandInKind};
 use crate::{Error, REPLACEMENTS_MAX, TEXT_BYTES_MAX};
 
 /// The most digits with which a kept value equals an id by chance.
@@ -58,6 +58,8 @@ impl StandInWriter<'_> {
         };
         let has_name = person.is_some_and(is_named) && second_person.is_none_or(is_named);
         let may_be_forgotten = person.is_some() && known_values.has_forgotten();
+        // In a stream of notes, the people may never have had a name.
+        let is_large_document = self.fields.len() >= LARGE_DOCUMENT_FIELDS.start;
         // A hospital's own codes can have any text.
         let kind = match field.kind {
             Kind::Term if field.has_local_code => Kind::Label,
@@ -65,7 +67,9 @@ impl StandInWriter<'_> {
         };
         match kind {
             _ if has_name || has_finder => {}
-            Kind::Text if !may_be_forgotten || !known_values.is_enlarged() => return Err(NoticeKind::NoName),
+            Kind::Text if !may_be_forgotten || !known_values.is_enlarged() && !is_large_document => {
+                return Err(NoticeKind::NoName);
+            }
             Kind::Text | Kind::Label if may_be_forgotten => return Err(NoticeKind::Forgotten),
             Kind::Term if !may_be_forgotten => {}
             Kind::Label | Kind::Term if person.is_some() => {
@@ -408,8 +412,11 @@ impl StandInWriter<'_> {
 
     fn replace_findings(&mut self, text: &str, findings: Vec<Finding>) -> Result<String, NoticeKind> {
         // Each search stops just beyond the limit, so a text with more findings may still have values.
-        if self.replacement_count + findings.len() > REPLACEMENTS_MAX {
+        if findings.len() > REPLACEMENTS_MAX {
             return Err(NoticeKind::TooLong);
+        }
+        if self.replacement_count + findings.len() > REPLACEMENTS_MAX {
+            return Err(NoticeKind::TooManyReplacements);
         }
         self.replacement_count += findings.len();
         let findings = disjoint(text, findings);

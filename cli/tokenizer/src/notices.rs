@@ -25,6 +25,8 @@ pub enum NoticeKind {
     Unsearched,
     /// The value is free text beyond the limits.
     TooLong,
+    /// The value is free text, and the earlier texts of its document have used up the replacements.
+    TooManyReplacements,
     /// The value is a date that may be a placeholder, which would reveal how far its person's dates are moved.
     Placeholder,
     /// The value is a birthday in UTC whose local day may be the next one, which cannot be seen without its time.
@@ -85,9 +87,8 @@ impl NoticeKind {
             Self::ListedThing => {
                 "did not take some records for people, because 'other_records' in the rules lists their fields"
             }
-            Self::TooLong => {
-                "removed text with more than 8 MiB, or beyond 200,000 replacements in one record; write a large JSON array as NDJSON"
-            }
+            Self::TooLong => "removed text with more than 8 MiB, or more than 200,000 values to replace",
+            Self::TooManyReplacements => "removed the texts beyond 200,000 replacements in one JSON document",
             Self::Placeholder => "removed dates that may be placeholders",
             Self::EasternMidnight => {
                 "took birthdays at their day in UTC, although their time is midnight further east, so ages may be a day too \

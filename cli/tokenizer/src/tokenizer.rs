@@ -34,7 +34,7 @@ use crate::value_classes::{ValueClass, name_checksum};
 const SHOWN_NUMBERS_MAX: usize = 100_000;
 /// The numbers of values in one document for which more people are remembered. With fewer, all fit into the usual memory.
 /// With more, they would exceed the memory that a record may use, except in FHIR, which has many values for each person.
-const LARGE_DOCUMENT_FIELDS: Range<usize> = 20_000..400_000;
+pub(crate) const LARGE_DOCUMENT_FIELDS: Range<usize> = 20_000..400_000;
 /// The total length of the kept texts that are recognized in prompts, and left as they are.
 const SHOWN_TEXTS_BYTES: usize = 2 * 1024 * 1024;
 /// The number of cursors whose requests are remembered.
@@ -215,9 +215,9 @@ impl Tokenizer {
         self.notices.forget(NoticeKind::NoRule);
     }
 
-    /// Returns whether texts were removed only because there were too many people to remember.
+    /// Returns whether texts were removed only because of the number of people or of other texts.
     pub fn has_lost_texts(&self) -> bool {
-        self.notices.has(NoticeKind::Forgotten)
+        self.notices.has(NoticeKind::Forgotten) || self.notices.has(NoticeKind::TooManyReplacements)
     }
 
     /// Returns the names of the fields that have lost a value since the last call. A program may see them.

@@ -210,3 +210,14 @@ fn a_known_number_is_found_beside_another() {
     run.json(&json!({"id": 1, "ssn": "523-45-6789"}));
     assert!(!run.prompt("523 45 6789 1961-04-12").contains("523 45 6789"));
 }
+
+#[test]
+fn a_document_that_is_too_large_for_its_notes_does_not_pass_for_complete() {
+    let many_people = (0..100_000).map(|id| json!({"id": id, "name": "Ann Lee", "note": "well"}));
+    let many_names = (0..6).map(|id| json!({"id": id, "name": "Al", "note": "Al, ".repeat(40_000)}));
+    for records in [many_people.collect::<Vec<_>>(), many_names.collect()] {
+        let mut run = new_set("id=person; name=name; note=text");
+        let shown = run.hide(&json!(records).to_string());
+        assert!(shown.matches("note").count() < records.len() && run.tokenizer.has_lost_texts());
+    }
+}
