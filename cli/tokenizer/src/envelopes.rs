@@ -18,8 +18,18 @@ use crate::rules::{Kind, normalize};
 /// The length beyond which the name of a member says nothing about its content.
 pub(crate) const NAME_BYTES_MAX: usize = 64;
 /// The members that have the items of a list, or the content of an item.
-const WRAPPERS: [&str; 10] = [
-    "edges", "node", "nodes", "items", "data", "results", "value", "content", "records", "rows",
+const WRAPPERS: [&str; 11] = [
+    "edges",
+    "node",
+    "nodes",
+    "items",
+    "data",
+    "results",
+    "value",
+    "content",
+    "records",
+    "rows",
+    "returning",
 ];
 /// The members that have the content of a message.
 const CONTENTS: [&str; 7] = ["result", "_source", "body", "data", "payload", "doc", "response"];
@@ -157,7 +167,7 @@ pub(crate) fn has_things(name: &str) -> bool {
     if name.len() > NAME_BYTES_MAX || name.starts_with(char::is_numeric) {
         return false;
     }
-    // GraphQL has `allVisits`, `visitsConnection` and `visitsByPatientId`.
+    // GraphQL has `allVisits`, `visitsConnection`, `visitsByPatientId` and `insert_visits_one`.
     let mut words = field_words(name);
     words.truncate(
         words
@@ -165,7 +175,7 @@ pub(crate) fn has_things(name: &str) -> bool {
             .position(|word| ["by", "with", "without"].contains(&&**word))
             .unwrap_or(words.len()),
     );
-    words.retain(|word| !["all", "connection", "collection", "list"].contains(&&**word));
+    words.retain(|word| !["all", "connection", "collection", "list", "many", "one"].contains(&&**word));
     let is_thing = |noun: &String| Evidence::of_name(noun) == Evidence::Things && !is_word_for_any_record(noun);
     words.last().is_some_and(is_thing) || is_thing(&words.concat())
 }

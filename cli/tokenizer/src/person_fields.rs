@@ -6,7 +6,8 @@ use std::sync::Arc;
 use crate::dates::Shift;
 use crate::envelopes::{is_named_thing, is_type_wrapper};
 use crate::field_names::{
-    is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_relative, personal_kind, precedes_person,
+    has_own_ids, is_foreign_key, is_plain_name, is_role_of_subject, is_subject_of_record, is_word_for_relative,
+    personal_kind, precedes_person,
 };
 use crate::field_words::has_id_abbreviation;
 use crate::implied_owners::Evidence;
@@ -19,7 +20,11 @@ use crate::rules::{Kind, Rule, Rules, normalize};
 /// The words for the people whose ids are most likely those of the rule set.
 const PATIENT_WORDS: [&str; 4] = ["patient", "pat", "person", "subject"];
 /// The other words for people whom a record can be about.
-const CUSTOMER_WORDS: [&str; 9] = [
+const CUSTOMER_WORDS: [&str; 13] = [
+    "beneficiary",
+    "bene",
+    "subj",
+    "usubj",
     "customer",
     "client",
     "member",
@@ -251,7 +256,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             .sort_by_key(|(id, _)| prefers_underscore == Some(*id != underscored_id));
         // MongoDB returns its own key even if a projection leaves out the person's.
         if let ([(_, rule)], [], Some(false)) = (&*self.own_ids, &*self.named_ids, prefers_underscore)
-            && rules.record_forms.person_has_two_ids
+            && (rules.record_forms.person_has_two_ids || rules.record_forms.are_known() && is_object_id(underscored_id))
         {
             self.unreadable = Some(rule);
         }
@@ -322,6 +327,7 @@ fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
             .map_or(name, |(_, column)| if column.len() > 3 { column } else { name }),
     );
     match name.split_once(['_', ' ']) {
+        None if name.eq_ignore_ascii_case("ptid") => "patient_id".into(),
         Some((word, rest)) if word.eq_ignore_ascii_case("pt") && !rest.is_empty() => format!("patient_{rest}").into(),
         Some((alias, rest)) if alias.len() == 1 && is_foreign_key(rest) => rest.into(),
         Some((table, rest)) if rest.starts_with("patient") && Evidence::of_name(table) == Evidence::Things => {
@@ -397,6 +403,11 @@ fn wrapped_ids(value: &Value) -> Vec<&str> {
     }
 }
 
+/// Returns whether `id` has the form of the keys that MongoDB generates.
+fn is_object_id(id: &str) -> bool {
+    id.len() == 24 && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 /// Returns whether `name` is `id`, with any punctuation.
 pub(crate) fn is_named_id(name: &str) -> bool {
     name.trim_matches(|sign: char| !sign.is_alphanumeric())
@@ -436,11 +447,13 @@ pub(crate) fn is_renamed_id(name: &str) -> bool {
     })
 }
 
-/// Returns whether `name` is like `p.id` or `patients.id`, which ClickHouse makes of a second column called `id`.
+/// Returns whether `name` is like `p.id`, `patients.id` or `participant.id`, the id of a person who is joined to a row.
 fn has_table_alias(name: &str) -> bool {
     let table = name.strip_suffix(".id").filter(|table| !table.contains('.'));
     table.is_some_and(|table| {
-        table.trim_end_matches(char::is_numeric).len() == 1 || table.ends_with('s') && precedes_person(table)
+        table.trim_end_matches(char::is_numeric).len() == 1
+            || table.ends_with('s') && precedes_person(table)
+            || is_role_of_subject(table) && !has_own_ids(table) && !precedes_person(table)
     })
 }
 

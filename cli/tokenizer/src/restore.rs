@@ -88,6 +88,8 @@ struct JsonPlace {
     typed_levels: usize,
     /// A checksum of the name of its member, if that is named like an id.
     id_field: Option<u16>,
+    /// Whether its document is inside a string.
+    is_embedded: bool,
 }
 
 #[derive(Default)]
@@ -586,20 +588,20 @@ impl IssuedStandIns {
 
     /// Turns back the stand-ins in the strings and numbers of a JSON document. All other bytes stay.
     pub fn restore_json(&mut self, json: &str) -> Result<String, Error> {
-        self.restore_document(json, 0)
+        self.restore_document(json, JsonPlace::default())
     }
 
     /// Does the same for the arguments of a tool. Its schema has fixed their own types, but not those in a filter.
     pub fn restore_arguments(&mut self, json: &str) -> Result<String, Error> {
-        self.restore_document(json, 1)
-    }
-
-    fn restore_document(&mut self, json: &str, typed_levels: usize) -> Result<String, Error> {
-        let mut edited = EditedJson::new(json);
         let place = JsonPlace {
-            typed_levels,
+            typed_levels: 1,
             ..JsonPlace::default()
         };
+        self.restore_document(json, place)
+    }
+
+    fn restore_document(&mut self, json: &str, place: JsonPlace) -> Result<String, Error> {
+        let mut edited = EditedJson::new(json);
         self.restore_values(parse_raw(json)?, place, &mut edited)?;
         Ok(edited.finish())
     }
@@ -611,6 +613,15 @@ impl IssuedStandIns {
         };
         match Node::of(raw, place.depth)? {
             Node::Null | Node::InvalidString => {}
+            // Many tools take their filter as a string of JSON, in which an id needs its type too.
+            Node::Scalar(value) if !place.is_embedded && is_object_with_token(value.as_str()) => {
+                let place = JsonPlace {
+                    is_embedded: true,
+                    ..JsonPlace::default()
+                };
+                let restored = self.restore_document(value.as_str(), place)?;
+                edited.replace(raw, &value, restored);
+            }
             Node::Scalar(value) => {
                 let integer = expanded_integer(&value);
                 let text = integer.as_deref().unwrap_or(value.as_str());
@@ -668,6 +679,10 @@ impl IssuedStandIns {
         }
         Ok(())
     }
+}
+
+fn is_object_with_token(text: &str) -> bool {
+    text.starts_with('{') && text.contains("TKN-") && parse_raw(text).is_ok()
 }
 
 /// Returns the first of these `groups` of digits without the escape in `%27123-45-6789`, if they begin with one.

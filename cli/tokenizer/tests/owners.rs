@@ -474,3 +474,19 @@ fn an_entry_in_a_schedule_is_its_patients_and_a_user_is_nobody() {
         r#"{"patient_id":[7,"_"]}"#
     );
 }
+
+#[test]
+fn an_erased_person_does_not_return_under_the_id_of_their_visit() {
+    let mut run = Run::with_keys(rules("id=person; code=keep"), true, KeyVersion::Two);
+    run.release("3");
+    assert!(run.hide("id,code\n3,B20\n").contains("B20"));
+    for input in [
+        "id,ptid,code\n3,7,B20\n",
+        "id,SUBJID,code\n3,7,B20\n",
+        "id,participant.id,code\n3,7,B20\n",
+        r#"{"data":{"insert_visits_one":{"id":3,"code":"B20"}}}"#,
+        r#"{"data":{"update_visits":{"returning":[{"id":3,"code":"B20"}]}}}"#,
+    ] {
+        assert!(!run.hide(input).contains("B20"), "{input}");
+    }
+}

@@ -230,3 +230,12 @@ fn mongodbs_key_does_not_take_the_place_of_the_persons_id() {
         ""
     );
 }
+
+#[test]
+fn a_generated_key_does_not_take_the_place_of_the_id_in_the_sample() {
+    let key = "65a1b2c3d4e5f60718293a4b";
+    let mut run = clinic(&[key, "3"]);
+    assert_eq!(run.hide(&json!({"_id": key, "code": "B20"}).to_string()), "");
+    assert_eq!(run.json(&json!({"_id": key, "id": 3, "code": "B20"}))["code"], "B20");
+    assert_eq!(run.json(&json!({"_id": 3, "code": "B20"}))["code"], "B20");
+}

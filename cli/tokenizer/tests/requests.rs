@@ -733,3 +733,15 @@ fn a_value_turns_back_as_it_was_written_or_is_refused() {
         "name:\"Ann Lee\""
     );
 }
+
+#[test]
+fn an_id_keeps_its_type_in_a_filter_that_is_a_string() {
+    let mut run = Run::with_keys(
+        crate::rules("patient_id=person"),
+        false,
+        symbolon_tokenizer::KeyVersion::Two,
+    );
+    let filter = run.json(&json!({"patient_id": 7})).to_string();
+    let restored = run.issued.restore_arguments(&json!({"filter": filter}).to_string());
+    assert_eq!(restored.unwrap(), r#"{"filter":"{\"patient_id\":7}"}"#);
+}
