@@ -263,6 +263,12 @@ async fn a_write_whose_fields_cannot_be_paired_with_its_values_is_refused_if_it_
         json!({"sql": r#"UPDATE v SET doc = '{"status": "NAME"}'"#}),
         json!({"UpdateExpression": long_expression, "ExpressionAttributeValues": {":a": "NAME"}}),
         many_statements,
+        json!({"command": "START TRANSACTION; UPDATE visits USING TTL 9 SET note = 'NAME'"}),
+        json!({"command": ["HSET", "visit:7", "status", "NAME"]}),
+        json!({"sql": "UPDATE v SET tags = $1, status = $2 WHERE day = '10:30'", "params": [["a", "b"], ["NAME"]]}),
+        json!({"sql": "UPDATE v SET doc = doc || jsonb_build_object('status', $1)", "params": ["NAME"]}),
+        json!({"sql": r#"UPDATE v SET doc = '{"room": "children''s", "status": "NAME"}'"#}),
+        json!({"sql": r#"UPDATE v SET doc = jsonb_set(doc, '{visit, status}', '"NAME"')"#}),
     ] {
         agent.expect(&post(body), ["403", "this write"]);
     }
@@ -270,6 +276,8 @@ async fn a_write_whose_fields_cannot_be_paired_with_its_values_is_refused_if_it_
     for body in [
         json!({"script": {"source": "ctx._source.note = params.text", "params": {"text": "NAME"}}}),
         json!({"note": "update status=done for NAME"}),
+        json!({"instructions": "Insert the catheter into the arm of NAME and set the pump to 5"}),
+        json!({"sql": "UPDATE v SET status = $1 WHERE name = ANY($2)", "params": [["new"], ["NAME"]]}),
         json!({"query": "mutation($s: String) { save(name: $s) { status } }", "variables": r#"{"s": "NAME"}"#}),
         json!({"sql": r#"UPDATE v SET doc = '{"name": "NAME", "status": "new"}'"#}),
     ] {

@@ -233,11 +233,8 @@ impl Origin {
 
     /// Returns what searches the request for fields that must not be stored, if it can write.
     pub(crate) fn field_checker<'a>(&'a mut self, tokenizer: &'a Tokenizer) -> Option<FieldChecker<'a>> {
-        self.may_write.then_some(FieldChecker {
-            tokenizer,
-            restored: &self.restored,
-            found: &mut self.unsafe_fields,
-        })
+        self.may_write
+            .then(|| FieldChecker::new(tokenizer, &self.restored, &mut self.unsafe_fields))
     }
 
     /// Gives the links in a response the owners of the request, because the link to the next page repeats its values.

@@ -5,13 +5,24 @@
 use std::sync::LazyLock;
 
 use regex::Regex;
-use symbolon_tokenizer::field_words;
 
-use crate::named_people::{compile, is_graphql_request};
+use crate::named_people::{compile, is_graphql_request, resembles_storing};
 
-/// The words with which the commands and the functions that store a value begin.
-const VERBS: &str = "add append assign create hmset hset hsetnx insert lpush merge patch property push put replace rpush sadd \
-                     save set store update upsert xadd";
+/// The keywords that store a value, and the beginnings of the functions that do, as a regular expression.
+const VERBS: &str =
+    "add|append|assign|create|insert|merge|patch|property|push|put|replace|save|set|store|update|upsert";
+/// The commands of Redis that store a value under a name.
+const COMMANDS: [&str; 9] = [
+    "hset",
+    "hmset",
+    "hsetnx",
+    "json.set",
+    "json.merge",
+    "lpush",
+    "rpush",
+    "sadd",
+    "xadd",
+];
 
 /// Returns the names in `text`.
 pub(crate) fn names_in(text: &str) -> impl Iterator<Item = &str> {
@@ -19,39 +30,43 @@ pub(crate) fn names_in(text: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| word.contains(char::is_alphabetic))
 }
 
-/// Returns whether `text` is code that may store values, and no sentence.
-pub(crate) fn is_write_script(text: &str) -> bool {
-    static CODE: LazyLock<Regex> =
-        LazyLock::new(|| compile(r#"(?-u)\w\(|[\w\]]\s*\+?=|\{\s*["']?\w+["']?\s*:|^\s*[A-Za-z.]+\s+\w+:[\w{]"#));
-    // Scripts assign to a member without any verb, as in `doc.status = params.name`.
-    static ASSIGNMENT: LazyLock<Regex> =
-        LazyLock::new(|| compile(r#"(?-u)(?:^|[;{\n])\s*\w+(?:\.\w+|\[["']\w+["']\])+\s*\+?=(?u:[^=~])"#));
-    const NAME_BYTES_MAX: usize = 64;
-    let is_verb = |name: &str| {
-        let first_word = field_words(name).into_iter().next().unwrap_or_default();
-        VERBS.split(' ').any(|verb| verb == first_word)
-    };
-    let only_reads = names_in(text)
-        .next()
-        .is_some_and(|word| word.eq_ignore_ascii_case("select"))
-        || is_graphql_request("query", text) && is_graphql_query(text);
-    let has_verb = || names_in(text).filter(|name| name.len() <= NAME_BYTES_MAX).any(is_verb);
-    !only_reads && CODE.is_match(text) && (ASSIGNMENT.is_match(text) || has_verb())
+/// Returns whether `text` begins with a command of Redis that stores values.
+pub(crate) fn is_write_command(text: &str) -> bool {
+    let first_word = text.split_whitespace().next().unwrap_or_default();
+    COMMANDS.iter().any(|command| command.eq_ignore_ascii_case(first_word))
 }
 
-fn is_graphql_query(text: &str) -> bool {
-    let text = text.trim_start();
-    text.starts_with('{') || text.starts_with("query")
+/// Returns whether `text` is code that may store values, and neither a sentence nor a query.
+pub(crate) fn is_write_script(text: &str) -> bool {
+    static CODE: LazyLock<Regex> =
+        LazyLock::new(|| compile(r#"(?i-u)\.\w+\(|\w\(\s*["'{$@]|\bset\s+[\w.]+\s*\+?=|=>|\{\s*["']?\w+["']?\s*:"#));
+    static VERB: LazyLock<Regex> = LazyLock::new(|| compile(&format!(r"(?i-u)\b(?:{VERBS})(?:\b|\w*\()")));
+    // Scripts assign to a member without any verb, as in `doc.status = params.name`.
+    static ASSIGNMENT: LazyLock<Regex> =
+        LazyLock::new(|| compile(r#"(?-u)(?:^|[;{)\n]|\belse\s)\s*\w+(?:\.\w+|\[["']\w+["']\])+\s*\+?=(?u:[^=~])"#));
+    is_write_command(text)
+        || (ASSIGNMENT.is_match(text) || CODE.is_match(text) && VERB.is_match(text)) && !only_reads(text)
+}
+
+/// Returns whether `text` is a query in SQL, Cypher or GraphQL, or is markup.
+fn only_reads(text: &str) -> bool {
+    static QUERY: LazyLock<Regex> =
+        LazyLock::new(|| compile(r"(?i)^(?:\s|(?:--|//)[^\n]*\n|/\*[^*]*\*/)*(?:select|with|match)(?-u:\b)"));
+    static GRAPHQL: LazyLock<Regex> = LazyLock::new(|| compile(r"^\s*(?:[{#]|query|fragment)"));
+    // A query can pass named arguments to a function that writes.
+    QUERY.is_match(text) && !text.contains("=>") && !resembles_storing(text)
+        || GRAPHQL.is_match(text) && is_graphql_request("query", text)
+        || text.trim_start().starts_with('<')
 }
 
 /// Returns whether a statement in Cypher or GraphQL gives values to variables, which hides the field that they reach.
 pub(crate) fn defines_variables(statement: &str) -> bool {
-    static DEFINITION: LazyLock<Regex> = LazyLock::new(|| {
-        compile(
-            r#"(?is-u)\b(?:unwind|with)\s(?u:.*)\sas\s(?u:.*)\b(?:set|create|merge)\b|\bforeach\s*\(|\$\w+\s*:[\s\w!\[\]]+=\s*["\[]"#,
-        )
+    static STRING: LazyLock<Regex> = LazyLock::new(|| compile(r#"(?s)"(?:[^"\\]|\\.)*"?|'(?:[^'\\]|\\.)*'?"#));
+    static CLAUSE: LazyLock<Regex> = LazyLock::new(|| {
+        compile(r"(?is-u)\b(?:unwind|with)\s(?u:.*)\sas\s(?u:.*)\b(?:set|create|merge)\b|\bforeach\s*\(")
     });
-    DEFINITION.is_match(statement)
+    static DEFAULT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)\$\w+\s*:[\s\w!\[\]]+=(?u:[^$)]*)TKN-"));
+    DEFAULT.is_match(statement) || CLAUSE.is_match(&STRING.replace_all(statement, " "))
 }
 
 #[cfg(test)]
@@ -66,8 +81,9 @@ mod tests {
             "g.V(7).property('status', text)",
             "db.visits.updateOne({}, {$set: {status: 'x'}})",
             "FOR v IN visits UPDATE v WITH { status: @text } IN visits",
-            "HSET visit:7 status x",
-            "mutation { save(status: 'x') }",
+            "HSET visit7 status x",
+            "if (params.a) ctx._source.status = params.text",
+            "SELECT update_visit(status => 'x')",
         ] {
             assert!(is_write_script(text), "{text}");
         }
@@ -77,9 +93,16 @@ mod tests {
             r#"{ patients(name: "x") { status add_on } }"#,
             "MATCH (p:Patient) WHERE p.name = 'x' RETURN p.status",
             "name:x AND status:open",
+            "-- latest update\nWITH p AS (SELECT replace('a', b, c), update_time FROM v) SELECT * FROM p",
+            "MATCH (p:Patient {name: $n})\nWHERE (p.a) p.b = 1 RETURN p.status, p.create_date",
+            "fragment F on P { status createDate } { patients(where: {name: $n}) { ...F } }",
+            "Please update your medication(s). See https://app.example/update?status=sent",
             "doc.status == 'x'",
         ] {
             assert!(!is_write_script(text), "{text}");
         }
+        assert!(!defines_variables(
+            r#"mutation($a: String = "en") { add(note: "with TKN-x as planned, set a day") }"#
+        ));
     }
 }

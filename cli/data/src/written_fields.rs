@@ -14,14 +14,14 @@ use crate::named_people::{
     stored_values,
 };
 use crate::update_expressions::updated_attributes;
-use crate::write_scripts::{defines_variables, is_write_script, names_in};
+use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
 
 /// The fields that have what a search looks for.
 const SEARCH_FIELDS: [&str; 4] = ["q", "query", "search", "filter"];
 /// The members that only state the type of their parent's value.
 const TYPE_WRAPPERS: [&str; 6] = ["S", "N", "SS", "NS", "L", "stringValue"];
-/// The operators of MongoDB that only select records.
-const COMPARISONS: [&str; 5] = ["$eq", "$ne", "$in", "$nin", "$regex"];
+/// The operators of MongoDB that only select records. An upsert stores the value of `$eq`.
+const COMPARISONS: [&str; 4] = ["$ne", "$in", "$nin", "$regex"];
 /// The members that say to which field the `value` beside them goes, as `path` does in a JSON Patch.
 const TARGET_NAMES: [&str; 6] = ["path", "field", "column", "attribute", "key", "name"];
 
@@ -48,13 +48,26 @@ pub(crate) struct UnsafeFields {
 
 /// Searches the parts of a request, as the program has written them.
 pub(crate) struct FieldChecker<'a> {
-    pub(crate) tokenizer: &'a Tokenizer,
+    tokenizer: &'a Tokenizer,
     /// The values that the request has in place of stand-ins.
-    pub(crate) restored: &'a [RestoredValue],
-    pub(crate) found: &'a mut UnsafeFields,
+    restored: &'a [RestoredValue],
+    /// The first stand-in of a name, an address or an email address among them. An id may only select a record.
+    personal_stand_in: Option<&'a str>,
+    found: &'a mut UnsafeFields,
 }
 
 impl<'a> FieldChecker<'a> {
+    pub(crate) fn new(tokenizer: &'a Tokenizer, restored: &'a [RestoredValue], found: &'a mut UnsafeFields) -> Self {
+        let is_personal =
+            |restored: &&RestoredValue| is_name_token(restored.stand_in()) || restored.value().contains('@');
+        Self {
+            tokenizer,
+            restored,
+            personal_stand_in: restored.iter().find(is_personal).map(RestoredValue::stand_in),
+            found,
+        }
+    }
+
     /// Checks a path such as `/tags/TKN-…`. With the token of an id, it would only select a record.
     pub(crate) fn check_path(&mut self, path: &str) {
         let pairs = path.split('/').zip(path.split('/').skip(1));
@@ -140,6 +153,9 @@ impl<'a> FieldChecker<'a> {
                 }
             }
             Value::Array(items) => {
+                if items.first().and_then(Value::as_text).is_some_and(is_write_command) {
+                    self.note_kept_among(items.iter().filter_map(Value::as_text).flat_map(names_in));
+                }
                 // rqlite has the values of a statement after it.
                 if let [first, values @ ..] = &**items
                     && let Some(statement) = first
@@ -224,7 +240,7 @@ impl<'a> FieldChecker<'a> {
             }
         }
         // A placeholder whose value is not known, as in `lower(?)`, may have a name or an email address.
-        let Some(name) = self.personal_stand_in() else {
+        let Some(name) = self.personal_stand_in else {
             return;
         };
         let stored = stored_values(statement).into_iter().flatten();
@@ -238,25 +254,19 @@ impl<'a> FieldChecker<'a> {
 
     fn check_text(&mut self, field: &str, text: &str) {
         let (stored, has_values) = (stored_values(text), !self.restored.is_empty());
-        for StoredValue {
-            column,
-            text,
-            has_placeholder,
-        } in stored.iter().flatten().filter(|_| has_values)
-        {
-            match column {
+        for value in stored.iter().flatten().filter(|_| has_values) {
+            let text = value.literals.join(" ");
+            match &value.column {
                 Some(column) => {
-                    self.check_kept(column, text);
-                    self.check_document_in_column(column, text);
+                    self.check_kept(column, &text);
+                    self.check_document_in_column(column, value);
                 }
                 // A placeholder can have any of the request's values.
-                None => self.found.has_unknown_column |= *has_placeholder || self.has_stand_in(text),
+                None => self.found.has_unknown_column |= value.has_placeholder || self.has_stand_in(&text),
             }
         }
-        self.found.has_unparsed_write |= has_values
-            && stored.is_none()
-            && resembles_storing(text)
-            && (may_have_statement(field) || begins_like_sql(text) && !self.has_note(field));
+        self.found.has_unparsed_write |=
+            has_values && stored.is_none() && resembles_storing(text) && !self.has_note(field);
         let pairs = assignments(text).filter(|_| stored.is_none());
         if has_values && stored.is_none() {
             self.check_script(field, text, pairs.is_some());
@@ -288,37 +298,41 @@ impl<'a> FieldChecker<'a> {
         }
     }
 
-    /// Checks the `literals` of an SQL expression that may build or change a document, as `jsonb_set` does.
-    fn check_document_in_column(&mut self, column: &str, literals: &str) {
+    /// Checks an SQL expression that may build or change a document, as `jsonb_set` does.
+    fn check_document_in_column(&mut self, column: &str, value: &StoredValue) {
         if self.tokenizer.rules().have_rule_for(column) {
             return;
         }
-        let strings: Vec<&str> = literals.split('\'').skip(1).step_by(2).collect();
-        let mut paths = Vec::new();
-        for string in &strings {
-            match Value::parse(string) {
-                Ok(document) if !matches!(document, Value::Scalar(_)) => self.check_member(column, &document, true),
-                _ => paths.extend(Some(*string).filter(|text| !text.contains(' '))),
+        // One string on its own is a value, and no path.
+        let may_have_paths = value.literals.len() > 1 || value.has_placeholder;
+        for literal in &value.literals {
+            match Value::parse(literal) {
+                Ok(document) if !matches!(document, Value::Scalar(_)) => self.check_document("", &document),
+                _ if may_have_paths && (literal.starts_with('{') || !literal.contains(' ')) => {
+                    self.note_kept_among(names_in(literal).last().into_iter());
+                }
+                _ => {}
             }
         }
-        // One string on its own is a value, and no path.
-        if strings.len() > 1 || paths.iter().any(|path| path.starts_with(['{', '$'])) {
-            self.note_kept_among(paths.into_iter().filter_map(|path| names_in(path).last()));
+    }
+
+    /// Checks the member `field` of a document that is only stored, so that its strings are no statements.
+    fn check_document(&mut self, field: &str, value: &Value) {
+        match value {
+            Value::Scalar(text) => self.check_kept(field, text.as_str()),
+            Value::Array(items) => items.iter().for_each(|item| self.check_document(field, item)),
+            Value::Object(members) => members
+                .iter()
+                .for_each(|(name, value)| self.check_document(name, value)),
+            Value::Null | Value::Unreadable => {}
         }
     }
 
     fn note_kept_among<'n>(&mut self, mut names: impl Iterator<Item = &'n str>) {
         let kept = names.find(|name| self.is_kept(name));
-        if self.found.in_script.is_none() && kept.is_some() && self.personal_stand_in().is_some() {
+        if self.found.in_script.is_none() && kept.is_some() && self.personal_stand_in.is_some() {
             self.found.in_script = kept.map(str::to_owned);
         }
-    }
-
-    /// Returns the first stand-in of a name, an address or an email address in the request. An id may only select a record.
-    fn personal_stand_in(&self) -> Option<&'a str> {
-        let is_personal =
-            |restored: &&RestoredValue| is_name_token(restored.stand_in()) || restored.value().contains('@');
-        self.restored.iter().find(is_personal).map(RestoredValue::stand_in)
     }
 
     fn has_stand_in(&self, text: &str) -> bool {
@@ -379,14 +393,4 @@ fn last_name_in(path: &str) -> &str {
 /// Returns whether a request for `path` only looks for records.
 fn is_search(path: &str) -> bool {
     ["search", "_search", "_find"].contains(&last_name_in(path))
-}
-
-/// Returns whether the first word of `text` can begin SQL that writes.
-fn begins_like_sql(text: &str) -> bool {
-    const WORDS: &str = "-- /* alter begin declare do insert merge prepare replace set update upsert with";
-    let first_word = text
-        .split([' ', '\n', '\t', ';'])
-        .find(|word| !word.is_empty())
-        .unwrap_or_default();
-    WORDS.split(' ').any(|word| word.eq_ignore_ascii_case(first_word))
 }

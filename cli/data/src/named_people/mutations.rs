@@ -28,15 +28,21 @@ pub(super) fn written_values(statement: &str) -> Option<Vec<(&str, &str)>> {
     let is_cypher = CYPHER.is_match(statement);
     (is_cypher || GRAPHQL.is_match(statement)).then_some(())?;
     let (mut pairs, mut field, mut outer_fields) = (Vec::new(), "", Vec::new());
+    // For each outer field, the nearest one that is not called `value`.
+    let mut parents: Vec<&str> = Vec::new();
     // The depth of the argument that is a condition.
     let mut condition_depth = None;
     let mut is_in_write = !is_cypher;
     for part in PART.find_iter(statement).map(|part| part.as_str()) {
         let is_among = |words: &[&str]| words.iter().any(|word| part.eq_ignore_ascii_case(word));
         match part {
-            "(" | "{" | "[" => outer_fields.push(field),
+            "(" | "{" | "[" => {
+                outer_fields.push(field);
+                parents.push(parents.last().copied().filter(|_| field == "value").unwrap_or(field));
+            }
             ")" | "}" | "]" => {
                 field = outer_fields.pop().unwrap_or_default();
+                parents.pop();
                 condition_depth.take_if(|depth| *depth >= outer_fields.len());
             }
             _ if part.starts_with('#') => {}
@@ -56,10 +62,7 @@ pub(super) fn written_values(statement: &str) -> Option<Vec<(&str, &str)>> {
             _ if is_cypher && is_among(&["match", "where", "return"]) => is_in_write = false,
             _ if part.starts_with(['"', '\'', '$']) || part.starts_with(char::is_numeric) => {
                 // A `value` can be a field of its own, or only hold that of its parent.
-                let parent = outer_fields
-                    .iter()
-                    .rfind(|outer| **outer != "value")
-                    .filter(|_| field == "value");
+                let parent = parents.last().filter(|_| field == "value");
                 let fields = [field].into_iter().chain(parent.copied());
                 pairs.extend(
                     fields

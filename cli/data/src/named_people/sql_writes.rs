@@ -19,7 +19,7 @@ pub(crate) struct StoredValue {
     /// The column, or `None` if the statement does not say which.
     pub(crate) column: Option<String>,
     /// The strings and numbers of its expression. Those in a comparison only select rows, and are left out.
-    pub(crate) text: String,
+    pub(crate) literals: Vec<String>,
     pub(crate) has_placeholder: bool,
 }
 
@@ -47,7 +47,8 @@ pub(crate) fn resembles_storing(text: &str) -> bool {
     static STATEMENT: LazyLock<Regex> = LazyLock::new(|| {
         compile(concat!(
             r"(?is-u)\b(?:update\s(?u:.*)\sset\s(?u:.*)=|alter\s+table\s(?u:.*)\supdate\s(?u:.*)=|merge\s+into\s(?u:.*)\smatched\s",
-            r"|(?:insert|replace|upsert)(?:\s+\w+){0,2}\s+into\s(?u:.*)\b(?:values?|select|set|format|json)\b)"
+            r"|(?:insert|replace|upsert)(?:\s+(?:or|abort|all|delayed|fail|first|ignore|overwrite|replace|rollback|\w+_priority))*",
+            r"\s+into\s(?u:.*)\b(?:values\b|value\s*\(|select\b|set\s(?u:.*)=|format\b|json\b))"
         ))
     });
     STATEMENT.is_match(text)
@@ -98,7 +99,7 @@ impl Writes {
         let literals = Literals::of(expression);
         self.values.push(StoredValue {
             column: column.map(|name| last_part(name).to_owned()),
-            text: literals.texts.join(" "),
+            literals: literals.texts,
             has_placeholder: literals.placeholder_count > 0,
         });
     }
@@ -173,8 +174,8 @@ impl Visitor for Literals {
         match expr {
             _ if self.comparison_depth > 0 => {}
             _ if is_placeholder(expr) => self.placeholder_count += 1,
-            Expr::Value(value) => self.texts.push(value.to_string()),
-            Expr::TypedString(typed) => self.texts.push(typed.value.to_string()),
+            Expr::Value(value) => self.texts.push(content_of(&value.value)),
+            Expr::TypedString(typed) => self.texts.push(content_of(&typed.value.value)),
             // SQLite accepts a string in double quotes.
             Expr::Identifier(name) => self.texts.push(name.value.clone()),
             _ => {}
@@ -197,6 +198,11 @@ impl Visitor for Literals {
         self.comparison_depth -= usize::from(is_comparison(expr));
         ControlFlow::Continue(())
     }
+}
+
+/// Returns a literal without its quotation marks and escapes.
+fn content_of(literal: &Value) -> String {
+    literal.clone().into_string().unwrap_or_else(|| literal.to_string())
 }
 
 fn is_placeholder(expr: &Expr) -> bool {
@@ -261,14 +267,17 @@ mod tests {
             ("insert into visits (code) select a from (select 'x' a) b", None),
         ] {
             let values = stored_values(sql).unwrap();
-            let value = values.iter().find(|value| value.text.contains("'x'")).unwrap();
+            let value = values
+                .iter()
+                .find(|value| value.literals.iter().any(|literal| literal == "x"))
+                .unwrap();
             assert_eq!(value.column.as_deref(), expected, "{sql}");
         }
         let copied = stored_values("insert into t select * from patients where id = 'x' and day > ? limit ?").unwrap();
         assert!(
             copied
                 .iter()
-                .all(|value| value.text.is_empty() && !value.has_placeholder)
+                .all(|value| value.literals.is_empty() && !value.has_placeholder)
         );
         assert!(stored_values("insert into t values (lower(%(a)s))").unwrap()[0].has_placeholder);
         assert!(is_sql_write(&format!("update t set a = b::int{}", "[]".repeat(1_900))));
@@ -284,7 +293,7 @@ mod tests {
             assert!(stored_values(sql).is_none() && is_sql_write(sql), "{sql}");
         }
         assert!(!is_sql_write(
-            "Insert a catheter into the bladder using sterile technique"
+            "Insert a catheter into the bladder and set the pump to 5, then read the values"
         ));
         assert!(!is_sql_write("Update on Ann") && !is_sql_write("select 'update'"));
     }

@@ -59,8 +59,13 @@ pub(super) fn only_table(statement: &str) -> Option<&str> {
 
 /// Returns `statement` with a space in place of each comment of SQL.
 fn without_comments(statement: &str) -> Cow<'_, str> {
-    static PART: LazyLock<Regex> =
-        LazyLock::new(|| compile(r#"(?s)('[^']*'|"[^"]*"|\$\$.*?\$\$)|--(?:[ \t][^\n]*|\r?\n|$)|/\*(?:[^!].*?)??\*/"#));
+    static PART: LazyLock<Regex> = LazyLock::new(|| {
+        compile(concat!(
+            r#"(?s)('[^']*'|"[^"]*"|\$\$.*?(?:\$\$|$))|/\*(?:[^!].*?)??(?:\*/|$)"#,
+            // In MySQL, `5--3` is a subtraction.
+            r"|(?m:^)[ \t]*--[^\n]*|--(?:[^0-9(\n][^\n]*|\n|$)"
+        ))
+    });
     match statement.contains("--") || statement.contains("/*") {
         true => PART.replace_all(statement, |parts: &Captures<'_>| {
             parts.get(1).map_or(" ", |string| string.as_str()).to_owned()
@@ -156,9 +161,10 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
     }
     let has_person = |column: &str| names_people(column, written_table.unwrap_or_default(), rules);
     let stored = stored_values(statement).unwrap_or_default();
-    let parsed = stored
-        .iter()
-        .filter_map(|value| Some((value.column.as_deref()?, &*value.text)));
+    let parsed = stored.iter().filter_map(|value| match &*value.literals {
+        [literal] => Some((value.column.as_deref()?, literal.as_str())),
+        _ => None,
+    });
     for (column, value) in assignments(statement).into_iter().flatten().chain(parsed) {
         let id = value.trim_matches('\'');
         if id.starts_with(char::is_numeric) && has_person(column) {
@@ -251,9 +257,7 @@ pub(crate) fn bound_values<'a>(
         return Vec::new();
     };
     let placeholders = placeholder_offsets(statement);
-    static NUMBERED: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)[$:]\d+"));
-    let numbered: HashSet<&str> = NUMBERED.find_iter(statement).map(|item| item.as_str()).collect();
-    let placeholder_count = placeholders.len() + numbered.len();
+    let placeholder_count = count_placeholders(statement);
     let mut seen = HashSet::new();
     let pairs = pairs
         .into_iter()
@@ -264,31 +268,57 @@ pub(crate) fn bound_values<'a>(
     for (name, value) in named_values(request) {
         named.entry(name).or_insert(value);
     }
-    let value_in = |item: &str, request: &'a Value| match item {
-        "?" | "%s" => {
-            let offset = item.as_ptr().addr() - statement.as_ptr().addr();
-            positional_value(request, placeholders.binary_search(&offset).ok()?)
-        }
-        _ if let Some(name) = item.strip_prefix("%(") => named.get(name.strip_suffix(")s")?).copied(),
-        _ => match item.strip_prefix(['$', ':', '@', '?'])? {
-            name if let Ok(number) = name.parse::<usize>() => positional_value(request, number.wrapping_sub(1)),
-            name => named.get(name).copied(),
-        },
+    let position_of = |item: &str| match item {
+        "?" | "%s" => placeholders
+            .binary_search(&(item.as_ptr().addr() - statement.as_ptr().addr()))
+            .ok(),
+        _ => item
+            .strip_prefix(['$', ':', '@', '?'])?
+            .parse::<usize>()
+            .ok()?
+            .checked_sub(1),
     };
+    let named_value_of = |item: &str| {
+        let name = item.strip_prefix("%(").and_then(|rest| rest.strip_suffix(")s"));
+        named.get(name.or(item.strip_prefix(['$', ':', '@', '?']))?).copied()
+    };
+    let mut positions: Vec<_> = pairs
+        .iter()
+        .filter_map(|(field, item)| Some((position_of(item)?, *field)))
+        .collect();
+    positions.sort_unstable();
     let values_in = |request: &'a Value| {
-        pairs
-            .iter()
-            .filter_map(move |(field, item)| Some((*field, value_in(item, request)?)))
+        let count = parameter_list(request).map_or(usize::MAX, <[Value]>::len);
+        let present = positions.iter().take_while(move |(position, _)| *position < count);
+        present.filter_map(move |(position, field)| Some((*field, positional_value(request, *position)?)))
     };
     // A list of lists can have arrays, or the rows for each of which a driver runs the statement.
-    let rows = parameter_list(request).unwrap_or_default().iter();
-    let has_only_lists = rows.clone().all(|row| matches!(row, Value::Array(_)));
-    let rows = rows.filter(|_| has_only_lists);
+    let items = parameter_list(request).unwrap_or_default();
+    let may_be_arrays = items.len() == placeholder_count;
+    let has_only_lists = items.iter().all(|item| matches!(item, Value::Array(_)));
+    let is_row = |item: &&Value| matches!(item, Value::Array(row) if !may_be_arrays || row.len() >= placeholder_count);
+    let rows = items.iter().filter(|item| has_only_lists && is_row(item));
     let mut values: Vec<_> = rows.flat_map(values_in).collect();
-    if values.is_empty() || parameter_list(request).is_some_and(|items| items.len() == placeholder_count) {
+    if values.is_empty() || may_be_arrays {
         values.extend(values_in(request));
     }
+    values.extend(
+        pairs
+            .iter()
+            .filter_map(|(field, item)| Some((*field, named_value_of(item)?))),
+    );
     values
+}
+
+/// Returns the number of values that the placeholders outside the strings of `statement` take by their position.
+fn count_placeholders(statement: &str) -> usize {
+    static PART: LazyLock<Regex> = LazyLock::new(|| compile(r"'[^']*'|\?[0-9]*|%s|[$:@][0-9]+"));
+    let statement = without_comments(statement);
+    let parts = PART.find_iter(&statement).map(|part| part.as_str());
+    let mut numbered = HashSet::new();
+    parts
+        .filter(|part| ["?", "%s"].contains(part) || !part.starts_with('\'') && numbered.insert(*part))
+        .count()
 }
 
 /// Returns the value of a placeholder with this number or `name`.
@@ -380,6 +410,7 @@ mod tests {
             ),
             ("SELECT code FROM visits ORDER BY patient_id = 7", "7 "),
             ("SELECT code FROM visits -- WHERE patient_id = 7", ""),
+            ("--chart\n-------\nSELECT code FROM patients WHERE id = 7 --x", "7"),
             ("-- her chart\nSELECT code FROM patients WHERE id = 7 /* or not */", "7"),
             ("SELECT code FROM visits WHERE patient_id = 7 --\n OR ward = 3", "7 "),
             (
