@@ -207,9 +207,7 @@ pub(crate) struct Field {
 impl Field {
     /// Returns whether the field has a total, a cursor or the like.
     pub(crate) fn describes_page(&self) -> bool {
-        // `cd4_count` and `total_cholesterol` are somebody's.
-        let name = normalize(self.rule.field.rsplit('.').next().unwrap_or_default());
-        self.kind == Kind::Link || PAGE_KEYWORDS.iter().any(|word| name.contains(word)) && consists_of_page_words(&name)
+        self.kind == Kind::Link || is_field_of_page(&self.rule.field)
     }
 
     /// Returns whether a kept value may be the message of an error, and is more than a code such as `not_found`. APIs mark
@@ -228,6 +226,12 @@ impl Field {
         (is_error || self.failure.is_some() || is_outside_records && is_named_message())
             && matches!(&self.value, Scalar::Text(text) if !is_code(text))
     }
+}
+
+/// Returns whether a `field` has a total, a cursor or the like. `cd4_count` and `total_cholesterol` are somebody's.
+pub(crate) fn is_field_of_page(field: &str) -> bool {
+    let name = normalize(field.rsplit('.').next().unwrap_or_default());
+    PAGE_KEYWORDS.iter().any(|word| name.contains(word)) && consists_of_page_words(&name)
 }
 
 fn consists_of_page_words(name: &str) -> bool {

@@ -190,6 +190,29 @@ pub(crate) fn is_named_thing(name: &str) -> bool {
         .any(|word| word == name || name.strip_suffix('s') == Some(word))
 }
 
+/// Returns whether an object has a list such as `items` or `visits`.
+pub(crate) fn has_list_of_records(members: &[(String, Value)]) -> bool {
+    members
+        .iter()
+        .any(|(name, value)| value.is_array() && (is_wrapper(name) || has_things(name)))
+}
+
+/// Returns whether a member of this name may only say whether a request has succeeded.
+pub(crate) fn is_field_of_outcome(name: &str) -> bool {
+    ["ok", "status", "success"].contains(&name)
+}
+
+/// Returns whether all `members` are objects with the same fields, as the entries of a map are.
+pub(crate) fn are_alike(members: &[(String, Value)]) -> bool {
+    members.windows(2).all(|pair| match pair {
+        [(_, Value::Object(first)), (_, Value::Object(second))] => first
+            .iter()
+            .map(|(name, _)| name)
+            .eq(second.iter().map(|(name, _)| name)),
+        _ => false,
+    })
+}
+
 /// Returns whether a ward or a doctor has people in a member of this name.
 pub(crate) fn is_group_of_people(name: &str) -> bool {
     GROUPS.iter().any(|group| name.eq_ignore_ascii_case(group))

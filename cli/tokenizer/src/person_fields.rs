@@ -130,6 +130,8 @@ pub(crate) struct PersonFields<'v, 'r> {
     pub(crate) rounded: Option<&'r Rule>,
     /// The rule of a person field whose value cannot be read, or is a token already.
     pub(crate) unreadable: Option<&'r Rule>,
+    /// The rule of an `_id` that stands alone, although people have their ids in `id`.
+    pub(crate) generated_key: Option<&'r Rule>,
     pub(crate) has_id: bool,
     /// Whether the record has a field such as `medication_id`.
     pub(crate) has_id_of_thing: bool,
@@ -152,6 +154,7 @@ pub(crate) struct PersonFields<'v, 'r> {
 impl<'v, 'r> PersonFields<'v, 'r> {
     pub(crate) fn collect(members: impl Iterator<Item = Member<'v, 'r>>, version: KeyVersion) -> Self {
         let (mut fields, mut last_own_id, mut has_other_key) = (Self::default(), None, false);
+        let (mut id_of_subject, mut has_own_identity) = (None, false);
         for member @ (name, rule, value) in members {
             has_other_key |= is_named_id(name) && rule.is_none_or(|rule| !rule.names_person());
             fields.unclaimed_ids.extend(UnclaimedId::of(member));
@@ -165,6 +168,10 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 fields.renamed_id = single_id(value).map(|id| (name, id));
             }
             let Some(rule) = rule else { continue };
+            if rule.is_plain_person_id() && is_id_of_subject(name) {
+                id_of_subject = single_id(value).map(|id| (name, id));
+            }
+            has_own_identity = has_own_identity || rule.kind == Kind::Date(Shift::Birthday) && !name.contains('.');
             fields.has_birthday |= rule.kind == Kind::Date(Shift::Birthday);
             fields.has_personal_name =
                 fields.has_personal_name || rule.kind == Kind::Name && !rule.is_name_of_other && !is_plain_name(name);
@@ -238,6 +245,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 false => fields.named_ids.push((id, rule)),
             }
         }
+        fields.renamed_id = fields.renamed_id.or(id_of_subject.filter(|_| !has_own_identity));
         // Beside the record's `id`, a `uuid` may be that of its person.
         if has_other_key && fields.named_ids.is_empty() && !fields.has_birthday && !fields.has_personal_name {
             fields.doubtful_id = fields.own_ids.first().map(|(id, _)| *id);
@@ -258,7 +266,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
         if let ([(_, rule)], [], Some(false)) = (&*self.own_ids, &*self.named_ids, prefers_underscore)
             && (rules.record_forms.person_has_two_ids || rules.record_forms.are_known() && is_object_id(underscored_id))
         {
-            self.unreadable = Some(rule);
+            self.generated_key = Some(rule);
         }
         self
     }
@@ -447,14 +455,18 @@ pub(crate) fn is_renamed_id(name: &str) -> bool {
     })
 }
 
-/// Returns whether `name` is like `p.id`, `patients.id` or `participant.id`, the id of a person who is joined to a row.
+/// Returns whether `name` is like `p.id` or `patients.id`, which ClickHouse makes of a second column called `id`.
 fn has_table_alias(name: &str) -> bool {
     let table = name.strip_suffix(".id").filter(|table| !table.contains('.'));
     table.is_some_and(|table| {
-        table.trim_end_matches(char::is_numeric).len() == 1
-            || table.ends_with('s') && precedes_person(table)
-            || is_role_of_subject(table) && !has_own_ids(table) && !precedes_person(table)
+        table.trim_end_matches(char::is_numeric).len() == 1 || table.ends_with('s') && precedes_person(table)
     })
+}
+
+/// Returns whether a column is like `participant.id`, and so may say whom its row is about.
+fn is_id_of_subject(name: &str) -> bool {
+    let role = name.strip_suffix(".id");
+    role.is_some_and(|role| is_role_of_subject(role) && !has_own_ids(role) && !precedes_person(role))
 }
 
 /// Returns whether a field of this name has another id of its record's person, by which an API may look them up.

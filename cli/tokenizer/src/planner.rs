@@ -3,11 +3,12 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part};
+use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, is_field_of_page};
 use crate::envelopes::{
-    Failure, are_answers, has_opaque_records, has_subjects, has_things, is_class_of_error, is_container, is_cursor,
-    is_error_member, is_group_of_people, is_list_wrapper, is_no_error, is_page_link, is_type_wrapper, is_wrapped_value,
-    is_wrapper, reports_failure, signals_error,
+    Failure, are_alike, are_answers, has_list_of_records, has_opaque_records, has_subjects, has_things,
+    is_class_of_error, is_container, is_cursor, is_error_member, is_field_of_outcome, is_group_of_people,
+    is_list_wrapper, is_no_error, is_page_link, is_type_wrapper, is_wrapped_value, is_wrapper, reports_failure,
+    signals_error,
 };
 use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
 use crate::field_names::{
@@ -504,9 +505,12 @@ impl<'a> Planner<'a> {
         let mut listed_people = self.add_listed_people(&person_fields);
         listed_people.extend(self.add_possible_relative(&person_fields, place));
         let is_page = || {
-            members
+            let mut kept = members
                 .iter()
-                .any(|(name, value)| value.is_array() && (is_wrapper(name) || has_things(name)))
+                .zip(&rules)
+                .filter(|(_, (rule, _))| rule.is_some_and(|rule| rule.keeps_values()));
+            has_list_of_records(&members)
+                && kept.all(|((name, _), _)| is_field_of_page(name) || is_field_of_outcome(name))
         };
         let has_list = !place.is_fhir && members.iter().any(|(_, value)| value.is_array());
         let could_be_visit = has_list && (person_fields.has_id || person_fields.has_kept_value && !is_page());
@@ -560,6 +564,8 @@ impl<'a> Planner<'a> {
         let key_rule = (!has_field_names)
             .then(|| self.rule_for_keys(&members, place))
             .flatten();
+
+        let has_like_entries = !has_field_names && are_alike(&members);
 
         parts.reserve_exact(members.len());
         for ((name, value), (rule, mut fhir)) in members.into_iter().zip(rules) {
@@ -663,7 +669,7 @@ impl<'a> Planner<'a> {
                 && self.appearances.len() > start.1
                 && !is_identifier(&name)
                 && name.contains(char::is_numeric)
-                && !name.contains(' ')
+                && (has_like_entries || !name.contains(' '))
             {
                 part = self.guard_unowned_fields(part, start, None, false);
             }

@@ -14,7 +14,7 @@ use unicode_normalization::char::is_combining_mark;
 use crate::dates::{find_iso_dates, is_date};
 use crate::echoes::{RestoredValue, is_part_of_decimal};
 use crate::field_names::{is_foreign_key, precedes_person};
-use crate::json::{EditedJson, Node, Scalar, is_identifier, is_number, names_and_values, parse_raw};
+use crate::json::{EditedJson, Node, Scalar, Value, is_identifier, is_number, names_and_values, parse_raw};
 use crate::keys::{
     PersonToken, find_tokens, in_original_case, is_name_token, similar_aliases, with_plain_hyphens, with_usual_prefixes,
 };
@@ -614,7 +614,7 @@ impl IssuedStandIns {
         match Node::of(raw, place.depth)? {
             Node::Null | Node::InvalidString => {}
             // Many tools take their filter as a string of JSON, in which an id needs its type too.
-            Node::Scalar(value) if !place.is_embedded && is_object_with_token(value.as_str()) => {
+            Node::Scalar(value) if !place.is_embedded && is_document_with_token(value.as_str()) => {
                 let place = JsonPlace {
                     is_embedded: true,
                     ..JsonPlace::default()
@@ -681,8 +681,8 @@ impl IssuedStandIns {
     }
 }
 
-fn is_object_with_token(text: &str) -> bool {
-    text.starts_with('{') && text.contains("TKN-") && parse_raw(text).is_ok()
+fn is_document_with_token(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '[']) && text.contains("TKN-") && Value::parse(text).is_ok()
 }
 
 /// Returns the first of these `groups` of digits without the escape in `%27123-45-6789`, if they begin with one.

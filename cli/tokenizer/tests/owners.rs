@@ -490,3 +490,17 @@ fn an_erased_person_does_not_return_under_the_id_of_their_visit() {
         assert!(!run.hide(input).contains("B20"), "{input}");
     }
 }
+
+#[test]
+fn an_erasure_reaches_a_visit_with_other_lists_but_not_the_other_entries_of_a_map() {
+    let rules = rules("id=person; dob=birthday; phone=number; code=keep");
+    let mut run = Run::with_keys(rules, true, KeyVersion::Two);
+    run.release("3");
+    let patient = |id| json!({"id": id, "dob": "1980-05-15"});
+    let visit = |id| json!({"visits": [{"code": "B20", "patients": [patient(id)], "medications": []}]});
+    assert!(run.hide(&visit(3).to_string()).contains("B20") && !run.hide(&visit(7).to_string()).contains("B20"));
+    let bed = |id, code| json!({"code": code, "phone": "5551234567", "occupant": patient(id)});
+    let shown = run.hide(&json!({"Bed 1": bed(7, "B20"), "Bed 2": bed(3, "I10")}).to_string());
+    assert!(shown.contains("I10") && !shown.contains("B20"), "{shown}");
+    assert!(run.hide("id,dob,insured.id,code\n3,1980-05-15,9,I10\n").contains("I10"));
+}

@@ -237,5 +237,11 @@ fn a_generated_key_does_not_take_the_place_of_the_id_in_the_sample() {
     let mut run = clinic(&[key, "3"]);
     assert_eq!(run.hide(&json!({"_id": key, "code": "B20"}).to_string()), "");
     assert_eq!(run.json(&json!({"_id": key, "id": 3, "code": "B20"}))["code"], "B20");
+    let patient = json!({"id": 3, "dob": "1980-05-15", "insurance": {"_id": key, "code": "A"}});
+    assert_eq!(run.json(&patient)["insurance"]["code"], "A");
+    assert_eq!(
+        run.json(&json!({"_id": key, "code": "A", "patient": patient}))["code"],
+        "A"
+    );
     assert_eq!(run.json(&json!({"_id": 3, "code": "B20"}))["code"], "B20");
 }

@@ -450,7 +450,11 @@ impl FhirPlace {
                 .rsplit('.')
                 .skip(1)
                 .skip_while(|label| ["org", "co", "com"].contains(label));
-            let is_hl7 = labels.next() == Some("hl7");
+            let is_public = host
+                .rsplit('.')
+                .next()
+                .is_some_and(|end| end == "org" || end.len() == 2);
+            let is_hl7 = is_public && labels.next() == Some("hl7");
             is_hl7 || PUBLISHERS.split(' ').any(is_in) || system.contains("2.16.840.1.113883.6.")
         };
         match object.member("coding") {
