@@ -23,6 +23,13 @@ pub struct ImpliedOwner {
     pub evidence: Evidence,
 }
 
+impl ImpliedOwner {
+    /// Returns whether the objects are known to be things, whoever they belong to.
+    pub(crate) fn has_things(&self) -> bool {
+        matches!(self.evidence, Evidence::Things | Evidence::UnknownOwner)
+    }
+}
+
 /// The reason why an object is taken for a part of somebody's record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Evidence {

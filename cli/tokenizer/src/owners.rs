@@ -219,8 +219,8 @@ impl<'a> Planner<'a> {
             return Some(Owners::of_envelope());
         }
         // An object with a surname is a person under any name, unless that is a role in somebody's own record.
-        let is_in_wrapper = !place.is_in_own_record && !place.has_certain_person && !has_other_owner(place.name);
-        let has_own_person = fields.has_personal_name && is_in_wrapper && self.keys.version() == KeyVersion::Two;
+        let is_in_wrapper = || !place.is_in_own_record && !place.has_certain_person && !has_other_owner(place.name);
+        let has_own_person = fields.has_personal_name && is_in_wrapper() && self.keys.version() == KeyVersion::Two;
         let is_owned = place.person.is_some() && !is_person && !has_own_person;
         if let Some(type_name) = stated_type.filter(|_| !is_owned && !is_person)
             && let Some(owners) = self.owners_of_typed_thing(type_name, members, &fields, nested_subject)
@@ -247,8 +247,7 @@ impl<'a> Planner<'a> {
             });
         }
         let has_id = || !fields.own_ids.is_empty() || members.iter().any(|(name, _)| is_named_id(name));
-        let is_among_things = place.is_among_things
-            || outer_owner.is_some_and(|owner| matches!(owner.evidence, Evidence::Things | Evidence::UnknownOwner));
+        let is_among_things = place.is_among_things || outer_owner.is_some_and(ImpliedOwner::has_things);
         let mut implied_owner = nested_subject.or(outer_owner).filter(|_| has_id()).cloned();
         // An order with a `customer` is no customer itself.
         if let Some(owner) = &mut implied_owner

@@ -554,12 +554,8 @@ impl<'a> Planner<'a> {
             && (is_wrapped_person || has_subjects(place.name));
         let is_beside_people = !place.is_fhir && members.iter().any(|(name, _)| is_group_of_people(name));
 
-        let is_among_things = place.is_among_things
-            || place.is_item
-                && self
-                    .outer_owner
-                    .as_ref()
-                    .is_some_and(|owner| matches!(owner.evidence, Evidence::Things | Evidence::UnknownOwner));
+        let is_among_things =
+            place.is_among_things || place.is_item && self.outer_owner.as_ref().is_some_and(ImpliedOwner::has_things);
 
         let key_rule = (!has_field_names)
             .then(|| self.rule_for_keys(&members, place))
