@@ -45,6 +45,8 @@ async fn a_name_is_not_written_into_a_kept_field_and_a_header_can_name_a_person(
         format!("-d 'sql=update+notes+set+status=:s&s={name}' $clinic/notes"),
         format!("-d 'note[status]={name}' $clinic/notes"),
         format!("-X POST $clinic/notes?status={name}"),
+        format!("-d 'fieldname=status&value={id}' $clinic/notes"),
+        format!(r#"--json '{{"status":{{"arrayValue":{{"values":[{{"stringValue":"{name}"}}]}}}}}}' $clinic/notes"#),
         format!(r#"--json '{{"field":"status","value":"{name}"}}' $clinic/notes"#),
         format!(r#"--json '{{"status":{{"add":["{name}"]}}}}' $clinic/notes"#),
         format!(r#"--json '{{"status":{{"S":"{id}"}}}}' $clinic/notes"#),
@@ -170,12 +172,14 @@ async fn a_delete_needs_a_known_number_and_the_fields_of_a_graphql_query_share_n
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no_write() {
-    let rules = "--rule patient_id=person --rule note=text --rule status=keep --rule insurance.status=remove";
+    let rules = "--rule patient_id=person --rule note=text --rule status=keep --rule insurance.status=remove --rule visit_id=id";
     let world = World::with_rule_set(&format!("--key prod/clinic {rules}")).await;
     let (api, agent) = start_writer(&world);
     api.respond(JSON_HEAD, br#"{"id":"7","name":"Smith","note":"IMG-2026-03-01.jpg"}"#);
     let record = agent.curl("$clinic/patients/7");
     let name = after(&record, r#""name":""#);
+    api.respond(JSON_HEAD, br#"{"patient_id":"8","visit_id":"v55"}"#);
+    let visit_path = format!("visits/{}", after(&agent.curl("$clinic/visits"), r#""visit_id":""#));
     let post = |path: &str, body: &str| format!("--json '{}' $clinic/{path}", body.replace("NAME", name));
     for (path, body, reason) in [
         (
@@ -184,6 +188,13 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
             "another's note",
         ),
         ("visits", r#"{"status":"NAME"}"#, "show unchanged"),
+        ("patients/7/status.json", r#""NAME""#, "show unchanged"),
+        (
+            "visits",
+            r#"[{"patient_id":"7"},{"patient_id":"8","note":"Sister of NAME"}]"#,
+            "another's note",
+        ),
+        (visit_path.as_str(), r#"{"note":"Sister of NAME"}"#, "another's note"),
         (
             "query",
             r#"{"sql":"UPDATE v SET status = ?1 WHERE id = ?2 AND status <> ?1","params":[["a",1],["NAME",2]]}"#,

@@ -52,6 +52,8 @@ pub struct Origin {
     topic: OnceLock<Topic>,
     /// The people whose values the request has in place of stand-ins.
     pub(crate) owners: BTreeSet<PersonToken>,
+    /// The people in whose records the run has shown the ids in the request's path.
+    pub(crate) owners_of_things: BTreeSet<PersonToken>,
 }
 
 /// What a request asks for, after its cursor and its second ids have been looked up.
@@ -210,10 +212,13 @@ impl Origin {
             .named_people
             .iter()
             .filter(|id| !people.is_empty() && *id != OTHER_PEOPLE);
-        let named: BTreeSet<_> = ids
+        let mut named: BTreeSet<_> = ids
             .map(|id| tokenizer.keys().person_token(self.own_id(id, tokenizer)))
             .collect();
-        !named.is_empty() && !people.is_subset(&named)
+        if named.is_empty() && has_things(&self.subject) {
+            named.clone_from(&self.owners_of_things);
+        }
+        self.unsafe_fields.has_name_of_other || !named.is_empty() && !people.is_subset(&named)
     }
 
     /// Returns whether `id` may be a word, as in `/patients/discharged/visits`, or only another key, as an email address.

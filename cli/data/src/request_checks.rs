@@ -30,7 +30,7 @@ impl Session {
         let path = origin.path.clone();
         if let Some(mut checker) = origin.field_checker(&self.tokenizer.lock()) {
             checker.check_path(&path);
-            checker.check_form(form);
+            checker.check_form(&path, form);
         }
     }
 

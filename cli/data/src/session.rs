@@ -161,6 +161,13 @@ impl Session {
         let (result, restored) = (restore(&mut issued), issued.take_restored());
         origin.owners.append(&mut issued.take_owners());
         let result = result?;
+        let ids = restored
+            .iter()
+            .map(|id| id.stand_in())
+            .filter(|id| origin.path.split('/').any(|segment| segment == *id));
+        origin
+            .owners_of_things
+            .extend(ids.filter_map(|id| issued.only_owner_of(id)));
         origin
             .restored_texts
             .extend(restored.iter().map(|value| value.value().to_owned()));

@@ -1,6 +1,6 @@
 //! Finds the fields of a request that must not be stored as they are.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
@@ -23,7 +23,10 @@ const TYPE_WRAPPERS: [&str; 6] = ["S", "N", "SS", "NS", "L", "stringValue"];
 /// The operators of MongoDB that only select records. An upsert stores the value of `$eq`.
 const COMPARISONS: [&str; 4] = ["$ne", "$in", "$nin", "$regex"];
 /// The members that say to which field the `value` beside them goes, as `path` does in a JSON Patch.
-const TARGET_NAMES: [&str; 6] = ["path", "field", "column", "attribute", "key", "name"];
+const TARGET_NAMES: [&str; 7] = ["path", "field", "column", "attribute", "property", "key", "name"];
+
+/// The number of fields that one `value` is paired with.
+const TARGETS_MAX: usize = 16;
 
 /// The number of members of one object that are read as statements with placeholders.
 const STATEMENTS_MAX: usize = 8;
@@ -42,6 +45,8 @@ pub(crate) struct UnsafeFields {
     pub(crate) in_script: Option<String>,
     /// The people whose names a note would get. A later run looks only for those of the note's own person.
     pub(crate) people_in_notes: BTreeSet<PersonToken>,
+    /// Whether a record has both a person field and a note with somebody else's name.
+    pub(crate) has_name_of_other: bool,
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
 }
@@ -53,6 +58,8 @@ pub(crate) struct FieldChecker<'a> {
     restored: &'a [RestoredValue],
     /// The first stand-in of a name, an address or an email address among them. An id may only select a record.
     personal_stand_in: Option<&'a str>,
+    /// The same values by their stand-ins.
+    values: HashMap<&'a str, &'a str>,
     found: &'a mut UnsafeFields,
 }
 
@@ -63,6 +70,10 @@ impl<'a> FieldChecker<'a> {
         Self {
             tokenizer,
             restored,
+            values: restored
+                .iter()
+                .map(|restored| (restored.stand_in(), restored.value()))
+                .collect(),
             personal_stand_in: restored.iter().find(is_personal).map(RestoredValue::stand_in),
             found,
         }
@@ -76,21 +87,18 @@ impl<'a> FieldChecker<'a> {
             .for_each(|(field, token)| self.check_kept(field, token));
     }
 
-    pub(crate) fn check_form(&mut self, form: &str) {
+    pub(crate) fn check_form(&mut self, path: &str, form: &str) {
         let parameters =
             form_urlencoded::parse(form.as_bytes()).map(|(path, text)| (path.into_owned(), Value::text(&*text)));
         let parameters: Vec<_> = parameters.collect();
-        parameters
-            .iter()
-            .for_each(|(path, text)| self.check_member(last_name_in(path), text, false));
-        self.check_statements(&Value::Object(parameters));
+        self.check_json(path, Value::Object(parameters));
     }
 
     /// Checks a document. A single value or a list goes to the field that ends its `path`.
     pub(crate) fn check_json(&mut self, path: &str, document: Value) {
         let field = match &document {
             Value::Object(members) if !matches!(&**members, [(name, _)] if name == "value") => "",
-            _ => path.rsplit('/').next().unwrap_or_default(),
+            _ => field_in_path(path),
         };
         self.check_member(field, &document, false);
         if let Some(field) = self
@@ -131,9 +139,11 @@ impl<'a> FieldChecker<'a> {
     fn has_unruled_name(&self, field: &str, value: &Value) -> bool {
         match value {
             Value::Array(items) => items.iter().any(|item| self.has_unruled_name(field, item)),
+            // In `{"field": "last_name", "value": …}`, the value has its field.
+            Value::Object(members) if self.targets_among(members).any(|target| self.is_replaced(target)) => false,
             Value::Object(members) => members.iter().any(|(name, value)| self.has_unruled_name(name, value)),
             value => value.as_text().is_some_and(|text| {
-                (field.to_ascii_lowercase().contains("value") || ["row", "rows", "data"].contains(&field))
+                (field.to_ascii_lowercase().contains("value") || ["row", "rows", "records", "data"].contains(&field))
                     && !self.tokenizer.rules().have_rule_for(field)
                     && find_tokens(text).any(|range| is_name_token(&text[range]))
             }),
@@ -169,11 +179,8 @@ impl<'a> FieldChecker<'a> {
                     .for_each(|item| self.check_member(field, item, is_embedded));
             }
             Value::Object(members) => {
-                let targets = members.iter().filter_map(|(name, path)| match path {
-                    Value::Scalar(path) if TARGET_NAMES.contains(&name.as_str()) => Some(last_name_in(path.as_str())),
-                    _ => None,
-                });
-                let targets: Vec<&str> = targets.take(TARGET_NAMES.len()).collect();
+                let targets: Vec<&str> = self.targets_among(members).take(TARGETS_MAX).collect();
+                self.check_note_in_record(members);
                 self.check_statements(value);
                 let attributes = updated_attributes(value);
                 self.found.has_unparsed_write |= attributes.is_none() && !self.restored.is_empty();
@@ -182,6 +189,7 @@ impl<'a> FieldChecker<'a> {
                         self.check_kept(attribute, &value.to_json());
                     }
                 }
+                let is_in_kept_field = !self.tokenizer.rules().writes_fhir() && self.is_kept(field);
                 let is_patch = members.iter().any(|(name, _)| name == "path");
                 for (name, value) in members {
                     let name = last_name_in(name);
@@ -202,6 +210,13 @@ impl<'a> FieldChecker<'a> {
                         name if name.starts_with('$') && !COMPARISONS.contains(&name) => field,
                         name if TYPE_WRAPPERS.contains(&name) || ASSIGNING_OPERATORS.contains(&name) => field,
                         name if self.tokenizer.rules().replace_only_under(field, name) => "",
+                        // APIs have many ways to wrap a value, as Firestore's `arrayValue` and Solr's `add-distinct`.
+                        name if is_in_kept_field
+                            && !self.tokenizer.rules().have_rule_for(name)
+                            && !COMPARISONS.contains(&name) =>
+                        {
+                            field
+                        }
                         name => name,
                     };
                     self.check_member(inner_field, value, is_embedded);
@@ -209,6 +224,45 @@ impl<'a> FieldChecker<'a> {
             }
             Value::Null | Value::Unreadable => {}
         }
+    }
+
+    /// Returns the fields to which the `value` among `members` may go.
+    fn targets_among<'v>(&self, members: &'v [(String, Value)]) -> impl Iterator<Item = &'v str> {
+        let has_value = members.iter().any(|(name, _)| name == "value");
+        let is_target = |name: &str| {
+            let name = name.to_ascii_lowercase();
+            let stem = ["_name", "name"]
+                .iter()
+                .find_map(|end| name.strip_suffix(end))
+                .filter(|stem| !stem.is_empty());
+            TARGET_NAMES.contains(&stem.unwrap_or(&name))
+        };
+        let targets = members.iter().filter(move |(name, _)| has_value && is_target(name));
+        targets.filter_map(|(_, path)| path.as_text().map(last_name_in))
+    }
+
+    /// Notes whether the note of a record in a batch has the name of somebody else than the record's person.
+    fn check_note_in_record(&mut self, members: &[(String, Value)]) {
+        let (rules, keys) = (self.tokenizer.rules(), self.tokenizer.keys());
+        let notes = members
+            .iter()
+            .filter(|(name, _)| self.personal_stand_in.is_some() && self.has_note(name));
+        let mut named = notes
+            .filter_map(|(_, note)| note.as_text())
+            .flat_map(people_named_in)
+            .peekable();
+        if named.peek().is_none() {
+            return;
+        }
+        let owners = members.iter().filter_map(|(name, id)| match id {
+            Value::Scalar(id) if rules.name_person(name) && !rules.is_own_key(name) => {
+                Some(keys.person_token(self.values.get(id.as_str()).unwrap_or(&id.canonical())))
+            }
+            _ => None,
+        });
+        let owners: BTreeSet<PersonToken> = owners.collect();
+        let has_other = !owners.is_empty() && named.any(|person| !owners.contains(&person));
+        self.found.has_name_of_other |= has_other;
     }
 
     /// Checks the values for the placeholders of the statements among the members of a `request`.
@@ -347,6 +401,10 @@ impl<'a> FieldChecker<'a> {
         !may_have_statement(field) && self.tokenizer.rules().have_note_in(field)
     }
 
+    fn is_replaced(&self, field: &str) -> bool {
+        self.tokenizer.rules().have_rule_for(field) && !self.is_kept(field)
+    }
+
     fn is_kept(&self, field: &str) -> bool {
         let rules = self.tokenizer.rules();
         !SEARCH_FIELDS.contains(&field) && (rules.keep_wherever_ruled(field) || field == "code" && rules.is_fhir)
@@ -357,18 +415,25 @@ impl<'a> FieldChecker<'a> {
         if self.restored.is_empty() {
             return;
         }
-        let plain_text = with_plain_hyphens(text);
-        let plain_text = with_usual_prefixes(&plain_text);
-        let tokens = find_tokens(&plain_text).map(|range| in_original_case(&plain_text[range]));
-        let names = tokens.filter(|token| is_name_token(token));
-        let mut people = names.flat_map(|token| token.parse::<PersonToken>()).peekable();
-        if people.peek().is_some() && self.has_note(field) {
+        let people = people_named_in(text);
+        if !people.is_empty() && self.has_note(field) {
             self.found.people_in_notes.extend(people);
         }
         if self.found.kept.is_none() && self.is_kept(field) && self.has_stand_in(text) {
             self.found.kept = Some(field.to_owned());
         }
     }
+}
+
+/// Returns the people of whose names `text` has the tokens.
+fn people_named_in(text: &str) -> Vec<PersonToken> {
+    let text = with_plain_hyphens(text);
+    let text = with_usual_prefixes(&text);
+    let tokens = find_tokens(&text).map(|range| in_original_case(&text[range]));
+    tokens
+        .filter(|token| is_name_token(token))
+        .flat_map(|token| token.parse())
+        .collect()
 }
 
 /// Returns an object with these `members`. Strings of JSON are parsed, because GraphQL accepts its `variables` as one.
@@ -388,6 +453,12 @@ fn last_name_in(path: &str) -> &str {
     names
         .find(|name| name.contains(char::is_alphabetic))
         .unwrap_or_default()
+}
+
+/// Returns the field that ends a path such as `/patients/7/status.json` or `/Patients(7)/status/$value`.
+fn field_in_path(path: &str) -> &str {
+    let segment = path.rsplit('/').find(|segment| !["", "$value"].contains(segment));
+    segment.unwrap_or_default().trim_end_matches(".json")
 }
 
 /// Returns whether a request for `path` only looks for records.

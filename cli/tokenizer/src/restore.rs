@@ -53,6 +53,8 @@ struct Original {
     is_shared: bool,
     /// The person in whose record it first was.
     record_owner: Option<PersonToken>,
+    /// Whether another person's record has had it since.
+    has_other_owner: bool,
     /// Whether it stands for different values, as two people's email addresses that differ only in case do.
     is_ambiguous: bool,
     /// Whether the stand-in has the form of a decimal number.
@@ -200,6 +202,13 @@ impl IssuedStandIns {
                     is_personal || differs_in_fraction || owners.is_some_and(|(first, second)| first != second);
                 earlier.is_ambiguous || is_other && matches!(form, Form::Token) && !earlier.value.nfc().eq(value.nfc())
             });
+            let has_other_owner = earlier.is_some_and(|earlier| {
+                earlier.has_other_owner
+                    || earlier
+                        .record_owner
+                        .zip(record_owner)
+                        .is_some_and(|(first, second)| first != second)
+            });
             let record_owner = earlier.and_then(|earlier| earlier.record_owner).or(record_owner);
             match earlier {
                 // A reference to a person does not say whose token it is, but their own record has.
@@ -217,6 +226,7 @@ impl IssuedStandIns {
                 owners,
                 is_shared,
                 record_owner,
+                has_other_owner,
                 is_ambiguous,
                 has_one_point,
                 json_types,
@@ -250,6 +260,14 @@ impl IssuedStandIns {
     /// Returns the people whose values were turned back since the last call.
     pub fn take_owners(&mut self) -> BTreeSet<PersonToken> {
         std::mem::take(&mut self.owners)
+    }
+
+    /// Returns the person in whose records `stand_in` was shown, unless it was in those of several.
+    pub fn only_owner_of(&self, stand_in: &str) -> Option<PersonToken> {
+        self.originals
+            .get(stand_in)
+            .filter(|original| !original.has_other_owner)?
+            .record_owner
     }
 
     /// Returns the link for which `token` stands.
