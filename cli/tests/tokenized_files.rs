@@ -401,3 +401,18 @@ async fn further_tables_join_with_those_of_the_first_sample() {
         symbolon data add both patients.csv visits.csv --yes",
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_keeps_to_its_id_and_outlasts_a_new_person_field() {
+    let world = World::with_a_bot().await;
+    let shown = world.expect_exit(
+        0,
+        r"printf 'id,name,dob,diagnosis\nInPatient/7,Ann Ash,1980-01-05,E11\n7,Bob Beech,1981-02-06,I10\n' > old.csv
+        printf 'id,mrn,name,dob\n7,MR-1,Bob Beech,1981-02-06\n' > new.csv
+        symbolon data add wards old.csv --store --yes >/dev/null && symbolon data erase wards InPatient/7 --yes >/dev/null &&
+        symbolon data hide wards old.csv",
+    );
+    assert!(shown.contains("I10") && !shown.contains("E11"), "{shown}");
+    let change = "symbolon data add wards new.csv --replace --rule mrn=person --yes";
+    world.expect_output(2, change, "cannot become a person field");
+}

@@ -40,7 +40,8 @@ async fn an_mcp_server_returns_only_stand_ins() {
     };
     let tools = json!([
         {"name": "query", "outputSchema": {}, "description": "Example: 123-45-6789", "inputSchema": {"properties": {
-            "dob": {"enum": ["1980-05-15"]}, "ward": {"enum": ["north"]}, "description": {"type": "string"},
+            "dob": {"enum": ["1980-05-15"]}, "patient_name": {"enum": ["Smith"]},
+            "ward": {"enum": ["north"]}, "description": {"type": "string"},
             "ssn": {"$ref": "#/$defs/Name"}}, "$defs": {"Name": {"enum": ["Smith"]}}}},
         {"name": "list_tables", "outputSchema": {}, "description": "Ask help@clinic.example"},
         {"name": "list_and_save", "annotations": {"readOnlyHint": false}},

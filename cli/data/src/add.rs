@@ -13,7 +13,7 @@ use symbolon_cli_common::session::secret_path;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, MetadataChange, PutOptions};
 use symbolon_crypto::secret::Secret;
-use symbolon_tokenizer::field_names::{header_score, precedes_person};
+use symbolon_tokenizer::field_names::{header_score, may_have_other_ids, precedes_person};
 use symbolon_tokenizer::proposal::Sample;
 use symbolon_tokenizer::{KeyVersion, Lookups, Person, RecordReader, Rule, Rules, Tokenizer};
 use symbolon_wire::Code;
@@ -206,7 +206,9 @@ fn check_person_fields(rule_set: &RuleSet, earlier: &Rules, rules: &Rules, versi
         ));
     }
     // An `id` yields to any other person field.
-    let mut own_fields = earlier.record_forms.person.names().into_iter();
+    let is_second_id = |field: &&str| earlier.name_person("id") && may_have_other_ids("id", field);
+    let sampled_fields = rules.record_forms.person.names().into_iter().filter(is_second_id);
+    let mut own_fields = earlier.record_forms.person.names().into_iter().chain(sampled_fields);
     if let Some(field) = own_fields.find(|field| rules.name_person(field) && !earlier.name_person(field)) {
         return Err(usage(format!("{} cannot become a person field", printable(field)))
             .because("the people's own records have it, so those who were erased by their id would be shown again")

@@ -175,9 +175,17 @@ impl RuleSet {
     }
 }
 
+/// Returns the 7 of `Patient/7` or `https://clinic.example/Patient/7`. `InPatient/7` is an id as a whole.
+pub(crate) fn without_patient_type(reference: &str) -> &str {
+    let parts = reference.rsplit_once("Patient/");
+    parts
+        .filter(|(start, _)| !start.ends_with(char::is_alphanumeric))
+        .map_or(reference, |(_, id)| id.trim_start())
+}
+
 /// Returns the id or the token in what the user has typed, which may be a FHIR reference.
 pub(crate) fn bare_id(name: &str) -> &str {
-    let id = name.rsplit("Patient/").next().unwrap_or(name).trim();
+    let id = without_patient_type(name.trim());
     id.split_once("/_history/").map_or(id, |(id, _)| id)
 }
 

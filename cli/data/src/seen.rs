@@ -186,7 +186,8 @@ impl PersonHistory {
         }
         settings.output.list(
             &records,
-            "this cluster's audit log shows nobody who saw this person; check that this is the exact value of their person field",
+            "in this period, this cluster's audit log shows nobody who saw this person; check any --since and --until, and \
+             that this is the exact value of their person field",
         )
     }
 

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use serde_json::Value;
 use symbolon_cli_common::failure::Error;
 use symbolon_data::{Session, SharedStandIns};
+use symbolon_tokenizer::field_names::suggests_identity;
 
 /// The members that describe a server, a tool or an argument in words.
 const DESCRIPTIONS: [&str; 3] = ["instructions", "description", "title"];
@@ -77,7 +78,9 @@ fn remove_personal_values(schema: &mut Value, session: &Session) {
     while let Some(value) = pending.pop() {
         let arguments = value.get_mut("properties").and_then(Value::as_object_mut);
         for (name, argument) in arguments.into_iter().flatten() {
-            if session.with_rules(|rules| rules.have_identity_in(name)) {
+            if session.with_rules(|rules| {
+                rules.have_identity_in(name) || !rules.have_rule_for(name) && suggests_identity(name)
+            }) {
                 remove_values(argument, &mut references);
             }
         }

@@ -6,18 +6,21 @@ use symbolon_tokenizer::find_tokens;
 pub(super) const ERROR_CHARS_MAX: usize = 300;
 
 /// The words that errors commonly have. None of them is a common name.
-const VOCABULARY: &str = "a aborted access aggregate allowed already ambiguous an and any appear are argument arguments \
-    array at authentication available bad be because been boolean busy by call calling can canceled cancelled cannot cast \
-    character check clause closed column columns conflict connect connection consent constraint could create database date \
-    deadlock delete denied detected did directory does duplicate empty end error exceeded exception execute executing \
-    execution exist exists expected expired failed failure field file for forbidden foreign format found from function given \
-    group has have id in incorrect input insert integer internal invalid is it json key large limit locked lost malformed \
-    many match method missing mode more must name near neither never no none nor not nothing null number object of on one only open operation \
-    operator or out outside parameter parameters parse path patient permission permitted person please property queries query \
-    range rate read record refused relation request requests required resource response restricted result results retry row \
-    rows schema select server service sql statement string such supported syntax table than that the this time timed \
-    timeout timestamp to too tool transaction try type unable unauthorized unavailable undefined unexpected unique unknown \
-    unless unsupported update used user valid validating validation value values violates was with withdrawn without write wrong";
+const VOCABULARY: &str = "\
+    a aborted access aggregate allowed already ambiguous an and any appear are argument arguments array at \
+    authentication available bad be because been boolean busy but by call calling can canceled cancelled cannot cast \
+    character check clause closed column columns completed conflict connect connection consent constraint could \
+    create database date deadlock delete denied detected did directory does duplicate empty end error exceeded \
+    exception execute executing execution exist exists expected expired failed failure field file for forbidden \
+    foreign format found from function given group has have id in incorrect input insert integer internal invalid is \
+    it json key large limit locked lost malformed many match method missing mode more must name near neither never \
+    no none nor not nothing null number object of on one only open operation operator or out outside parameter \
+    parameters parse partially path patient permission permitted person please property queries query range rate \
+    read record refused relation request requests required resource response restricted result results retry row \
+    rows saved schema select server service sql statement stored string succeeded successful successfully such \
+    supported syntax table than that the this time timed timeout timestamp to too tool transaction try type unable \
+    unauthorized unavailable undefined unexpected unique unknown unless unsupported update used user valid \
+    validating validation value values violates was with withdrawn without write wrong";
 
 /// Cuts `error` where it could begin to quote a value, and omits the words that could be one. Data tokens stay.
 pub(super) fn without_values(error: &str) -> String {
@@ -88,6 +91,10 @@ mod tests {
             (
                 "It can't be used, and doesn’t exist",
                 "It can't be used, and doesn’t exist",
+            ),
+            (
+                "Write succeeded but notification failed",
+                "Write succeeded but … failed",
             ),
             ("Never retry this request", "Never retry this request"),
             ("duplicate key (name)=(Smith)", "duplicate key …"),

@@ -6,6 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use crate::dates::is_date;
 use crate::field_names::{header_score, is_foreign_key, looks_like_field_name, personal_kind};
 use crate::field_words::field_words;
 use crate::json::{Value, is_identifier};
@@ -165,6 +166,25 @@ pub(crate) struct TableStart {
     pub(crate) has_title: bool,
 }
 
+impl Table {
+    /// Returns whether a line of `titles` has a cell for each column, and an id in a column for ids.
+    fn has_record_in(&self, titles: &str) -> bool {
+        let rows = titles
+            .lines()
+            .filter_map(|line| parse_row(line, self.separator, true).ok()?);
+        let mut rows = rows.filter(|row| row.cells.len() == self.columns.names.len() && row.cells.len() > 2);
+        rows.any(|Row { cells, .. }| {
+            let texts = || cells.iter().map(|cell| cell.text.trim());
+            let is_id = |id: &str| id.contains(char::is_numeric) && !id.contains([' ', ':']) && !is_date(id, None);
+            // Spreadsheets number their columns, and titles have labels.
+            self.ids_in(&cells).any(is_id)
+                && 2 * texts().filter(|text| !text.is_empty()).count() > cells.len()
+                && !texts().any(|text| text.ends_with(':'))
+                && !texts().all(|text| text.len() <= 3)
+        })
+    }
+}
+
 impl TableStart {
     /// Finds the separator and the row whose cells have the highest total `score`, and among those the most cells.
     pub(crate) fn find(text: &str, is_last: bool, score: &dyn Fn(&str) -> usize) -> Result<Self, Error> {
@@ -271,6 +291,9 @@ impl TableStart {
                 row.line_break
             },
         };
+        if table.has_record_in(&text[first_row..start]) {
+            return Err(Error::RecordAboveHeader);
+        }
         let mut output = text[..first_row].to_owned();
         let names: Vec<Value> = table.columns.names.iter().map(Value::text).collect();
         let were_quoted: Vec<bool> = row.cells.iter().map(|cell| cell.is_quoted).collect();

@@ -33,7 +33,12 @@ pub(crate) fn guess_date(kind: &str, name: &str, values: &[String]) -> Option<Gu
         day.is_some_and(|day| is_date(day, Some("YYYYMMDD")))
     };
     for (format, digit_counts) in [("unix", 9..=10), ("unix-ms", 12..=13)] {
-        let is_unix_time = |value: &str| digit_counts.contains(&value.len()) && value.parse::<i64>().is_ok();
+        let is_unix_time = |value: &str| {
+            // A `time` with nine digits is more likely a duration than a day before 2001.
+            let is_duration =
+                value.len() == *digit_counts.start() && kind == "date" && name.to_lowercase().ends_with("time");
+            digit_counts.contains(&value.len()) && value.parse::<i64>().is_ok() && !is_duration
+        };
         if names_time && is_majority(count(&is_unix_time)) && !is_majority(count(&begins_with_date)) {
             return Some(Guess::Kind(format!("{kind} {format}")));
         }
@@ -43,7 +48,13 @@ pub(crate) fn guess_date(kind: &str, name: &str, values: &[String]) -> Option<Gu
     let may_be_version = ["version", "firmware", "software", "revision"]
         .iter()
         .any(|word| name.to_lowercase().contains(word));
-    let is_doubtful = |formats: &[&str]| formats == ["YYYYMMDD"] || may_be_version && formats.contains(&"DD.MM.YY");
+    // So do the doses 14-8-10. Programs that write dates with hyphens pad them.
+    let may_be_doses = count(&|value| value.len() < "01-01-26".len() && value.matches('-').count() == 2) > 0;
+    let is_doubtful = |formats: &[&str]| {
+        formats == ["YYYYMMDD"]
+            || may_be_version && formats.contains(&"DD.MM.YY")
+            || may_be_doses && formats.contains(&"YY-MM-DD")
+    };
     for formats in FORMATS.iter().filter(|formats| names_time || !is_doubtful(formats)) {
         let counts: Vec<usize> = formats
             .iter()
@@ -67,7 +78,8 @@ pub(crate) fn guess_date(kind: &str, name: &str, values: &[String]) -> Option<Gu
 fn names_time(name: &str) -> bool {
     const FILLERS: &str = "at on ts utc ms unix epoch key";
     const OTHER_WORDS: &str = "candidate mandate lifetime runtime uptime downtime overtime";
-    const DURATION_WORDS: &str = "total elapsed duration wait waiting avg average mean cpu";
+    const DURATION_WORDS: &str =
+        "total elapsed duration wait waiting avg average mean cpu response processing execution load";
     let has = |words: &str, word: &str| words.split(' ').any(|other| other == word);
     let words = field_words(name);
     let last_word = words

@@ -46,7 +46,7 @@ const RESEARCH_YEARS: Range<i32> = 2101..2222;
 pub(crate) enum Shift {
     /// The date loses its time of day, and a year or a month counts as its first day.
     Birthday,
-    /// A year or a month counts as its last day, so that no event precedes the birth.
+    /// A year or a month moves at most as far as its last day does, so that no event precedes the birth.
     Earlier,
 }
 
@@ -166,10 +166,11 @@ impl Shift {
         if version == KeyVersion::One {
             return Some(year.to_string());
         }
-        let is_last = self == Self::Earlier;
-        let anchor_month = Month::try_from(month.unwrap_or(if is_last { 12 } else { 1 }) as u8).ok()?;
-        let anchor_day = if is_last { anchor_month.length(year) } else { 1 };
-        let moved = earlier(Date::from_calendar_date(year, anchor_month, anchor_day).ok()?, person)?;
+        let first_day = |month: u16| Date::from_calendar_date(year, Month::try_from(month as u8).ok()?, 1).ok();
+        let moved = match self {
+            Self::Birthday => earlier(first_day(month.unwrap_or(1))?, person)?,
+            Self::Earlier => whole_months_earlier(first_day(month.unwrap_or(12))?, person)?,
+        };
         Some(write(if month.is_some() { "YYYY-MM" } else { "YYYY" }, moved))
     }
 }
@@ -179,6 +180,19 @@ fn earlier(date: Date, person: &Person) -> Option<Date> {
     #[cfg(feature = "sabotage")]
     let days = days + i32::from(date.day()) * i32::from(symbolon_sabotage::Bug::IntervalsChange.on());
     Date::from_julian_day(date.to_julian_day() - days).ok()
+}
+
+/// Moves the first day of a month back by the months that always fit into the person's shift. With the shift in days,
+/// two different months could become one.
+fn whole_months_earlier(date: Date, person: &Person) -> Option<Date> {
+    /// The most days that one, two and more months in a row have.
+    const LONGEST_SPANS: [u16; 11] = [31, 62, 92, 123, 153, 184, 215, 245, 276, 306, 337];
+    let count = LONGEST_SPANS
+        .iter()
+        .filter(|days| **days <= person.shift_days())
+        .count() as u8;
+    let year = date.year() - i32::from(count >= u8::from(date.month()));
+    Date::from_calendar_date(year, date.month().nth_prev(count), 1).ok()
 }
 
 fn other_day_of_year(date: Date, person: &Person) -> Option<Date> {
@@ -229,6 +243,10 @@ pub(crate) fn find_all_iso_dates(text: &str) -> impl Iterator<Item = (Range<usiz
             || last_word.is_some_and(is_label) && text[..range.start].ends_with('-')
             || is_date_at(range.start.saturating_sub(11)..range.start - 1);
         let is_end = !word_after.starts_with(char::is_alphanumeric) || is_date_at(range.end + 1..range.end + 11);
+        // The end of `2026-03-10/14` would not move with its beginning.
+        let last_day = text[range.end..].strip_prefix(['/', '–']).unwrap_or_default();
+        let digit_count = last_day.bytes().take(3).take_while(u8::is_ascii_digit).count();
+        let is_end = is_end && (!(1..=2).contains(&digit_count) || last_day[digit_count..].starts_with(':'));
         let is_in_word = text[..range.start].ends_with(|sign: char| sign.is_ascii_alphabetic());
         let is_in_number = text[..range.start].ends_with(|sign: char| sign.is_ascii_digit())
             || text[range.end..].starts_with(|sign: char| sign.is_ascii_digit());

@@ -75,6 +75,9 @@ impl TextDecoder {
             {
                 Err(Error::UnknownEncoding)
             }
+            _ if decoder.encoding() == WINDOWS_1252 && self.chosen.is_none() && has_utf_8(&output[old_length..]) => {
+                Err(Error::MixedEncodings(WINDOWS_1252.name()))
+            }
             DecoderResult::InputEmpty => Ok(()),
             _ => Err(Error::MixedEncodings(decoder.encoding().name())),
         }
@@ -158,6 +161,12 @@ fn is_other_script(text: &str) -> bool {
         || text
             .split(|sign: char| sign.is_ascii() || "\u{a0}«»…’".contains(sign))
             .any(is_long)
+}
+
+/// Returns whether text that was read as Windows-1252 has a letter in UTF-8, as `JosÃ©` does.
+fn has_utf_8(text: &str) -> bool {
+    let mut rests = text.split('Ã').skip(1);
+    rests.any(|rest| rest.starts_with(|sign| ('¡'..='¿').contains(&sign) && !"«»®°".contains(sign)))
 }
 
 /// Returns whether `text` begins with an accented letter of a Latin word, and has no other script.

@@ -224,7 +224,11 @@ pub(crate) fn are_answers(name: &str, items: &[Value]) -> bool {
     const OTHERS: &str = "code status statusCode httpStatusCode headers httpHeaders referenceId";
     let is_content =
         |(name, value): &(String, Value)| CONTENTS.contains(&&**name) && !matches!(value, Value::Scalar(_));
-    let is_part = |member: &(String, Value)| is_content(member) || OTHERS.split(' ').any(|other| other == member.0);
+    let is_part = |member: &(String, Value)| {
+        is_content(member)
+            || OTHERS.split(' ').any(|other| other == member.0)
+            || name == "responses" && member.0 == "id"
+    };
     let is_answer = |item: &Value| matches!(item, Value::Object(members) if members.iter().any(is_content) && members.iter().all(is_part));
     ["", "results", "responses", "compositeResponse"].contains(&name) && items.iter().all(is_answer)
 }

@@ -39,6 +39,9 @@ pub enum Error {
         "the row at line {0} is another header, with other columns; pass each table on its own, delete the rows that only describe its columns, or if it is a record, pass --one-header"
     )]
     OtherHeader(usize),
+    /// A row above the header is a record, and no title.
+    #[error("it has records above its header, as after sorting; move the header to the first line")]
+    RecordAboveHeader,
     /// A value has a character that the file's encoding lacks.
     #[error("a value cannot be written in the file's encoding; save the file as UTF-8")]
     Unencodable,

@@ -39,7 +39,7 @@ const KINDS_BY_NAME: [(&str, &str); 8] = [
     (
         "keep",
         "object type status gender sex code diagnosis icd icd10 amount currency count total totalsize totalcount done \
-         hasmore page perpage pagesize pagenumber totalpages totalelements limit offset country state unit quantity weight gewicht height active livemode \
+         hasmore hasnext hasnextpage haspreviouspage page perpage pagesize pagenumber totalpages totalelements limit offset country state unit quantity weight gewicht height active livemode \
          paid category priority",
     ),
     (
@@ -161,6 +161,14 @@ pub(crate) fn personal_kind([name, parent]: [&str; 2]) -> Option<Kind> {
     Kind::named(kind).filter(|kind| !matches!(kind, Kind::Keep | Kind::Link | Kind::Text))
 }
 
+/// Returns whether a field is named like a person's name or birthday. A `name`, a `first` or a `family` can be anything's.
+pub fn suggests_identity(name: &str) -> bool {
+    match personal_kind([name, ""]) {
+        Some(Kind::Name) => normalize(name).ends_with("name") && !is_plain_name(name),
+        kind => matches!(kind, Some(Kind::Date(_))),
+    }
+}
+
 /// Returns the name of a field without the ending in `last_name2`, `Passport No`, `identifiers` or `addresses`.
 pub(crate) fn stem_of(name: &str) -> &str {
     let name = name.trim_end_matches(char::is_numeric).trim_end_matches('.');
@@ -185,7 +193,24 @@ pub(crate) fn kind_of_parent(parent: &str) -> Option<Kind> {
             || ["first", "last", "middle", "given", "encounter"].contains(&name)
     };
     let mut names = [&*parent, stem_of(&parent)].into_iter();
-    names.find_map(|name| personal_kind([name, ""]).filter(|_| !is_ambiguous(name)))
+    let is_document = |name: &str| {
+        const DOCUMENTS: &str = "insurance licence license national passport policy tax";
+        let stem = ["id", "no", "number"].iter().find_map(|end| name.strip_suffix(end));
+        stem.is_some_and(|stem| names_person(stem) || DOCUMENTS.split(' ').any(|word| stem.ends_with(word)))
+    };
+    names.find_map(|name| match name {
+        "telecom" => Some(Kind::Alias),
+        _ if name == "identifier" || is_document(name) => Some(Kind::Id),
+        _ if name.strip_suffix("name").is_some_and(is_word_for_related_person) => Some(Kind::Name),
+        _ => personal_kind([name, ""]).filter(|_| !is_ambiguous(name)),
+    })
+}
+
+/// Returns whether a normalized `name` only says which of several addresses or numbers follows.
+pub(crate) fn is_label_of_item(name: &str) -> bool {
+    const LABELS: &str =
+        "billing business cell default home main office other personal primary private secondary shipping work";
+    name.bytes().all(|byte| byte.is_ascii_digit()) || LABELS.split(' ').any(|label| label == name)
 }
 
 /// Returns whether a normalized `parent` is an email or a card, whose `text` is more often a message than an identifier.

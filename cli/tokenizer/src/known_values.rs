@@ -357,6 +357,11 @@ impl KnownValues {
             } else {
                 value
             };
+            // A reference can describe its patient, as in `Ann Lee with asthma`.
+            let value = value
+                .split_once(" with ")
+                .filter(|_| class == ValueClass::Display)
+                .map_or(value, |(name, _)| name);
             let mut is_new = known.add(class, value);
             match class {
                 ValueClass::Name => known.note_name_part(part, value, is_new),
@@ -552,9 +557,17 @@ impl KnownValues {
         let Some(numbers) = numbers.filter(|numbers| !numbers.is_empty()) else {
             return Vec::new();
         };
-        let is_letter = |sign: char| sign.is_ascii_alphabetic();
+        // A claim number has one letter before or after the social security number, unlike a hash.
         let is_whole = |range: &Range<usize>| {
-            !text[..range.start].ends_with(is_letter) && !text[range.end..].starts_with(is_letter)
+            let before = text[..range.start]
+                .bytes()
+                .rev()
+                .take(2)
+                .take_while(u8::is_ascii_alphanumeric);
+            let after = text[range.end..].bytes().take(2).take_while(u8::is_ascii_alphanumeric);
+            let touches_letter = text[..range.start].ends_with(|sign: char| sign.is_ascii_alphabetic())
+                || text[range.end..].starts_with(|sign: char| sign.is_ascii_alphabetic());
+            !touches_letter || before.count() + after.count() == 1
         };
         let ranges = find_regrouped(text, &numbers).into_iter().filter(is_whole);
         ranges

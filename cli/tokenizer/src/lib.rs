@@ -21,6 +21,7 @@ mod fhir;
 mod field_errors;
 pub mod field_names;
 mod field_words;
+mod flattened_columns;
 mod free_text;
 mod implied_owners;
 pub mod json;

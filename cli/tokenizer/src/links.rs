@@ -126,6 +126,15 @@ impl StandInWriter<'_> {
             Some(start) if self.tokenizer.keys.version() == KeyVersion::Two => shown[start..].to_owned(),
             _ => shown,
         };
+        let is_relative =
+            !written.starts_with(['/', '?']) && origin.is_empty() && self.tokenizer.keys.version() == KeyVersion::Two;
+        let shown = match shown
+            .strip_prefix(&format!("{base}/"))
+            .filter(|rest| is_relative && rest.contains('?'))
+        {
+            Some(rest) => rest.to_owned(),
+            None => shown,
+        };
         match template_parameters(link)
             .filter(|_| shown.contains('?') && self.tokenizer.keys.version() == KeyVersion::Two)
         {

@@ -17,9 +17,11 @@ use crate::value_forms::without_umlauts;
 pub(crate) const FIELD_BOUNDARY: &str = concat!(
     // An empty field, as for a middle name, can be between the two.
     r#"</[\w:]+>\s*<[\w:]+(?:/>|>\s*</[\w:]+>)\s*<[\w:]+>|["']?\s*(?:,\s*(?:""|''|(?i-u:none|null|nan))?\s*,|[;|^]\s*(?:""|(?i-u:none|null|nan))?\s*[;|^])\s*["']?|"#,
+    // BigQuery and Athena have an object for each cell.
+    r#"["']\s*\}\s*,\s*\{\s*["'](?i-u:v|varcharvalue|stringvalue)["']\s*:\s*["']|"#,
     r#"["']\s*[;|\t]\s*["']|\b\*{1,2}\b|"#,
     r"\s{0,16}</[\w:]+>(?:\s*<dt>[^<>]{0,40}</dt>|\s*</tr>\s*<tr>\s*<t[hd]>[^<>]{0,40}[Nn]ame:?</t[hd]>)?\s*<[\w:]+(?: [^<>]{0,100})?>\s{0,16}|",
-    r"(?-u:[\s[:punct:]]{1,16})(?i-u:(?:first|middle|last|given|family|sur)[_ ]?(?:name| value)?|[flm]_?name|forename)(?-u:[\s[:punct:]0-9]{1,24})",
+    r"(?-u:[\s[:punct:]]{1,16})(?i-u:(?:first|middle|last|given|family|sur)[_ ]?(?:name| value)?|[flm]_?name|forename|vorname|nachname)(?-u:[\s[:punct:]0-9]{1,24})",
     r#"|["'](?:::\w+)?\]?\s*,\s*[bnuBNU]?["'](?:\w+["']\s*:\s*\[?\s*["'])?|\s*[|;^│┃┆┊║]\s*"#,
     r"|(?:\*{1,2}|</[a-z]{1,6}>),? (?:\*{1,2}|<[a-z]{1,6}>)?|,? (?:\*{1,2}|<[a-z]{1,6}>)|<br ?/?>|\b ?/ ?\b| - |\\, ",
     // These begin the next line of a quotation, a comment, a patch, a listing or a folded string.

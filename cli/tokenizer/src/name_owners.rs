@@ -1,10 +1,11 @@
 //! Decides whether a name in a person's record is their own. Only that makes it safe to show their free text.
 
 use crate::envelopes::{NAME_BYTES_MAX, is_wrapper};
-use crate::field_names::{has_own_ids, is_word_for_related_person, personal_kind, precedes_person};
+use crate::field_names::{has_own_ids, is_other_role, is_word_for_related_person, personal_kind, precedes_person};
 use crate::field_words::field_words;
+use crate::json::Value;
 use crate::keys::KeyVersion;
-use crate::rules::{Kind, normalize};
+use crate::rules::{Kind, Rules, normalize};
 
 /// The words for the things and the other people that have names in a record.
 const OTHER_OWNERS: [&str; 22] = [
@@ -130,6 +131,16 @@ fn has_unknown_owner(field: &str) -> bool {
 pub(crate) fn groups_fields_of_other(name: &str, parent: &str, version: KeyVersion) -> bool {
     GROUPS.contains(&&*normalize(name))
         && (has_other_owner(parent) || is_actor(parent) || version == KeyVersion::Two && is_unknown_parent(parent))
+}
+
+/// Returns whether an item of the `list` is like `{"name": "blood type", "value": "A"}`, so that its name is a label.
+pub(crate) fn is_labelled_value(list: &str, members: &[(String, Value)]) -> bool {
+    !list.starts_with("name") && members.iter().any(|(name, _)| name == "value")
+}
+
+/// Returns whether a member such as `author` or `employee`, inside a person's record, has another person.
+pub(crate) fn is_somebody_else(name: &str, rules: &Rules) -> bool {
+    is_other_role(name) || precedes_person(name) && !rules.cover_people(name)
 }
 
 /// Returns whether nothing says that the names in an object called `parent` are those of its record's person.

@@ -149,9 +149,12 @@ pub(crate) fn begins_prohibition(text: &str, range: Range<usize>) -> bool {
 /// Returns whether a folded `name` has more than initials, titles and numbers, and than what programs make of two missing parts, as in `NA NA`.
 pub(crate) fn has_word_of_name(name: &str) -> bool {
     let is_marker = |word: &str| {
-        ["na", "nan", "none", "null", "undefined"].contains(&word)
+        ["na", "nan", "none", "null", "undefined", "true", "false"].contains(&word)
             || TITLES.contains(&word)
             || !word.contains(char::is_alphabetic)
     };
-    name == "na" || name.contains(is_unspaced) || !words(name).all(is_marker)
+    // These are like an email address, `#REF!` and `[object Object]`.
+    let is_other_value =
+        name.contains('@') && !name.contains(' ') || name.starts_with(['#', '=', '<']) || name.starts_with("[object ");
+    !is_other_value && (name == "na" || name.contains(is_unspaced) || !words(name).all(is_marker))
 }

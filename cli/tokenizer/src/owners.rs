@@ -18,7 +18,7 @@ use crate::json::{Value, is_identifier};
 use crate::keys::KeyVersion;
 use crate::name_owners::{has_other_owner, is_role_at_work};
 use crate::notices::NoticeKind;
-use crate::person_fields::{PersonFields, is_named_id};
+use crate::person_fields::{PersonFields, is_name_of_type, is_named_id};
 use crate::person_ids::{has_thousands, id_in_link, ids_in_cell, is_person_id};
 use crate::planner::{Place, Planner, type_name};
 use crate::record_forms::{FormVerdict, field_names, has_grouped_identity};
@@ -102,6 +102,12 @@ impl<'a> Planner<'a> {
             .filter(|_| self.keys.stores_people())
         {
             self.leave_out(NoticeKind::Unidentified, &rule.field);
+            return None;
+        }
+        if let Some(name) = fields.only_id_of_other_range()
+            && (self.keys.version() == KeyVersion::Two || self.keys.stores_people())
+        {
+            self.leave_out(NoticeKind::Unidentified, name);
             return None;
         }
         if let Some(name) = fields
@@ -549,6 +555,10 @@ impl<'a> Planner<'a> {
     /// Notes the personal values in a field that is removed, because free text may repeat them. `names` are those of the
     /// field and of its parent, which is empty for the person's own object.
     pub(crate) fn note_removed_value(&mut self, value: &Value, names: [&str; 2], person: Option<usize>) {
+        let names = match names {
+            [wrapper, name] if is_name_of_type(wrapper) => [name, ""],
+            names => names,
+        };
         let (Some(position), [name, _]) = (person, names) else {
             return;
         };

@@ -332,14 +332,19 @@ pub(crate) fn could_be_amount(text: &str, range: Range<usize>) -> bool {
 }
 
 fn follows_label(before: &str) -> bool {
-    const LABELS: [&str; 4] = ["tel", "ph", "ssn", "security"];
-    const BEGINNINGS: [&str; 4] = ["telef", "call", "fax", "mobil"];
+    const LABELS: &str = "tel ph ssn security mobil mobile mobilnummer callback";
+    const BEGINNINGS: [&str; 2] = ["telef", "fax"];
+    /// The words between "call" and a number. In "on call: heparin 500-750-1250", the number is none to call.
+    const FILLERS: &str = "at back her him me on patient pt them to us";
     let words = field_words(&before[before.ceil_char_boundary(before.len().saturating_sub(20))..]);
-    words
-        .iter()
-        .map(|word| word.trim_end_matches(char::is_numeric))
-        .any(|word| {
-            LABELS.contains(&word) || word.contains("phone") || BEGINNINGS.iter().any(|start| word.starts_with(start))
+    let mut words = words.iter().map(|word| word.trim_end_matches(char::is_numeric));
+    let is_among = |list: &str, word: &str| list.split(' ').any(|other| other == word);
+    let last_word = words.clone().rfind(|word| !is_among(FILLERS, word));
+    let is_call = |word: &str| word.starts_with("call");
+    last_word.is_some_and(is_call)
+        || matches!(words.clone().next_back(), Some("at" | "on")) && words.clone().any(is_call)
+        || words.any(|word| {
+            is_among(LABELS, word) || word.contains("phone") || BEGINNINGS.iter().any(|start| word.starts_with(start))
         })
 }
 

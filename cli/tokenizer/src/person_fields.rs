@@ -6,10 +6,10 @@ use std::sync::Arc;
 use crate::dates::Shift;
 use crate::envelopes::{is_named_thing, is_type_wrapper};
 use crate::field_names::{
-    has_own_ids, is_foreign_key, is_plain_name, is_role_of_subject, is_subject_of_record, is_word_for_relative,
-    personal_kind, precedes_person,
+    is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_relative, personal_kind, precedes_person,
 };
 use crate::field_words::has_id_abbreviation;
+use crate::flattened_columns::{is_id_of_other_range, is_id_of_role, is_id_of_subject, without_wrapper};
 use crate::implied_owners::Evidence;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken};
@@ -67,14 +67,18 @@ pub(crate) struct UnclaimedId<'v> {
 
 impl<'v> UnclaimedId<'v> {
     fn of((name, rule, value): Member<'v, '_>) -> Option<Self> {
-        let kind = rule.map(|rule| rule.kind);
+        let column = without_wrapper(name);
+        // The rule for any `id` or `reference` says nothing about such a column.
+        let is_general =
+            |rule: &&Arc<Rule>| column != name && (rule.is_plain_person_id() || rule.kind == Kind::Reference);
+        let kind = rule.filter(|rule| !is_general(rule)).map(|rule| rule.kind);
         let could_be_id = matches!(
             kind,
             None | Some(Kind::Keep | Kind::Remove | Kind::Id | Kind::IntegerId | Kind::Number)
         );
         let words = || PATIENT_WORDS.into_iter().chain(CUSTOMER_WORDS);
         // This runs for most values, so it avoids the cost of normalizing their names.
-        let name_of_person = with_word_for_person_first(Some(name.trim_start_matches('_')).filter(|_| could_be_id)?);
+        let name_of_person = with_word_for_person_first(Some(column.trim_start_matches('_')).filter(|_| could_be_id)?);
         let start = name_of_person.get(..3)?;
         words().find(|word| word[..3].eq_ignore_ascii_case(start))?;
         let letters = normalize(&name_of_person);
@@ -85,7 +89,8 @@ impl<'v> UnclaimedId<'v> {
         let id = single_id(value)?;
         // Without an ending, the field can have a flag, a name or a title.
         let looks_like_id = !ending.is_empty() || id.contains(char::is_numeric) && !id.contains(' ');
-        (looks_like_id && is_person_id(id) && letters != "subject").then_some(Self {
+        let is_topic = letters == "subject" && !id.contains("Patient/");
+        (looks_like_id && is_person_id(id) && !is_topic).then_some(Self {
             name,
             id,
             kind,
@@ -122,6 +127,8 @@ pub(crate) struct PersonFields<'v, 'r> {
     unclaimed_ids: Vec<UnclaimedId<'v>>,
     /// The name and the value of a field without a rule that a join has renamed, such as `id_1`.
     renamed_id: Option<(&'v str, &'v str)>,
+    /// The first of the inner ids, if that is a column such as `visit.id`.
+    id_of_other_range: Option<&'v str>,
     /// The value of the person field `_id`.
     underscored_id: Option<&'v str>,
     /// Whether two fields are both called `id`, and have different values.
@@ -154,7 +161,7 @@ pub(crate) struct PersonFields<'v, 'r> {
 impl<'v, 'r> PersonFields<'v, 'r> {
     pub(crate) fn collect(members: impl Iterator<Item = Member<'v, 'r>>, version: KeyVersion) -> Self {
         let (mut fields, mut last_own_id, mut has_other_key) = (Self::default(), None, false);
-        let (mut id_of_subject, mut has_own_identity) = (None, false);
+        let (mut id_of_subject, mut has_own_identity, mut ids_of_roles) = (None, false, Vec::new());
         for member @ (name, rule, value) in members {
             has_other_key |= is_named_id(name) && rule.is_none_or(|rule| !rule.names_person());
             fields.unclaimed_ids.extend(UnclaimedId::of(member));
@@ -240,9 +247,25 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                         .rsplit_once('.')
                         .is_some_and(|(parent, _)| is_word_for_relative(parent));
                     fields.listed_ids.extend(is_relative.then_some(id));
+                    if fields.inner_ids.is_empty() && is_id_of_other_range(name) {
+                        fields.id_of_other_range = Some(name);
+                    }
                     fields.inner_ids.push((id, rule));
                 }
+                false if rule.is_plain_person_id() && is_id_of_role(name) => {
+                    ids_of_roles.push(fields.named_ids.len());
+                    fields.named_ids.push((id, rule));
+                }
                 false => fields.named_ids.push((id, rule)),
+            }
+        }
+        if has_own_identity && !fields.own_ids.is_empty() {
+            for position in ids_of_roles.into_iter().rev() {
+                match version {
+                    // The tokens of these sets must not change, so the row needs both keys.
+                    KeyVersion::One => fields.listed_ids.extend(fields.own_ids.first().map(|(id, _)| *id)),
+                    KeyVersion::Two => fields.inner_ids.push(fields.named_ids.remove(position)),
+                }
             }
         }
         fields.renamed_id = fields.renamed_id.or(id_of_subject.filter(|_| !has_own_identity));
@@ -296,6 +319,11 @@ impl<'v, 'r> PersonFields<'v, 'r> {
         let mut fields = self.unclaimed_ids.iter();
         let field = fields.find(|field| field.is_patient && field.is_undecided())?;
         (self.named_ids.is_empty() && !self.has_name && !self.describes_person).then_some(field.id)
+    }
+
+    /// Returns the column such as `visit.id` that would be taken for the person's, because the row has no other.
+    pub(crate) fn only_id_of_other_range(&self) -> Option<&'v str> {
+        self.id_of_other_range.filter(|_| self.first_rule().is_none())
     }
 
     /// Returns the field that has the `id` of another table, which was joined with that of the people.
@@ -387,6 +415,11 @@ pub(crate) fn single_id(value: &Value) -> Option<&str> {
     }
 }
 
+/// Returns whether Avro or Go may wrap a value that could also be null in a member of this name.
+pub(crate) fn is_name_of_type(name: &str) -> bool {
+    TYPE_NAMES.iter().any(|other| name.eq_ignore_ascii_case(other))
+}
+
 /// Returns the ids in a list, or in an object such as `{"value": "7"}`.
 fn wrapped_ids(value: &Value) -> Vec<&str> {
     match value {
@@ -401,7 +434,7 @@ fn wrapped_ids(value: &Value) -> Vec<&str> {
         }
         Value::Object(members) => {
             let is_record = members.iter().any(|(name, _)| is_named_id(name));
-            let is_type = |name: &str| !is_record && TYPE_NAMES.iter().any(|other| name.eq_ignore_ascii_case(other));
+            let is_type = |name: &str| !is_record && is_name_of_type(name);
             let wrapped = members
                 .iter()
                 .find(|(name, _)| name == "value" || is_type_wrapper(name) || is_type(name));
@@ -461,12 +494,6 @@ fn has_table_alias(name: &str) -> bool {
     table.is_some_and(|table| {
         table.trim_end_matches(char::is_numeric).len() == 1 || table.ends_with('s') && precedes_person(table)
     })
-}
-
-/// Returns whether a column is like `participant.id`, and so may say whom its row is about.
-fn is_id_of_subject(name: &str) -> bool {
-    let role = name.strip_suffix(".id");
-    role.is_some_and(|role| is_role_of_subject(role) && !has_own_ids(role) && !precedes_person(role))
 }
 
 /// Returns whether a field of this name has another id of its record's person, by which an API may look them up.

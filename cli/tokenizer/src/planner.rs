@@ -12,13 +12,15 @@ use crate::envelopes::{
 };
 use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
 use crate::field_names::{
-    embedded_subject, is_foreign_key, is_other_role, is_word_for_attendees, is_word_for_person, looks_like_field_name,
+    embedded_subject, is_foreign_key, is_word_for_attendees, is_word_for_person, looks_like_field_name,
 };
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::{KeyVersion, Keys, PersonToken};
 use crate::links::leads_to_page;
-use crate::name_owners::{groups_fields_of_other, is_nested_name_of_other, is_unknown_parent};
+use crate::name_owners::{
+    groups_fields_of_other, is_labelled_value, is_nested_name_of_other, is_somebody_else, is_unknown_parent,
+};
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::person_fields::{PersonFields, is_labelled_id, is_named_id, is_own_key};
 use crate::person_ids::{id_in_link, is_null_marker, is_person_id};
@@ -530,9 +532,10 @@ impl<'a> Planner<'a> {
             && owners.people.is_empty()
             && place.person.is_none()
             && self.keys.stores_people()
-            && members.iter().zip(&rules).any(|((name, _), (rule, _))| {
-                rule.is_some_and(|rule| rule.kind == Kind::Remove) && embedded_subject(name).is_some()
-            })
+            && (subject.evidence == Evidence::NestedPatient && members.iter().any(|(name, _)| name == "_links")
+                || members.iter().zip(&rules).any(|((name, _), (rule, _))| {
+                    rule.is_some_and(|rule| rule.kind == Kind::Remove) && embedded_subject(name).is_some()
+                }))
         {
             listed_people.push(self.add_person(&subject.id));
         }
@@ -561,6 +564,7 @@ impl<'a> Planner<'a> {
             .then(|| self.rule_for_keys(&members, place))
             .flatten();
 
+        let is_property = place.is_item && is_labelled_value(place.name, &members);
         let has_like_entries = !has_field_names && are_alike(&members);
 
         parts.reserve_exact(members.len());
@@ -570,11 +574,12 @@ impl<'a> Planner<'a> {
                 let is_unknown = || {
                     self.keys.version() == KeyVersion::Two
                         && !rule.field.contains('.')
-                        && (is_unknown_parent(place.name) || place.person.is_some() && is_other_role(place.name))
+                        && (is_unknown_parent(place.name)
+                            || place.person.is_some() && is_somebody_else(place.name, self.rules))
                 };
                 rule.kind == Kind::Name
                     && !place.is_fhir
-                    && (is_nested_name_of_other(place.name, &rule.field) || is_unknown())
+                    && (is_nested_name_of_other(place.name, &rule.field) || is_property || is_unknown())
             };
             let may_have_name = rule.is_none_or(|rule| rule.kind == Kind::Name);
             let has_other_name = place.has_other_name

@@ -6,7 +6,7 @@
 use serde_json::value::RawValue;
 
 use crate::Error;
-use crate::field_names::personal_kind;
+use crate::field_names::{is_plain_name, personal_kind};
 use crate::json::{EditedJson, Node, names_and_values, parse_raw};
 use crate::rules::Kind;
 
@@ -142,21 +142,29 @@ impl Walker<'_, '_> {
                 .try_for_each(|item| self.walk(item, context, depth + 1))?,
             Node::Object(_) if context == Context::Embedded => self.walk_embedded(raw, depth + 1)?,
             Node::Object(_) if context == Context::Setting => {
-                names_and_values(raw)?.try_for_each(|child| self.walk(child, context, depth + 1))?;
+                let mut children = names_and_values(raw)?;
+                while let Some((name, value)) = children.next().zip(children.next()) {
+                    self.walk(name, context, depth + 1)?;
+                    self.walk_named(name.get().trim_matches('"'), value, context, depth + 1)?;
+                }
             }
             Node::Object(variables) if context == Context::Variables => {
-                variables
-                    .into_iter()
-                    .try_for_each(|(name, value)| self.walk_variable(&name, value, depth + 1))?;
+                variables.into_iter().try_for_each(|(name, value)| {
+                    match value.get().starts_with(char::is_numeric) {
+                        true => self.walk_member(&format!("{name:?}"), value, depth + 1),
+                        false => self.walk_named(&name, value, Context::Content, depth + 1),
+                    }
+                })?;
             }
             Node::Object(members) => self.walk_message(members, context, depth + 1)?,
         }
         Ok(())
     }
 
-    /// Walks a variable of a stored prompt. A name such as `last_name` says what its value is.
-    fn walk_variable(&mut self, name: &str, raw: &RawValue, depth: usize) -> Result<(), Error> {
+    /// Walks a variable of a stored prompt, or a member of a setting. A name such as `last_name` says what its value is.
+    fn walk_named(&mut self, name: &str, raw: &RawValue, context: Context, depth: usize) -> Result<(), Error> {
         if personal_kind([name, ""]) == Some(Kind::Name)
+            && (context == Context::Content || !is_plain_name(name))
             && let Node::Scalar(value) = Node::of(raw, depth)?
         {
             let label = format!("{name:?}:");
@@ -166,7 +174,7 @@ impl Walker<'_, '_> {
                 return Ok(());
             }
         }
-        self.walk(raw, Context::Content, depth)
+        self.walk(raw, context, depth)
     }
 
     /// Walks an object inside a text. Whether an integer is an id or a quantity depends on the name of its member.
@@ -215,7 +223,7 @@ impl Walker<'_, '_> {
             return Ok(());
         }
         if context == Context::Conversation && text_of("role").as_deref() == Some("assistant") {
-            let mut contents = members.iter().filter(|(name, _)| name == "content");
+            let mut contents = members.iter().filter(|(name, _)| name == "content" || name == "name");
             return contents.try_for_each(|(_, content)| self.walk_own_text(content, depth));
         }
         let is_text = match kind.as_str() {

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use crate::csv::KNOWN_COLUMN_SCORE;
 use crate::date_guess::guess_date;
 use crate::dates::date_and_time;
-use crate::envelopes::{has_things, is_named_thing, is_type_of_other_range, unwrapped};
+use crate::envelopes::{has_things, is_named_thing, is_type_of_other_range, is_wrapper, unwrapped};
 use crate::fhir::{Definition, imitates_resource};
 use crate::field_names::{
     DOUBTFUL_PEOPLE, has_fixed_format, has_own_text, header_score, is_foreign_key, is_kept_by_accident, is_other_role,
@@ -317,12 +317,18 @@ impl Sample {
                 .zip(other_id)
                 .map(|((position, ..), name)| (*position, name.clone()));
         }
-        for (position, _, id) in &candidates {
+        let has_birthday = scalars
+            .iter()
+            .any(|(_, name, _)| kind_by_name(name) == Some("birthday"));
+        for (position, name, id) in &candidates {
             let Some(field) = self.fields.get_mut(*position) else {
                 continue;
             };
             field.is_person |= candidates.len() == 1;
-            field.note_person(id, personal.join(" "));
+            // In different tables, `id` can mean different things, but no drug has a birthday.
+            if name != "id" || has_birthday {
+                field.note_person(id, personal.join(" "));
+            }
         }
         let mut positions: Vec<usize> = candidates.iter().map(|(position, ..)| *position).collect();
         for (position, name, _) in scalars.iter().filter(|_| candidates.len() == 1) {
@@ -332,11 +338,7 @@ impl Sample {
                 positions.push(*position);
             }
         }
-        if self.candidates.len() < FIELDS_MAX
-            && scalars
-                .iter()
-                .any(|(_, name, _)| kind_by_name(name) == Some("birthday"))
-        {
+        if self.candidates.len() < FIELDS_MAX && has_birthday {
             self.forms_with_birthday.insert(positions.clone());
         }
         if !positions.is_empty() && !self.candidates.contains(&positions) && self.candidates.len() < FIELDS_MAX {
@@ -363,10 +365,7 @@ impl Sample {
             PersonQuestion(positions.iter().filter(is_candidate).copied().collect())
         });
         let is_uncertain = |question: &PersonQuestion| {
-            // In different tables, `id` can mean different things.
-            let is_shared = |field: &SampleField| {
-                matches!(field.repetitions, [same, other] if other > same) && normalize(&field.name) != "id"
-            };
+            let is_shared = |field: &SampleField| matches!(field.repetitions, [same, other] if other > same);
             question.0.len() > 1 || self.candidates_of(question).any(is_shared)
         };
         questions.filter(is_uncertain).collect()
@@ -510,6 +509,18 @@ impl Sample {
                 .last()
                 .is_some_and(|parent| self.type_names.contains(parent));
             let is_person_id = has_type && name == "id" && field.is_person;
+            // Any record can be in a wrapper, and the rule `node.id` would also match Relay's `nodeId`.
+            let wrapper = field.parents.last().filter(|parent| name == "id" && is_wrapper(parent));
+            let neighbours = || {
+                self.fields
+                    .iter()
+                    .filter(|other| is_named_id(&other.name) && other.parents.last() == wrapper)
+            };
+            if wrapper.is_some_and(|wrapper| wrapper == "node" || neighbours().any(|other| !other.is_person))
+                && neighbours().any(|other| other.is_person)
+            {
+                return field.name.clone();
+            }
             let needs_parent = is_person_id
                 || field.is_in_other_role
                 || field.is_wrapped_birthday()
@@ -682,6 +693,10 @@ impl SampleField {
             }
             // Other digits would pass for a real result.
             Some("number") if name.ends_with("asnumber") || self.mostly(is_decimal) => return Guess::Unknown,
+            // These are also ways to pay.
+            Some("number") if ["card", "mobile"].contains(&&*name) && self.mostly(|value| value.len() < 7) => {
+                return Guess::Unknown;
+            }
             Some("id") if name == "encounter" && self.mostly(|value| !value.contains(char::is_numeric)) => {
                 return Guess::Unknown;
             }

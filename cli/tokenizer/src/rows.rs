@@ -6,9 +6,9 @@ use std::sync::Arc;
 use crate::csv::{Cell, Columns};
 use crate::document::{Document, Layout, Part};
 use crate::envelopes::has_subjects;
+use crate::flattened_columns::has_name_of_other;
 use crate::json::Value;
 use crate::keys::KeyVersion;
-use crate::name_owners::is_name_of_other;
 use crate::notices::NoticeKind;
 use crate::person_fields::{PersonFields, is_general_key, is_own_key};
 use crate::planner::{Place, Planner};
@@ -78,9 +78,11 @@ impl Planner<'_> {
                 person: owners.people.first().copied(),
                 is_record_id: owners.has_record_ids && is_own_key(name, rule.as_ref(), self.keys.version())
                     || other_ids.contains(&name),
-                has_other_name: rule.as_ref().is_some_and(|rule| rule.kind == Kind::Name)
-                    && owners.may_have_other_name(name, &value)
-                    || name.contains('.') && is_name_of_other(name),
+                has_other_name: rule.as_ref().is_some_and(|rule| {
+                    rule.kind == Kind::Name
+                        && (owners.may_have_other_name(name, &value)
+                            || has_name_of_other(name, rule, self.keys.version()))
+                }),
                 is_in_own_record: owners.is_own_record,
                 ..Place::default()
             };

@@ -10,7 +10,8 @@ use crate::csv::KNOWN_COLUMN_SCORE;
 use crate::dates::{Shift, is_valid_format};
 use crate::fhir::{Definition, FHIR_RULES, VERSION_ELEMENTS, released_rules};
 use crate::field_names::{
-    has_own_text, is_foreign_key, is_kept_by_accident, is_plain_name, kind_of_parent, kind_of_people, precedes_person,
+    has_own_text, is_foreign_key, is_kept_by_accident, is_label_of_item, is_plain_name, kind_of_parent, kind_of_people,
+    precedes_person,
 };
 use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::KeyVersion;
@@ -494,7 +495,9 @@ impl Rules {
     pub(crate) fn for_column(&self, name: &str) -> Option<&Arc<Rule>> {
         let name = name.trim().trim_end_matches(|sign: char| !sign.is_alphanumeric());
         let mut path = FieldPath::default();
-        for segment in name.split(|sign| sign == '.' && is_identifier(name)) {
+        // `S.S.N.` is an abbreviation.
+        let is_path = name.contains('.') && is_identifier(name) && name.split('.').any(|segment| segment.len() > 1);
+        for segment in name.split(|sign| sign == '.' && is_path) {
             path.push(segment);
             if self.for_path(&path).is_some_and(|rule| rule.kind == Kind::Remove) {
                 break;
@@ -534,6 +537,10 @@ impl Rules {
                 .any(|rule| rule.name_part == Some(part) && self.have_personal_name_in(&rule.field))
         };
         has_part(NamePart::Given) && has_part(NamePart::Family)
+    }
+
+    pub(crate) fn have_surname_in_name(&self) -> bool {
+        self.by_name.contains_key("vorname") && !self.by_name.contains_key("nachname")
     }
 
     /// Returns whether a record can have a first name or a nickname without the rest of the name that another field has.
@@ -622,6 +629,12 @@ impl Rules {
         }
         let parent_rule = self.longest_rule(&path.letters[..*start], path.starts.get(..=earlier.len())?);
         let (kind_by_rule, kind_by_name) = (parent_rule.map(|rule| rule.kind), kind_of_parent(parent));
+        // A position or a label can stand in between, as in `phones.0.value` and `phones.home.value`.
+        let grandparent = earlier.last().map_or("", |start| &path.letters[*start..*parent_start]);
+        if kind_by_rule.or(kind_by_name).is_none() && is_label_of_item(parent) && kind_of_parent(grandparent).is_some()
+        {
+            return None;
+        }
         let yields = match (name, kind_by_rule.or(kind_by_name)) {
             (_, None | Some(Kind::Keep)) => false,
             ("value", _) => true,

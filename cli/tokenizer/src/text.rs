@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 
 use regex::Regex;
-use unicode_normalization::char::decompose_canonical;
+use unicode_normalization::char::{decompose_canonical, decompose_compatible};
 
 use crate::REPLACEMENTS_MAX;
 use crate::escapes::{HIGHLIGHTS, UnescapedText};
@@ -122,6 +122,8 @@ fn fold_each(text: &str, mut emit: impl FnMut(char, usize)) {
             '\0'..='\x7f' => emit(sign.to_ascii_lowercase(), offset),
             '’' | 'ʼ' | 'ʻ' => emit('\'', offset),
             '\u{2010}'..='\u{2015}' | '\u{2212}' => emit('-', offset),
+            // East Asian keyboards type letters and digits in full width, and older systems have kana in half width.
+            '\u{ff01}'..='\u{ff9f}' => decompose_compatible(sign, |part| emit(part.to_ascii_lowercase(), offset)),
             _ if is_unspaced(sign) => emit(sign, offset),
             _ => decompose_canonical(sign, |part| {
                 // Upper case comes first, because it turns ß into SS.

@@ -526,6 +526,10 @@ impl Tokenizer {
             // R writes NA for a missing value, but Na is a surname too.
             Kind::Name if value == "NA" && field.rule.name_part != Some(NamePart::Family) => return None,
             Kind::Name if field.is_about_other && field.person.is_some() => ValueClass::Display,
+            // Beside the German `Vorname`, `Name` has the surname.
+            Kind::Name if field.rule.field.eq_ignore_ascii_case("name") && self.rules.have_surname_in_name() => {
+                ValueClass::NamePart(NamePart::Family)
+            }
             Kind::Name => field.rule.name_part.map_or(ValueClass::Name, ValueClass::NamePart),
             Kind::Alias if field.referenced_patient.as_deref().is_some_and(is_own_id) => ValueClass::Display,
             Kind::Person(PersonForm::Token) if value.contains(char::is_numeric) && !field.names_thing => {

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 /// The units that mean nothing else, as a regular expression.
-const CERTAIN_UNITS: &str = "[mµnk]g|mcg|[mµd][lL]|k?[hH]z|IU|[uU]nits|mm[hH]g|mmol|mEq|kcal|[mc]m";
+const CERTAIN_UNITS: &str = "[mµnk]g|mcg|[mµd][lL]|k?[hH]z|IU|iu|[uU]nits|mm[hH]g|mmol|m[eE]q|kcal|[mc]m";
 /// The units that could also be abbreviations, as in "CC: pain".
 const SHORT_UNITS: &str = "U|IE|g|pg|cc|cells|unit";
 

@@ -652,3 +652,36 @@ fn the_lists_and_sets_of_dynamodb_get_the_rule_of_their_field() {
         assert_eq!(blank(&shown["visits"].to_string()), r#"{"SS":["_"]}"#);
     }
 }
+
+#[test]
+fn different_months_stay_different() {
+    let mut run = Run::with_keys(
+        crate::rules("id=person; month=date"),
+        false,
+        symbolon_tokenizer::KeyVersion::Two,
+    );
+    for id in 0..200 {
+        let months: Vec<String> = (1..=12).map(|month| format!("2026-{month:02}")).collect();
+        let shown = run.json(&json!({"id": id, "month": months}));
+        let shown = shown["month"].as_array().unwrap();
+        assert!(
+            shown.is_sorted_by(|first, second| first.as_str() < second.as_str()),
+            "{shown:?}"
+        );
+    }
+}
+
+#[test]
+fn a_table_with_records_above_its_header_or_with_two_encodings_is_refused() {
+    let mut run = Run::new("patient_id=person; name=name; code=keep");
+    let sorted = b"101,Ann Ash,E11.9\n102,Bob Beech,I10\npatient_id,name,code\n";
+    assert_eq!(
+        run.stream(sorted, None, usize::MAX),
+        Err(symbolon_tokenizer::Error::RecordAboveHeader)
+    );
+    let mixed = b"patient_id,name,code\nbob,O\x92Neil,I10\njos\xc3\xa9,Ann,I10\n";
+    assert!(matches!(
+        run.stream(mixed, None, usize::MAX),
+        Err(symbolon_tokenizer::Error::MixedEncodings(_))
+    ));
+}

@@ -222,3 +222,64 @@ fn a_document_that_is_too_large_for_its_notes_does_not_pass_for_complete() {
         assert!(shown.matches("note").count() < records.len() && run.tokenizer.has_lost_texts());
     }
 }
+
+#[test]
+fn a_note_loses_values_in_full_width_beside_a_letter_or_from_a_wrapper() {
+    for (field, value, note) in [
+        ("phone", json!("090-1234-5678"), "０９０－１２３４－５６７８"),
+        ("surname", json!("ﾀﾅｶ"), "タナカ"),
+        ("ssn", json!("123-45-6789"), "123456789A"),
+        ("last_name", json!({"string": "Ashdown"}), "Ashdown"),
+    ] {
+        let mut run = new_set("id=person; name=name; surname=name; note=text");
+        let shown = run.json(&json!({"id": 1, "name": "Ann Lee", field: value, "note": format!("see {note}")}));
+        let shown = shown["note"].as_str().unwrap();
+        assert!(shown.starts_with("see ") && !shown.contains(note), "{shown}");
+    }
+}
+
+#[test]
+fn a_label_a_clerk_or_an_error_is_not_the_persons_name() {
+    for (field, value) in [
+        ("properties", json!([{"name": "blood type", "value": "A"}])),
+        ("employee", json!({"name": "Clark Kent"})),
+        ("name", json!("b17@example.org")),
+        ("name", json!("#REF!")),
+        ("name", json!("[object Object]")),
+    ] {
+        let mut run = new_set("patient_id=person; name=name; note=text");
+        let shown = run.json(&json!({"patient_id": 1, field: value, "note": "Ann Lee came"}));
+        assert!(shown["note"].is_null(), "{shown}");
+    }
+    let mut run = new_set("id=person; Name=name; Vorname=name; note=text");
+    let shown = run.hide("id,Name,Vorname,note\n1,Müller,Anna,Frau Müller\n");
+    assert_eq!(blank(&shown), "id,Name,Vorname,note\n_,_,_,Frau _\n");
+}
+
+#[test]
+fn a_note_gets_no_other_doses_and_no_other_period() {
+    let mut run = new_set("id=person; name=name; note=text");
+    for (note, expected) in [
+        ("on call: heparin 500-750-1250", "on call: heparin _"),
+        ("Mobility 200-250-1001", "Mobility _"),
+        ("antibiotics 2026-03-10/14", "antibiotics [removed]/14"),
+    ] {
+        let shown = run.json(&json!({"id": 1, "name": "Ann Lee", "note": note}));
+        assert_eq!(blank(shown["note"].as_str().unwrap()), expected);
+    }
+}
+
+#[test]
+fn a_filled_questionnaire_and_a_descriptive_display_neither_show_nor_damage_anything() {
+    let mut run = fhir_set();
+    let initial = json!([{"valueString": "Chalmers"}, {"valueDate": "1974-12-25"}]);
+    let shown = run
+        .hide(&json!({"resourceType": "Questionnaire", "item": [{"text": "Surname", "initial": initial}]}).to_string());
+    assert!(
+        shown.contains("Surname") && !shown.contains("Chalmers") && !shown.contains("12-25"),
+        "{shown}"
+    );
+    let subject = json!({"reference": "Patient/1", "display": "Ann Lee with Breast Cancer"});
+    let shown = run.json(&json!({"resourceType": "Condition", "subject": subject, "code": {"text": "Lung Cancer"}}));
+    assert_eq!(shown["code"]["text"], "Lung Cancer");
+}

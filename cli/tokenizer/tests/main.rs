@@ -9,6 +9,7 @@
 
 mod erasures;
 mod fhir;
+mod flattened_columns;
 mod formats;
 mod free_text;
 mod kinds;

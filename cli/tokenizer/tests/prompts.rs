@@ -302,3 +302,22 @@ fn a_full_name_may_have_two_equal_parts_or_a_surname_of_one_letter() {
         "Call _ and _ today"
     );
 }
+
+#[test]
+fn metadata_a_numeric_variable_and_the_name_of_a_turn_are_searched() {
+    let mut run = Run::new("id=person; name=name; ssn=number");
+    run.hide(r#"{"id":1,"name":"Annika Lindqvist","ssn":"123456789"}"#);
+    let request = r#"{"metadata":{"last_name":"Lindqvist"},"prompt":{"variables":{"ssn":123456789}},
+        "messages":[{"role":"assistant","name":"Annika_Lindqvist","content":"x"}]}"#;
+    let sent = symbolon_tokenizer::prompt::rewrite(request, &mut |text| Ok(run.prompt(text))).unwrap();
+    assert!(!sent.contains("Lindqvist") && !sent.contains("123456789"), "{sent}");
+}
+
+#[test]
+fn a_dose_that_equals_an_id_stays_and_a_name_in_two_cells_does_not() {
+    let mut run = Run::new("id=person; name=name");
+    run.hide(r#"{"id":50000,"name":"Carmen Villalobos"}"#);
+    assert_eq!(run.prompt("Vitamin D 50000 IU"), "Vitamin D 50000 IU");
+    let row = run.prompt(r#"{"f":[{"v":"Carmen"},{"v":"Villalobos"}]}"#);
+    assert_eq!(crate::blank(&row), r#"{"f":[{"v":"_"},{"v":"_"}]}"#);
+}

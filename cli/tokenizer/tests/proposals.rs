@@ -261,3 +261,22 @@ fn neither_a_version_nor_the_day_of_an_import_nor_the_code_of_an_identifier_gets
         "patient_id=person; diagnosis.code=keep; ssn.code=?"
     );
 }
+
+#[test]
+fn doses_and_durations_are_no_dates_and_an_id_with_two_birthdays_is_questioned() {
+    assert_eq!(
+        propose("patient_id,insulin,session_time\n1,14-8-10,123456789\n2,16-10-12,250000000\n"),
+        "patient_id=person; insulin=?; session_time=?"
+    );
+    assert_eq!(
+        propose("id,name,dob\n1,Ann Ash,1980-01-05\n1,Cy Cedar,1982-01-05\n"),
+        "id?"
+    );
+    assert_eq!(propose("customer_id,card\n1,25000\n"), "customer_id=person; card=?");
+}
+
+#[test]
+fn the_wrapper_of_a_connection_is_no_part_of_the_rule_for_an_id() {
+    let page = r#"{"a":{"nodes":[{"id":"p1","name":"Ann"}],"hasNextPage":true},"visits":{"nodes":[{"id":"v1"}]}}"#;
+    assert_eq!(propose(page), "id=person; name=name; hasNextPage=keep; id=id");
+}

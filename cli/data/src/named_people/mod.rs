@@ -16,9 +16,10 @@ use symbolon_tokenizer::field_names::{is_word_for_any_record, is_word_for_patien
 use symbolon_tokenizer::json::{Scalar, Value};
 use symbolon_tokenizer::{Evidence, Rules, field_words, id_in_link};
 
+use crate::rule_set::without_patient_type;
 use filters::{id_in_unknown_syntax, in_filter, is_syntax, is_widening};
 pub(crate) use mutations::ASSIGNING_OPERATORS;
-use paths::{FILLER_WORDS, without_lookup_words};
+use paths::{FILLER_WORDS, without_extension, without_lookup_words};
 pub(crate) use paths::{evidence_for_owner, in_path, subject_of};
 pub(crate) use sql_rows::{RowIds, has_things};
 pub use sql_writes::is_sql_write;
@@ -43,9 +44,11 @@ fn names_people(name: &str, subject: &str, rules: &Rules) -> bool {
         .iter()
         .find_map(|end| name.strip_suffix(end))
         .unwrap_or(name);
+    // The parameters of a database's functions often begin so.
+    let name = name.strip_prefix("p_").unwrap_or(name);
     let singular = name.strip_suffix('s').unwrap_or(name);
-    if matches!(singular, "id" | "_id") {
-        let subject = without_lookup_words(subject);
+    if matches!(singular, "id" | "_id" | "pk") {
+        let subject = without_lookup_words(without_extension(subject));
         const VERBS: [&str; 9] = [
             "search", "find", "bulk", "create", "delete", "edit", "remove", "save", "update",
         ];
@@ -303,6 +306,7 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
                         }
                         // A page can begin after a person.
                         ("after" | "before" | "cursor" | "search_after" | "sort" | "orderBy" | "order_by", _) => {}
+                        (name, Value::Object(_) | Value::Array(_)) if is_position(name) => {}
                         // The 1 or 0 of a projection names nobody.
                         ("projection" | "select" | "hint" | "project" | "fields" | "unset", Value::Object(flags))
                             if member != "fields" && member != "project" || are_flags(flags) =>
@@ -325,6 +329,21 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
         }
     }
     walk(json, [subject, ""], rules, ids);
+}
+
+/// Returns whether a member such as `ExclusiveStartKey` or `page_token` says where a page begins or ends.
+fn is_position(name: &str) -> bool {
+    const ENDINGS: [&str; 7] = [
+        "startkey",
+        "endkey",
+        "startafter",
+        "startat",
+        "endbefore",
+        "cursor",
+        "pagetoken",
+    ];
+    let name = name.replace(['_', '-'], "").to_ascii_lowercase();
+    ENDINGS.iter().any(|ending| name.ends_with(ending))
 }
 
 fn is_projection(value: &Value) -> bool {
@@ -356,11 +375,7 @@ pub(crate) fn add(id: &str, ids: &mut Vec<String>) {
             return;
         }
     }
-    let id = id
-        .rsplit("Patient/")
-        .next()
-        .unwrap_or(id)
-        .trim_matches(['(', ')', '[', ']', '\'', '"']);
+    let id = without_patient_type(id).trim_matches(['(', ')', '[', ']', '\'', '"']);
     let id = if selects_many(id) { OTHER_PEOPLE } else { id };
     // A minus can mean "not".
     if id.strip_prefix('-').is_some_and(|digits| digits.parse::<u64>().is_ok()) {
@@ -389,6 +404,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_page_is_not_that_of_the_person_in_its_cursor_or_of_a_twin() {
+        let (rules, mut ids) = (Rules::parse("[fields]\nid = 'person'").unwrap(), Vec::new());
+        let body = Value::parse(r#"{"ExclusiveStartKey":{"patient_id":7},"page_token":{"patient_id":7}}"#).unwrap();
+        in_json(&body, "/visits", &rules, &mut ids);
+        in_path("/patients/8/clinical/visits", &rules, &mut ids);
+        assert_eq!(ids, ["8"]);
+        in_path("/patients/8/twin/visits", &rules, &mut ids);
+        assert_eq!(ids, ["8", OTHER_PEOPLE]);
+    }
+
+    #[test]
     fn a_write_names_its_person_in_any_language() {
         let rules = Rules::parse("[fields]\nid = 'person'").unwrap();
         for (path, body) in [
@@ -397,6 +423,11 @@ mod tests {
             ("/graphql", r#"{"query":"mutation { deletePatient(id: 7) }"}"#),
             ("fetch", r#"{"url":"https://clinic.example/patients/7/diagnosis"}"#),
             ("fetch", r#"{"where_clause":"patient_id = 7"}"#),
+            ("fetch", r#"{"path":"/odata/Patients(ID=7,IsActiveEntity=true)"}"#),
+            ("fetch", r#"{"path":"/sap/PatientSet(7)"}"#),
+            ("fetch", r#"{"path":"/patient-records/7-ann-lee"}"#),
+            ("fetch", r#"{"path":"/patient.php?pk=7"}"#),
+            ("/rpc/diagnosis", r#"{"p_patient_id":7}"#),
             ("/patients/bulk_delete", r#"{"ids":[7]}"#),
             ("/visits", r#"{"relationships":{"patient":{"data":{"id":7}}}}"#),
         ] {

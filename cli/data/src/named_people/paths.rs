@@ -12,9 +12,10 @@ use super::{OTHER_PEOPLE, add};
 
 /// The words that stand between `/patients/` and an id, or in place of it, and say nothing.
 const LOOKUP_WORDS: &str =
-    "_doc detail details fetch get info item items lookup profile read record records rows show view";
+    "_doc _source detail details fetch get info item items lookup profile read record records rows show view";
 /// The words under which a person has groups of their own things. A case or a program can be shared.
-const CONTAINERS: &str = "charts cycles folders histories pregnancies";
+const CONTAINERS: &str = "care chart charts clinical current cycle cycles data ehr emr folder folders health histories history \
+    latest medical past pregnancies pregnancy relationships timeline upcoming";
 /// The other words that follow `/patients/` in a path without being an id.
 const OPERATIONS: [&str; 14] = [
     "active", "recent", "all", "bulk", "count", "export", "find", "list", "me", "new", "query", "search", "stats",
@@ -38,10 +39,7 @@ pub(crate) fn evidence_for_owner(subject: &str, names_people: bool) -> Option<Ev
             && segment.chars().all(char::is_alphanumeric)
             && segment.chars().take(3).all(char::is_alphabetic)
     };
-    let segments = EXTENSIONS
-        .iter()
-        .find_map(|extension| subject.strip_suffix(extension))
-        .unwrap_or(subject)
+    let segments = without_extension(subject)
         .split(['/', '('])
         .filter(|segment| !segment.contains(char::is_numeric) || could_be_word(segment));
     // `list_visits_for_patient` returns visits.
@@ -75,6 +73,13 @@ pub(crate) fn evidence_for_owner(subject: &str, names_people: bool) -> Option<Ev
         };
     }
     evidence
+}
+
+pub(super) fn without_extension(path: &str) -> &str {
+    EXTENSIONS
+        .iter()
+        .find_map(|extension| path.strip_suffix(extension))
+        .unwrap_or(path)
 }
 
 /// Returns whether `word` says in which state things are, and so is no word for a person.
@@ -135,6 +140,12 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
             .find_map(|word| name.strip_prefix(word))
             .unwrap_or(name)
     });
+    let names = names.map(|name| {
+        ["-records", "_records"]
+            .iter()
+            .find_map(|end| name.strip_suffix(end))
+            .unwrap_or(name)
+    });
     let pairs: Vec<_> = names.zip(segments().skip(1)).collect();
     // In `/customers/4/patients/7`, the customer is a hospital.
     let has_patient = pairs
@@ -180,6 +191,14 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
             && !id.starts_with("by-")
             && !id.starts_with("by_")
         {
+            // Rails appends a name to the id, as in `/patients/7-ann-lee`.
+            if let Some((number, slug)) = id.split_once('-')
+                && number.parse::<u32>().is_ok()
+                && slug.contains('-')
+                && slug.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')
+            {
+                add(number, ids);
+            }
             unescape(id).split(',').for_each(|id| add(id, ids));
         }
     }
@@ -194,29 +213,37 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
         .iter()
         .skip_while(|(name, _)| !is_person(name) && !has_key(name))
         .skip(1);
-    // No list has all words for such people, as in `/patients/7/siblings/visits`.
+    // No list has all words for such people, as in `/patients/7/twin/visits`.
     let are_things = |name: &str| evidence_for_owner(name, true) == Some(Evidence::Things);
     let may_be_group = |name: &str| {
-        name.ends_with('s')
+        let mut own_words = LOOKUP_WORDS.split(' ').chain(CONTAINERS.split(' '));
+        name.contains(char::is_alphabetic)
+            && !name.contains(char::is_numeric)
             && !are_things(name)
-            && !LOOKUP_WORDS
-                .split(' ')
-                .chain(CONTAINERS.split(' '))
-                .any(|word| word == name)
+            && !is_state(name)
+            && !OPERATIONS.contains(&name)
+            && !own_words.any(|word| word == name)
     };
     let mut later_pairs = after_person.clone().skip(1).skip_while(|(name, _)| !may_be_group(name));
-    if later_pairs.any(|(_, next)| are_things(next)) {
-        add(OTHER_PEOPLE, ids);
-    }
     for (name, next) in after_person.filter(|(name, _)| is_somebody_else(name)) {
         if next.contains(char::is_numeric) && !is_staff(name) {
             add(&unescape(next), ids);
         }
         add(OTHER_PEOPLE, ids);
     }
+    if later_pairs.any(|(_, next)| are_things(next)) {
+        add(OTHER_PEOPLE, ids);
+    }
     // OData writes `/Patients(7)`.
     let path = unescape(path);
     let keys = path.split('/').filter_map(|segment| segment.split_once('('));
-    keys.filter(|(name, key)| rules.cover_people(name) && !key.starts_with('@'))
-        .for_each(|(_, key)| add(key.rsplit('=').next().unwrap_or(key), ids));
+    let has_people = |name: &str| rules.cover_people(name.strip_suffix("Set").unwrap_or(name));
+    for (_, key) in keys.filter(|(name, key)| has_people(name) && !key.starts_with('@')) {
+        // A key can have several parts, as in `(ID=7,IsActiveEntity=true)`.
+        let id = key
+            .split(',')
+            .find(|part| part.to_ascii_lowercase().starts_with("id="))
+            .unwrap_or(key);
+        add(id.rsplit('=').next().unwrap_or(id), ids);
+    }
 }

@@ -80,7 +80,7 @@ impl RowIds {
     }
 
     fn of_columns(columns: &[Column], rules: &Rules) -> Option<Self> {
-        if mix_people(columns, rules) {
+        if mix_people(columns, rules) || mix_things(columns, rules) {
             return Some(Self::Mixed);
         }
         let is_key = |column: &&Column| column.name == ALL_COLUMNS || rules.is_own_key(&column.name);
@@ -190,6 +190,30 @@ fn mix_people(columns: &[Column], rules: &Rules) -> bool {
         .is_some_and(|first| mentions.any(|other| other != first))
 }
 
+/// Returns whether a column such as `patient_id` has a visit's own id, or stands beside the columns of another visit.
+fn mix_things(columns: &[Column], rules: &Rules) -> bool {
+    let names_person = |column: &&Column| rules.name_person(&column.name) && !rules.is_own_key(&column.name);
+    let is_from_thing = |source: &&Source| source.column.is_some() && has_things(&source.table);
+    let owners: BTreeSet<&Source> = columns
+        .iter()
+        .filter(names_person)
+        .flat_map(|column| &column.sources)
+        .filter(is_from_thing)
+        .collect();
+    let is_of_other_row = |source: &Source| {
+        let mut namesakes = owners.iter().filter(|owner| owner.table == source.table).peekable();
+        namesakes.peek().is_some() && namesakes.all(|owner| owner.mention != source.mention)
+    };
+    owners
+        .iter()
+        .any(|owner| owner.column.as_deref().is_some_and(|name| rules.is_own_key(name)))
+        || columns
+            .iter()
+            .flat_map(|column| &column.sources)
+            .filter(is_from_thing)
+            .any(is_of_other_row)
+}
+
 /// Returns whether a table of this name has visits or the like.
 pub(crate) fn has_things(table: &str) -> bool {
     evidence_for_owner(table, false) == Some(Evidence::Things)
@@ -283,6 +307,22 @@ mod tests {
         ] {
             assert_eq!(row_ids(sql), Some(RowIds::Mixed), "{sql}");
         }
+    }
+
+    #[test]
+    fn a_visit_does_not_get_the_patient_of_another() {
+        let rules = Rules::parse("[fields]\nid = 'person'\npatient_id = 'person'").unwrap();
+        let is_mixed = |sql| RowIds::of_parameter("sql", sql, &rules) == Some(RowIds::Mixed);
+        assert!(is_mixed(
+            "select a.patient_id, b.code from visits a join visits b on a.ward = b.ward"
+        ));
+        assert!(is_mixed("select id as patient_id, code from visits"));
+        assert!(!is_mixed(
+            "select a.patient_id, a.code, count(b.id) from visits a join visits b on true"
+        ));
+        assert!(!is_mixed(
+            "select patient_id, code from visits union select patient_id, code from visits"
+        ));
     }
 
     #[test]

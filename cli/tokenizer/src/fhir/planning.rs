@@ -279,7 +279,7 @@ impl<'a> Planner<'a> {
 
     /// Returns whether the reference `object`, which is the element `name`, leads to something other than a person.
     pub(crate) fn leads_to_thing(&self, object: &Value, name: &str) -> bool {
-        const THINGS: &str = "medicationReference itemReference productReference specimen reasonReference manufacturer \
+        const THINGS: &str = "item medicationReference itemReference productReference specimen reasonReference manufacturer \
                               result condition conditionReference diagnosisReference procedureReference problem addresses \
                               hasMember goal basedOn partOf encounter context complicationDetail request device report study \
                               imagingStudy replaces prescription priorPrescription authorizingPrescription usedReference \
@@ -327,6 +327,8 @@ impl<'a> Planner<'a> {
     ) -> Option<&'a Arc<Rule>> {
         place.element = Some(element);
         place.is_about_other |= element.target == "Patient.contact";
+        // A questionnaire can have been filled in for a patient whom it does not name.
+        place.is_public &= element.target != "Questionnaire.item.initial";
         place.is_essential |= element.is_modifier;
         place.is_in_removed_element = element.target == "none" && self.rules.is_fhir;
         // A rule for any `code` or `status` must not make a refuted diagnosis look like a real one.

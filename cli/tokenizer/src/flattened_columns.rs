@@ -1,0 +1,52 @@
+//! Reads the heading of a column that is the path of a nested field, such as `ward.name` or `subject.reference`.
+
+use crate::envelopes::{has_things, is_named_thing, is_type_of_other_range};
+use crate::field_names::{has_own_ids, is_role_of_subject, is_word_for_patient, precedes_person};
+use crate::keys::KeyVersion;
+use crate::name_owners::{is_name_of_other, is_nested_name_of_other, is_unknown_parent};
+use crate::rules::Rule;
+
+/// Returns the name before the last dot of `column`.
+fn parent_of(column: &str) -> Option<&str> {
+    let mut parents = column.trim().rsplit('.').skip(1);
+    parents.find(|parent| parent.contains(char::is_alphabetic))
+}
+
+/// Returns the `patient_id` of `patient_id.value`, and the `relationships.patient` of `relationships.patient.data.id`.
+pub(crate) fn without_wrapper(column: &str) -> &str {
+    const WRAPPERS: [&str; 4] = [".data.id", ".reference", ".value", ".$oid"];
+    WRAPPERS
+        .iter()
+        .find_map(|wrapper| column.strip_suffix(wrapper))
+        .unwrap_or(column)
+}
+
+/// Returns whether an id is like `visit.id` or `doctor.id`, and so is from another range than the people's.
+pub(crate) fn is_id_of_other_range(column: &str) -> bool {
+    parent_of(column)
+        .is_some_and(|parent| has_things(parent) || is_named_thing(parent) || is_type_of_other_range(parent))
+}
+
+/// Returns whether an id is like `user.id` or `member.id`. In a person's own row, that is somebody else's.
+pub(crate) fn is_id_of_role(column: &str) -> bool {
+    parent_of(column).is_some_and(|parent| precedes_person(parent) && !is_word_for_patient(parent))
+}
+
+/// Returns whether an id is like `participant.id`, and so may say whom its row is about.
+pub(crate) fn is_id_of_subject(column: &str) -> bool {
+    parent_of(column).is_some_and(|role| is_role_of_subject(role) && !has_own_ids(role) && !precedes_person(role))
+}
+
+/// Returns whether a column with the `rule` for a name may have another one than that of its row's person.
+pub(crate) fn has_name_of_other(column: &str, rule: &Rule, version: KeyVersion) -> bool {
+    parent_of(column).is_some_and(|parent| {
+        let is_rule_for_any_parent = !rule.field.contains('.')
+            && column
+                .to_lowercase()
+                .ends_with(&format!(".{}", rule.field.to_lowercase()));
+        is_name_of_other(column)
+            || is_rule_for_any_parent
+                && (is_nested_name_of_other(parent, &rule.field)
+                    || version == KeyVersion::Two && is_unknown_parent(parent))
+    })
+}
