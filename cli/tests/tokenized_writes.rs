@@ -227,6 +227,7 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
     }
     for (path, body) in [
         ("visits", r#"{"patient_id":"7","note":"Called NAME"}"#),
+        ("visits", r#"{"patient_id":"Patient/7","note":"Called NAME"}"#),
         ("visits", r#"{"insurance":{"status":"NAME"}}"#),
         (
             "query",
@@ -274,6 +275,8 @@ async fn a_write_whose_fields_cannot_be_paired_with_its_values_is_refused_if_it_
         json!({"sql": r#"UPDATE v SET doc = '{"status": "NAME"}'"#}),
         json!({"UpdateExpression": long_expression, "ExpressionAttributeValues": {":a": "NAME"}}),
         many_statements,
+        json!({"sql": r#"UPDATE v SET doc = '{"status": {"value": "NAME"}}'"#}),
+        json!({"filter": {"status": {"$eq": "NAME"}}, "upsert": true}),
         json!({"command": "START TRANSACTION; UPDATE visits USING TTL 9 SET note = 'NAME'"}),
         json!({"command": ["HSET", "visit:7", "status", "NAME"]}),
         json!({"sql": "UPDATE v SET tags = $1, status = $2 WHERE day = '10:30'", "params": [["a", "b"], ["NAME"]]}),
@@ -287,6 +290,8 @@ async fn a_write_whose_fields_cannot_be_paired_with_its_values_is_refused_if_it_
     for body in [
         json!({"script": {"source": "ctx._source.note = params.text", "params": {"text": "NAME"}}}),
         json!({"note": "update status=done for NAME"}),
+        json!({"body": "Dear NAME, please update your details and set a password at https://a.example/r?t=1"}),
+        json!({"status": {"code": "done", "changed_by": "NAME"}}),
         json!({"instructions": "Insert the catheter into the arm of NAME and set the pump to 5"}),
         json!({"sql": "UPDATE v SET status = $1 WHERE name = ANY($2)", "params": [["new"], ["NAME"]]}),
         json!({"query": "mutation($s: String) { save(name: $s) { status } }", "variables": r#"{"s": "NAME"}"#}),

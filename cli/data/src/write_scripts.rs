@@ -11,18 +11,6 @@ use crate::named_people::{compile, is_graphql_request, resembles_storing};
 /// The keywords that store a value, and the beginnings of the functions that do, as a regular expression.
 const VERBS: &str =
     "add|append|assign|create|insert|merge|patch|property|push|put|replace|save|set|store|update|upsert";
-/// The commands of Redis that store a value under a name.
-const COMMANDS: [&str; 9] = [
-    "hset",
-    "hmset",
-    "hsetnx",
-    "json.set",
-    "json.merge",
-    "lpush",
-    "rpush",
-    "sadd",
-    "xadd",
-];
 
 /// Returns the names in `text`.
 pub(crate) fn names_in(text: &str) -> impl Iterator<Item = &str> {
@@ -30,17 +18,22 @@ pub(crate) fn names_in(text: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| word.contains(char::is_alphabetic))
 }
 
-/// Returns whether `text` begins with a command of Redis that stores values.
+/// Returns whether `text` has a command of Redis that stores values.
 pub(crate) fn is_write_command(text: &str) -> bool {
-    let first_word = text.split_whitespace().next().unwrap_or_default();
-    COMMANDS.iter().any(|command| command.eq_ignore_ascii_case(first_word))
+    static COMMAND: LazyLock<Regex> = LazyLock::new(|| {
+        compile(r"(?i-u)\b(?:hm?set|hsetnx|json\.(?:set|merge)|[lr]push|sadd|xadd)\b|^\s*(?:m?set|append)\s+\w+:\w")
+    });
+    COMMAND.is_match(text)
 }
 
 /// Returns whether `text` is code that may store values, and neither a sentence nor a query.
 pub(crate) fn is_write_script(text: &str) -> bool {
-    static CODE: LazyLock<Regex> =
-        LazyLock::new(|| compile(r#"(?i-u)\.\w+\(|\w\(\s*["'{$@]|\bset\s+[\w.]+\s*\+?=|=>|\{\s*["']?\w+["']?\s*:"#));
-    static VERB: LazyLock<Regex> = LazyLock::new(|| compile(&format!(r"(?i-u)\b(?:{VERBS})(?:\b|\w*\()")));
+    static CODE: LazyLock<Regex> = LazyLock::new(|| {
+        compile(
+            r#"(?i-u)\.\w+\(|\w\(\s*["'{$@]|\w\(\w+=|@\w+\s*=|\bupdate="|\bset\s+[\w.]+\s*\+?=|=>|\{\s*["']?\w+["']?\s*:"#,
+        )
+    });
+    static VERB: LazyLock<Regex> = LazyLock::new(|| compile(&format!(r"(?i-u)\b(?:{VERBS})(?:\b|\w*\(|\w*\s+@)")));
     // Scripts assign to a member without any verb, as in `doc.status = params.name`.
     static ASSIGNMENT: LazyLock<Regex> =
         LazyLock::new(|| compile(r#"(?-u)(?:^|[;{)\n]|\belse\s)\s*\w+(?:\.\w+|\[["']\w+["']\])+\s*\+?=(?u:[^=~])"#));
@@ -51,12 +44,17 @@ pub(crate) fn is_write_script(text: &str) -> bool {
 /// Returns whether `text` is a query in SQL, Cypher or GraphQL, or is markup.
 fn only_reads(text: &str) -> bool {
     static QUERY: LazyLock<Regex> =
-        LazyLock::new(|| compile(r"(?i)^(?:\s|(?:--|//)[^\n]*\n|/\*[^*]*\*/)*(?:select|with|match)(?-u:\b)"));
+        LazyLock::new(|| compile(r"(?i)^(?:\s|(?:--|//)[^\n]*\n|/\*[^*]*\*/)*(?:(?:select|with|match)[\s(]|<)"));
     static GRAPHQL: LazyLock<Regex> = LazyLock::new(|| compile(r"^\s*(?:[{#]|query|fragment)"));
+    // Other languages begin with `with` or `match` too.
+    static STORING: LazyLock<Regex> = LazyLock::new(|| {
+        compile(&format!(
+            r#"(?i-u)\b(?:update|replace) \w+ with\b|\b(?:insert|upsert) *\{{|\.(?:{VERBS})\w*\(|\bupdate=""#
+        ))
+    });
     // A query can pass named arguments to a function that writes.
-    QUERY.is_match(text) && !text.contains("=>") && !resembles_storing(text)
+    QUERY.is_match(text) && !text.contains("=>") && !resembles_storing(text) && !STORING.is_match(text)
         || GRAPHQL.is_match(text) && is_graphql_request("query", text)
-        || text.trim_start().starts_with('<')
 }
 
 /// Returns whether a statement in Cypher or GraphQL gives values to variables, which hides the field that they reach.
@@ -82,6 +80,13 @@ mod tests {
             "db.visits.updateOne({}, {$set: {status: 'x'}})",
             "FOR v IN visits UPDATE v WITH { status: @text } IN visits",
             "HSET visit7 status x",
+            "redis.call('HSET', KEYS[1], 'status', ARGV[1])",
+            "SET visit:7:status x",
+            "update_visit(id=7, status='x')",
+            "EXEC update_visit @id = 7, @status = 'x'",
+            "WITH visits FOR v IN visits UPDATE v WITH { status: @t } IN visits",
+            "with db.session() as s: s.update({'status': 'x'})",
+            r#"<field name="status" update="set">x</field>"#,
             "if (params.a) ctx._source.status = params.text",
             "SELECT update_visit(status => 'x')",
         ] {

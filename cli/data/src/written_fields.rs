@@ -4,14 +4,14 @@ use std::collections::{BTreeSet, HashMap};
 
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    PersonToken, RestoredValue, Tokenizer, find_tokens, in_original_case, is_name_token, with_plain_hyphens,
-    with_usual_prefixes,
+    PersonToken, RestoredValue, Tokenizer, find_tokens, id_in_link, in_original_case, is_name_token,
+    with_plain_hyphens, with_usual_prefixes,
 };
 
 use crate::fhir_patches::patched_resources;
 use crate::named_people::{
-    ASSIGNING_OPERATORS, PEOPLE_MAX, StoredValue, assignments, bound_values, may_have_statement, resembles_storing,
-    stored_values,
+    ASSIGNING_OPERATORS, PEOPLE_MAX, StoredValue, assignments, bound_values, has_syntax_of_storing, may_have_statement,
+    resembles_storing, stored_values,
 };
 use crate::update_expressions::updated_attributes;
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
@@ -20,11 +20,13 @@ use crate::write_scripts::{defines_variables, is_write_command, is_write_script,
 const SEARCH_FIELDS: [&str; 4] = ["q", "query", "search", "filter"];
 /// The members that only state the type of their parent's value.
 const TYPE_WRAPPERS: [&str; 6] = ["S", "N", "SS", "NS", "L", "stringValue"];
-/// The operators of MongoDB that only select records. An upsert stores the value of `$eq`.
-const COMPARISONS: [&str; 4] = ["$ne", "$in", "$nin", "$regex"];
+/// The operators of MongoDB that select records. Only an upsert stores their values.
+const COMPARISONS: [&str; 5] = ["$eq", "$ne", "$in", "$nin", "$regex"];
 /// The members that say to which field the `value` beside them goes, as `path` does in a JSON Patch.
 const TARGET_NAMES: [&str; 7] = ["path", "field", "column", "attribute", "property", "key", "name"];
 
+/// The length beyond which a text is not looked up as the name of a field.
+const NAME_BYTES_MAX: usize = 256;
 /// The number of fields that one `value` is paired with.
 const TARGETS_MAX: usize = 16;
 
@@ -60,6 +62,10 @@ pub(crate) struct FieldChecker<'a> {
     personal_stand_in: Option<&'a str>,
     /// The same values by their stand-ins.
     values: HashMap<&'a str, &'a str>,
+    /// Whether the current value is in a document inside SQL, whose strings are no statements.
+    is_in_stored_document: bool,
+    /// Whether the request may create a record from its conditions.
+    has_upsert: bool,
     found: &'a mut UnsafeFields,
 }
 
@@ -75,6 +81,8 @@ impl<'a> FieldChecker<'a> {
                 .map(|restored| (restored.stand_in(), restored.value()))
                 .collect(),
             personal_stand_in: restored.iter().find(is_personal).map(RestoredValue::stand_in),
+            is_in_stored_document: false,
+            has_upsert: false,
             found,
         }
     }
@@ -100,6 +108,7 @@ impl<'a> FieldChecker<'a> {
             Value::Object(members) if !matches!(&**members, [(name, _)] if name == "value") => "",
             _ => field_in_path(path),
         };
+        self.has_upsert = has_upsert(&document);
         self.check_member(field, &document, false);
         if let Some(field) = self
             .kept_field_among_values(&document)
@@ -118,7 +127,6 @@ impl<'a> FieldChecker<'a> {
 
     /// Returns a string in a document that is the name of a kept field. APIs have many ways to pair it with its new value.
     fn kept_field_among_values<'v>(&self, value: &'v Value) -> Option<&'v str> {
-        const NAME_BYTES_MAX: usize = 64;
         match value {
             _ if self.restored.is_empty() => None,
             Value::Array(items) => items.iter().find_map(|item| self.kept_field_among_values(item)),
@@ -140,8 +148,11 @@ impl<'a> FieldChecker<'a> {
         match value {
             Value::Array(items) => items.iter().any(|item| self.has_unruled_name(field, item)),
             // In `{"field": "last_name", "value": …}`, the value has its field.
-            Value::Object(members) if self.targets_among(members).any(|target| self.is_replaced(target)) => false,
-            Value::Object(members) => members.iter().any(|(name, value)| self.has_unruled_name(name, value)),
+            Value::Object(members) => {
+                let has_target = self.targets_among(members).any(|target| self.is_replaced(target));
+                let mut others = members.iter().filter(|(name, _)| !has_target || name != "value");
+                others.any(|(name, value)| self.has_unruled_name(name, value))
+            }
             value => value.as_text().is_some_and(|text| {
                 (field.to_ascii_lowercase().contains("value") || ["row", "rows", "records", "data"].contains(&field))
                     && !self.tokenizer.rules().have_rule_for(field)
@@ -189,10 +200,13 @@ impl<'a> FieldChecker<'a> {
                         self.check_kept(attribute, &value.to_json());
                     }
                 }
-                let is_in_kept_field = !self.tokenizer.rules().writes_fhir() && self.is_kept(field);
+                let is_wrapper = members.iter().filter(|(name, _)| !name.starts_with("__")).count() == 1;
+                let is_in_kept_field = is_wrapper && !self.tokenizer.rules().writes_fhir() && self.is_kept(field);
                 let is_patch = members.iter().any(|(name, _)| name == "path");
                 for (name, value) in members {
-                    let name = last_name_in(name);
+                    let name = Some(last_name_in(name))
+                        .filter(|name| name.len() <= NAME_BYTES_MAX)
+                        .unwrap_or_default();
                     if name == "value" {
                         let texts = if let Value::Array(items) = value {
                             &**items
@@ -207,7 +221,7 @@ impl<'a> FieldChecker<'a> {
                     let inner_field = match name {
                         "value" if is_patch => targets.first().copied().unwrap_or(name),
                         "value" if !self.tokenizer.rules().have_rule_for(name) => field,
-                        name if name.starts_with('$') && !COMPARISONS.contains(&name) => field,
+                        name if name.starts_with('$') && (self.has_upsert || !COMPARISONS.contains(&name)) => field,
                         name if TYPE_WRAPPERS.contains(&name) || ASSIGNING_OPERATORS.contains(&name) => field,
                         name if self.tokenizer.rules().replace_only_under(field, name) => "",
                         // APIs have many ways to wrap a value, as Firestore's `arrayValue` and Solr's `add-distinct`.
@@ -256,7 +270,8 @@ impl<'a> FieldChecker<'a> {
         }
         let owners = members.iter().filter_map(|(name, id)| match id {
             Value::Scalar(id) if rules.name_person(name) && !rules.is_own_key(name) => {
-                Some(keys.person_token(self.values.get(id.as_str()).unwrap_or(&id.canonical())))
+                let id = id_in_link(id.canonical()).unwrap_or(id.canonical());
+                (!["", "0", "-1"].contains(&id)).then(|| keys.person_token(self.values.get(id).unwrap_or(&id)))
             }
             _ => None,
         });
@@ -282,7 +297,7 @@ impl<'a> FieldChecker<'a> {
 
     /// Checks the values that a `request` has for the placeholders of `statement`.
     fn check_bound_values(&mut self, statement: &str, request: &Value) {
-        if self.restored.is_empty() {
+        if self.restored.is_empty() || self.is_in_stored_document {
             return;
         }
         let bound = bound_values(statement, request, |field| self.is_kept(field) || self.has_note(field));
@@ -307,6 +322,9 @@ impl<'a> FieldChecker<'a> {
     }
 
     fn check_text(&mut self, field: &str, text: &str) {
+        if self.is_in_stored_document {
+            return self.check_kept(field, text);
+        }
         let (stored, has_values) = (stored_values(text), !self.restored.is_empty());
         for value in stored.iter().flatten().filter(|_| has_values) {
             let text = value.literals.join(" ");
@@ -319,8 +337,10 @@ impl<'a> FieldChecker<'a> {
                 None => self.found.has_unknown_column |= value.has_placeholder || self.has_stand_in(&text),
             }
         }
-        self.found.has_unparsed_write |=
-            has_values && stored.is_none() && resembles_storing(text) && !self.has_note(field);
+        self.found.has_unparsed_write |= has_values
+            && stored.is_none()
+            && resembles_storing(text)
+            && (may_have_statement(field) || has_syntax_of_storing(text) && !self.has_note(field));
         let pairs = assignments(text).filter(|_| stored.is_none());
         if has_values && stored.is_none() {
             self.check_script(field, text, pairs.is_some());
@@ -361,24 +381,16 @@ impl<'a> FieldChecker<'a> {
         let may_have_paths = value.literals.len() > 1 || value.has_placeholder;
         for literal in &value.literals {
             match Value::parse(literal) {
-                Ok(document) if !matches!(document, Value::Scalar(_)) => self.check_document("", &document),
+                Ok(document) if !matches!(document, Value::Scalar(_)) => {
+                    self.is_in_stored_document = true;
+                    self.check_member("", &document, true);
+                    self.is_in_stored_document = false;
+                }
                 _ if may_have_paths && (literal.starts_with('{') || !literal.contains(' ')) => {
                     self.note_kept_among(names_in(literal).last().into_iter());
                 }
                 _ => {}
             }
-        }
-    }
-
-    /// Checks the member `field` of a document that is only stored, so that its strings are no statements.
-    fn check_document(&mut self, field: &str, value: &Value) {
-        match value {
-            Value::Scalar(text) => self.check_kept(field, text.as_str()),
-            Value::Array(items) => items.iter().for_each(|item| self.check_document(field, item)),
-            Value::Object(members) => members
-                .iter()
-                .for_each(|(name, value)| self.check_document(name, value)),
-            Value::Null | Value::Unreadable => {}
         }
     }
 
@@ -422,6 +434,16 @@ impl<'a> FieldChecker<'a> {
         if self.found.kept.is_none() && self.is_kept(field) && self.has_stand_in(text) {
             self.found.kept = Some(field.to_owned());
         }
+    }
+}
+
+fn has_upsert(request: &Value) -> bool {
+    match request {
+        Value::Array(items) => items.iter().any(has_upsert),
+        Value::Object(members) => members
+            .iter()
+            .any(|(name, value)| name == "upsert" || has_upsert(value)),
+        _ => false,
     }
 }
 

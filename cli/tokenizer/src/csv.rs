@@ -167,15 +167,28 @@ pub(crate) struct TableStart {
 }
 
 impl Table {
-    /// Returns whether a line of `titles` has a cell for each column, and an id in a column for ids.
-    fn has_record_in(&self, titles: &str) -> bool {
+    /// Returns whether a line of `titles` has a cell for each column, and an id like those of the `records` below the header.
+    fn has_record_in(&self, titles: &str, records: &str) -> bool {
+        const RANDOM_ID_BYTES_MIN: usize = 16;
+        let first_record = parse_row(records.lines().next().unwrap_or_default(), self.separator, true)
+            .ok()
+            .flatten();
+        let first_id = first_record.as_ref().and_then(|row| self.ids_in(&row.cells).next());
+        let letters = |id: &str| id.replace(char::is_numeric, "");
+        let is_alike = |id: &str| {
+            first_id.is_none_or(|first| {
+                letters(first) == letters(id) || id.len() >= RANDOM_ID_BYTES_MIN && first.len() == id.len()
+            })
+        };
         let rows = titles
             .lines()
             .filter_map(|line| parse_row(line, self.separator, true).ok()?);
         let mut rows = rows.filter(|row| row.cells.len() == self.columns.names.len() && row.cells.len() > 2);
         rows.any(|Row { cells, .. }| {
             let texts = || cells.iter().map(|cell| cell.text.trim());
-            let is_id = |id: &str| id.contains(char::is_numeric) && !id.contains([' ', ':']) && !is_date(id, None);
+            let is_id = |id: &str| {
+                id.contains(char::is_numeric) && !id.contains([' ', ':']) && !is_date(id, None) && is_alike(id)
+            };
             // Spreadsheets number their columns, and titles have labels.
             self.ids_in(&cells).any(is_id)
                 && 2 * texts().filter(|text| !text.is_empty()).count() > cells.len()
@@ -291,7 +304,7 @@ impl TableStart {
                 row.line_break
             },
         };
-        if table.has_record_in(&text[first_row..start]) {
+        if table.has_record_in(&text[first_row..start], &text[length..]) {
             return Err(Error::RecordAboveHeader);
         }
         let mut output = text[..first_row].to_owned();

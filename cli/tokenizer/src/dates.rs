@@ -243,15 +243,19 @@ pub(crate) fn find_all_iso_dates(text: &str) -> impl Iterator<Item = (Range<usiz
             || last_word.is_some_and(is_label) && text[..range.start].ends_with('-')
             || is_date_at(range.start.saturating_sub(11)..range.start - 1);
         let is_end = !word_after.starts_with(char::is_alphanumeric) || is_date_at(range.end + 1..range.end + 11);
-        // The end of `2026-03-10/14` would not move with its beginning.
-        let last_day = text[range.end..].strip_prefix(['/', '–']).unwrap_or_default();
-        let digit_count = last_day.bytes().take(3).take_while(u8::is_ascii_digit).count();
-        let is_end = is_end && (!(1..=2).contains(&digit_count) || last_day[digit_count..].starts_with(':'));
+        let is_end = is_end && !begins_with_last_day(&text[range.end..]);
         let is_in_word = text[..range.start].ends_with(|sign: char| sign.is_ascii_alphabetic());
         let is_in_number = text[..range.start].ends_with(|sign: char| sign.is_ascii_digit())
             || text[range.end..].starts_with(|sign: char| sign.is_ascii_digit());
         (!is_in_number && is_date_at(range.clone())).then_some((range, !is_start || !is_end || is_in_word))
     })
+}
+
+/// Returns whether the text `after` a date is like the `/14` of `2026-03-10/14`, which would not move with that date.
+pub(crate) fn begins_with_last_day(after: &str) -> bool {
+    let last_day = after.strip_prefix(['/', '–']).unwrap_or_default();
+    let digit_count = last_day.bytes().take(3).take_while(u8::is_ascii_digit).count();
+    (1..=2).contains(&digit_count) && !last_day[digit_count..].starts_with(':')
 }
 
 /// Returns the date in `text`, which must have an unambiguous format, and the time of day that follows it.

@@ -27,7 +27,7 @@ pub(crate) fn is_id_of_other_range(column: &str) -> bool {
         .is_some_and(|parent| has_things(parent) || is_named_thing(parent) || is_type_of_other_range(parent))
 }
 
-/// Returns whether an id is like `user.id` or `member.id`. In a person's own row, that is somebody else's.
+/// Returns whether an id is like `user.id` or `member.id`. In a person's own row, that may be somebody else's.
 pub(crate) fn is_id_of_role(column: &str) -> bool {
     parent_of(column).is_some_and(|parent| precedes_person(parent) && !is_word_for_patient(parent))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use unicode_normalization::UnicodeNormalization as _;
 
-use crate::dates::{Shift, find_all_iso_dates, find_iso_dates};
+use crate::dates::{Shift, begins_with_last_day, find_all_iso_dates, find_iso_dates};
 use crate::document::Field;
 use crate::escapes::unescape;
 use crate::field_names::personal_kind;
@@ -369,8 +369,9 @@ impl StandInWriter<'_> {
     fn add_dates(&self, text: &str, findings: &mut Vec<Finding>, person: &Person, kind: Kind) {
         let mut known_starts = None;
         let version = self.tokenizer.keys.version();
-        let dates = find_all_iso_dates(text)
-            .filter(|(_, is_joined)| !is_joined || version == KeyVersion::Two && kind == Kind::Text);
+        let dates = find_all_iso_dates(text).filter(|(range, is_joined)| {
+            !is_joined || begins_with_last_day(&text[range.end..]) || version == KeyVersion::Two && kind == Kind::Text
+        });
         let dates = dates.take(REPLACEMENTS_MAX + 1).filter_map(|(range, is_joined)| {
             let starts: &HashSet<usize> =
                 known_starts.get_or_insert_with(|| findings.iter().map(|finding| finding.range.start).collect());

@@ -85,11 +85,12 @@ pub(crate) fn find_patterns(text: &str, version: KeyVersion, are_known: impl Fn(
             // An extension stays.
             let length = number.as_str().find('x').unwrap_or(number.len());
             // Other digits would pass for real amounts.
-            let is_doubtful = is_ambiguous(number.as_str(), version) && !follows_label(&text[..number.start()]);
+            let is_doubtful =
+                is_ambiguous(number.as_str(), version) && !follows_label(&text[..number.start()], version);
             let is_labelled_phone = number.as_str().starts_with('0')
                 && number.len() == 14
                 && !is_doubtful
-                && follows_label(&text[..number.start()])
+                && follows_label(&text[..number.start()], version)
                 && !is_list_of_times(number.as_str());
             let is_replaced = (is_identifier(number.as_str()) || is_labelled_phone)
                 && (!is_part_of_other_value(text, number.range()) || are_known(&digits_of(number.as_str())))
@@ -331,8 +332,8 @@ pub(crate) fn could_be_amount(text: &str, range: Range<usize>) -> bool {
             || !label.ends_with("Id") && !LABELS.iter().any(|known| label.eq_ignore_ascii_case(known)))
 }
 
-fn follows_label(before: &str) -> bool {
-    const LABELS: &str = "tel ph ssn security mobil mobile mobilnummer callback";
+fn follows_label(before: &str, version: KeyVersion) -> bool {
+    const LABELS: &str = "tel ph ssn security mobil mobile mobilnr mobilnummer callback";
     const BEGINNINGS: [&str; 2] = ["telef", "fax"];
     /// The words between "call" and a number. In "on call: heparin 500-750-1250", the number is none to call.
     const FILLERS: &str = "at back her him me on patient pt them to us";
@@ -341,7 +342,9 @@ fn follows_label(before: &str) -> bool {
     let is_among = |list: &str, word: &str| list.split(' ').any(|other| other == word);
     let last_word = words.clone().rfind(|word| !is_among(FILLERS, word));
     let is_call = |word: &str| word.starts_with("call");
-    last_word.is_some_and(is_call)
+    // The sets of earlier releases keep their numbers.
+    version == KeyVersion::One && words.clone().any(|word| is_call(word) || word.starts_with("mobil"))
+        || last_word.is_some_and(is_call)
         || matches!(words.clone().next_back(), Some("at" | "on")) && words.clone().any(is_call)
         || words.any(|word| {
             is_among(LABELS, word) || word.contains("phone") || BEGINNINGS.iter().any(|start| word.starts_with(start))

@@ -161,7 +161,7 @@ pub(crate) struct PersonFields<'v, 'r> {
 impl<'v, 'r> PersonFields<'v, 'r> {
     pub(crate) fn collect(members: impl Iterator<Item = Member<'v, 'r>>, version: KeyVersion) -> Self {
         let (mut fields, mut last_own_id, mut has_other_key) = (Self::default(), None, false);
-        let (mut id_of_subject, mut has_own_identity, mut ids_of_roles) = (None, false, Vec::new());
+        let (mut id_of_subject, mut has_own_identity, mut has_id_of_role) = (None, false, false);
         for member @ (name, rule, value) in members {
             has_other_key |= is_named_id(name) && rule.is_none_or(|rule| !rule.names_person());
             fields.unclaimed_ids.extend(UnclaimedId::of(member));
@@ -253,22 +253,20 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                     fields.inner_ids.push((id, rule));
                 }
                 false if rule.is_plain_person_id() && is_id_of_role(name) => {
-                    ids_of_roles.push(fields.named_ids.len());
+                    has_id_of_role = true;
                     fields.named_ids.push((id, rule));
                 }
                 false => fields.named_ids.push((id, rule)),
             }
         }
-        if has_own_identity && !fields.own_ids.is_empty() {
-            for position in ids_of_roles.into_iter().rev() {
-                match version {
-                    // The tokens of these sets must not change, so the row needs both keys.
-                    KeyVersion::One => fields.listed_ids.extend(fields.own_ids.first().map(|(id, _)| *id)),
-                    KeyVersion::Two => fields.inner_ids.push(fields.named_ids.remove(position)),
-                }
-            }
+        // A row with a birthday may be a person's own or a claim, so it needs the keys for both ids.
+        if has_own_identity && has_id_of_role {
+            fields.listed_ids.extend(fields.own_ids.first().map(|(id, _)| *id));
         }
-        fields.renamed_id = fields.renamed_id.or(id_of_subject.filter(|_| !has_own_identity));
+        match id_of_subject {
+            Some((_, id)) if has_own_identity || version == KeyVersion::One => fields.listed_ids.push(id),
+            column => fields.renamed_id = fields.renamed_id.or(column),
+        }
         // Beside the record's `id`, a `uuid` may be that of its person.
         if has_other_key && fields.named_ids.is_empty() && !fields.has_birthday && !fields.has_personal_name {
             fields.doubtful_id = fields.own_ids.first().map(|(id, _)| *id);

@@ -14,6 +14,7 @@ use crate::field_names::{
     names_person,
 };
 use crate::field_words::field_words;
+use crate::flattened_columns::is_id_of_role;
 use crate::json::{Scalar, Value, is_identifier};
 use crate::known_values::is_code_or_date;
 use crate::numbers::digits_of;
@@ -572,7 +573,9 @@ impl SampleField {
     /// Returns whether the field is the id of somebody such as a doctor or an author inside a record.
     pub fn is_id_of_staff(&self) -> bool {
         let is_staff = self.has_other_role || self.parents.last().is_some_and(|name| is_word_for_staff(name));
-        !self.is_person && is_named_id(&self.name) && is_staff
+        let is_column_of_role =
+            self.is_column && self.name.to_lowercase().ends_with(".id") && is_id_of_role(&self.name);
+        !self.is_person && (is_named_id(&self.name) && is_staff || is_column_of_role)
     }
 
     /// Returns whether the field is like `manager_id` or `mother_id`, and so may have the id of another of the people.

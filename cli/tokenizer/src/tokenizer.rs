@@ -527,7 +527,11 @@ impl Tokenizer {
             Kind::Name if value == "NA" && field.rule.name_part != Some(NamePart::Family) => return None,
             Kind::Name if field.is_about_other && field.person.is_some() => ValueClass::Display,
             // Beside the German `Vorname`, `Name` has the surname.
-            Kind::Name if field.rule.field.eq_ignore_ascii_case("name") && self.rules.have_surname_in_name() => {
+            Kind::Name
+                if field.rule.field.eq_ignore_ascii_case("name")
+                    && !value.contains([' ', ','])
+                    && self.rules.have_surname_in_name() =>
+            {
                 ValueClass::NamePart(NamePart::Family)
             }
             Kind::Name => field.rule.name_part.map_or(ValueClass::Name, ValueClass::NamePart),

@@ -12,6 +12,9 @@ fn the_id_of_a_user_or_a_visit_does_not_bring_an_erased_person_back() {
         assert!(run.hide("id,dob,user.id,code\n3,1980-05-15,3,B20\n").contains("B20"));
         for table in [
             "id,dob,user.id,code\n7,1980-05-15,3,B20\n",
+            "id,dob,member.id,code\n3,1980-05-15,7,B20\n",
+            "id,dob,participant.id,code\n3,1980-05-15,7,B20\n",
+            "id,participant.id,code\n3,7,B20\n",
             "visit.id,name,code\n3,Ann,B20\n",
             "id,subject.reference,code\n3,Patient/7,B20\n",
             "id,relationships.patient.data.id,code\n3,7,B20\n",

@@ -679,6 +679,10 @@ fn a_table_with_records_above_its_header_or_with_two_encodings_is_refused() {
         run.stream(sorted, None, usize::MAX),
         Err(symbolon_tokenizer::Error::RecordAboveHeader)
     );
+    assert!(
+        run.hide("Column1,Column2,Column3\npatient_id,name,code\n101,Ann,I10\n")
+            .contains("I10")
+    );
     let mixed = b"patient_id,name,code\nbob,O\x92Neil,I10\njos\xc3\xa9,Ann,I10\n";
     assert!(matches!(
         run.stream(mixed, None, usize::MAX),

@@ -22,6 +22,7 @@ fn a_note_loses_a_value_that_its_field_writes_in_another_form() {
         ("NHS No=remove", "NHS No", "9434765919", "9434765919"),
         ("x=keep", "previous_last_name", "Kowalski", "Kowalski"),
         ("x=keep", "mother_maiden_name", "Kowalski", "Kowalski"),
+        ("x=keep", "visit_last_name", "Kowalski", "Kowalski"),
         ("phone=number", "phone", "+44 20 7946 0958", "+44 20 7946 0958 3"),
         ("surname=name", "surname", "M&uuml;ller", "Müller"),
         ("surname=name", "surname", r"Di\nFoxley", "Foxley"),

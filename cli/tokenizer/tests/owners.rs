@@ -502,5 +502,5 @@ fn an_erasure_reaches_a_visit_with_other_lists_but_not_the_other_entries_of_a_ma
     let bed = |id, code| json!({"code": code, "phone": "5551234567", "occupant": patient(id)});
     let shown = run.hide(&json!({"Bed 1": bed(7, "B20"), "Bed 2": bed(3, "I10")}).to_string());
     assert!(shown.contains("I10") && !shown.contains("B20"), "{shown}");
-    assert!(run.hide("id,dob,insured.id,code\n3,1980-05-15,9,I10\n").contains("I10"));
+    assert!(run.hide("id,dob,insured.id,code\n3,1980-05-15,3,I10\n").contains("I10"));
 }

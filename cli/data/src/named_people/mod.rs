@@ -23,7 +23,7 @@ use paths::{FILLER_WORDS, without_extension, without_lookup_words};
 pub(crate) use paths::{evidence_for_owner, in_path, subject_of};
 pub(crate) use sql_rows::{RowIds, has_things};
 pub use sql_writes::is_sql_write;
-pub(crate) use sql_writes::{StoredValue, resembles_storing, stored_values};
+pub(crate) use sql_writes::{StoredValue, has_syntax_of_storing, resembles_storing, stored_values};
 pub(crate) use statements::{assignments, bound_values, compile, is_graphql_request, may_have_statement};
 use statements::{in_statement, only_table, where_clause};
 
@@ -320,7 +320,7 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
                     }
                     add_all(
                         named,
-                        has_widening_setting || is_widening(member) || member == "anyOf",
+                        has_widening_setting || is_widening(member) || member == "anyOf" || is_end_of_range(member),
                         ids,
                     );
                 }
@@ -333,17 +333,20 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
 
 /// Returns whether a member such as `ExclusiveStartKey` or `page_token` says where a page begins or ends.
 fn is_position(name: &str) -> bool {
-    const ENDINGS: [&str; 7] = [
-        "startkey",
-        "endkey",
+    const ENDINGS: [&str; 6] = [
+        "exclusivestartkey",
         "startafter",
-        "startat",
         "endbefore",
-        "cursor",
         "pagetoken",
+        "nextcursor",
+        "cursor",
     ];
-    let name = name.replace(['_', '-'], "").to_ascii_lowercase();
-    ENDINGS.iter().any(|ending| name.ends_with(ending))
+    ENDINGS.contains(&&*name.replace(['_', '-'], "").to_ascii_lowercase())
+}
+
+/// Returns whether a member such as `startkey` has the first or the last person of a range.
+fn is_end_of_range(name: &str) -> bool {
+    ["startkey", "endkey", "startat", "endat"].contains(&&*name.replace('_', "").to_ascii_lowercase())
 }
 
 fn is_projection(value: &Value) -> bool {
@@ -412,6 +415,13 @@ mod tests {
         assert_eq!(ids, ["8"]);
         in_path("/patients/8/twin/visits", &rules, &mut ids);
         assert_eq!(ids, ["8", OTHER_PEOPLE]);
+        in_json(
+            &Value::parse(r#"{"startkey":{"patient_id":7}}"#).unwrap(),
+            "/visits",
+            &rules,
+            &mut ids,
+        );
+        assert_eq!(ids, ["8", OTHER_PEOPLE, "7"]);
     }
 
     #[test]

@@ -14,7 +14,8 @@ use super::{OTHER_PEOPLE, add};
 const LOOKUP_WORDS: &str =
     "_doc _source detail details fetch get info item items lookup profile read record records rows show view";
 /// The words under which a person has groups of their own things. A case or a program can be shared.
-const CONTAINERS: &str = "care chart charts clinical current cycle cycles data ehr emr folder folders health histories history \
+const CONTAINERS: &str = "billing care chart charts clinical current cycle cycles data dental ehr emergency emr folder folders health \
+    histories history imaging inpatient insurance laboratory nursing outpatient pharmacy radiology surgical \
     latest medical past pregnancies pregnancy relationships timeline upcoming";
 /// The other words that follow `/patients/` in a path without being an id.
 const OPERATIONS: [&str; 14] = [

@@ -54,6 +54,17 @@ pub(crate) fn resembles_storing(text: &str) -> bool {
     STATEMENT.is_match(text)
 }
 
+/// Returns whether `text` also has the punctuation of such a statement, as a sentence with those words does not.
+pub(crate) fn has_syntax_of_storing(text: &str) -> bool {
+    static STATEMENT: LazyLock<Regex> = LazyLock::new(|| {
+        compile(concat!(
+            r#"(?is-u)\b(?:set|update)\s+[\w."`\[\]]+\s*=|\bset\s*\(|\bwhen\s+(?:not\s+)?matched\b"#,
+            r#"|\binto\s+[\w."`\[\]$#@-]+\s*(?:\(|\s(?:values?|select|format|json)\s*[('"*\w])|\bvalues\s*\("#
+        ))
+    });
+    STATEMENT.is_match(text)
+}
+
 #[derive(Default)]
 struct Writes {
     changes_rows: bool,

@@ -61,14 +61,16 @@ pub(super) fn only_table(statement: &str) -> Option<&str> {
 fn without_comments(statement: &str) -> Cow<'_, str> {
     static PART: LazyLock<Regex> = LazyLock::new(|| {
         compile(concat!(
-            r#"(?s)('[^']*'|"[^"]*"|\$\$.*?(?:\$\$|$))|/\*(?:[^!].*?)??(?:\*/|$)"#,
-            // In MySQL, `5--3` is a subtraction.
-            r"|(?m:^)[ \t]*--[^\n]*|--(?:[^0-9(\n][^\n]*|\n|$)"
+            r#"(?s)('[^']*'|"[^"]*"|\$\$.*?(?:\$\$|$))|/\*(?:[^!].*?)??(?:\*/|($))"#,
+            // In MySQL, `5--3` is a subtraction, and Cypher has arrows.
+            r"|(?m:^)[ \t]*--(?:[^>(\n][^\n]*)?(?:\n|$)|--(?:[^0-9(>\[\n][^\n]*|\n|$)"
         ))
     });
     match statement.contains("--") || statement.contains("/*") {
         true => PART.replace_all(statement, |parts: &Captures<'_>| {
-            parts.get(1).map_or(" ", |string| string.as_str()).to_owned()
+            // A comment that does not end may be inside a string with escapes.
+            let is_comment = parts.get(1).or(parts.get(2)).is_none();
+            if is_comment { " " } else { &parts[0] }.to_owned()
         }),
         false => statement.into(),
     }
@@ -411,6 +413,11 @@ mod tests {
             ("SELECT code FROM visits ORDER BY patient_id = 7", "7 "),
             ("SELECT code FROM visits -- WHERE patient_id = 7", ""),
             ("--chart\n-------\nSELECT code FROM patients WHERE id = 7 --x", "7"),
+            ("MATCH (p)-->(v) WHERE p.patient_id = 7 RETURN v.code", "7 "),
+            (
+                r"SELECT 1 FROM visits WHERE a = 'it\'s' AND b = 'c/*' AND patient_id = 7",
+                "7 ",
+            ),
             ("-- her chart\nSELECT code FROM patients WHERE id = 7 /* or not */", "7"),
             ("SELECT code FROM visits WHERE patient_id = 7 --\n OR ward = 3", "7 "),
             (

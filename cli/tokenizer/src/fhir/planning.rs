@@ -279,13 +279,13 @@ impl<'a> Planner<'a> {
 
     /// Returns whether the reference `object`, which is the element `name`, leads to something other than a person.
     pub(crate) fn leads_to_thing(&self, object: &Value, name: &str) -> bool {
-        const THINGS: &str = "item medicationReference itemReference productReference specimen reasonReference manufacturer \
+        const THINGS: &str = "medicationReference itemReference productReference specimen reasonReference manufacturer \
                               result condition conditionReference diagnosisReference procedureReference problem addresses \
                               hasMember goal basedOn partOf encounter context complicationDetail request device report study \
                               imagingStudy replaces prescription priorPrescription authorizingPrescription usedReference \
                               detectedIssue order referral episodeOfCare appointment";
         /// The elements that can refer to anything.
-        const EVIDENCE: &str = "assessment basis derivedFrom detail implicated outcomeReference supportingInfo \
+        const EVIDENCE: &str = "assessment basis derivedFrom detail implicated item outcomeReference supportingInfo \
                                 supportingInformation";
         let is_thing = |text: &str| {
             self.bundled_things.contains(text)
