@@ -8,7 +8,7 @@ use symbolon_tokenizer::field_names::has_only_staff;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
     ContinuedRequest, Document, Evidence, ImpliedOwner, IssuedStandIns, KeyVersion, Lookups, OpenRequest, PersonToken,
-    Record, RestoredValue, Rules, StandIn, StandInKind, Tokenizer, field_words, ids_in_cell, unescape,
+    Record, RestoredValue, Rules, StandIn, StandInKind, Tokenizer, field_words, ids_in_cell, is_name_token, unescape,
 };
 
 use crate::named_people::{
@@ -201,7 +201,7 @@ impl Origin {
     fn own_id<'a>(&self, id: &'a str, tokenizer: &'a Tokenizer) -> &'a str {
         let restored = self.restored.iter().find(|restored| restored.value() == id);
         restored
-            .and_then(|restored| tokenizer.person_with(restored))
+            .and_then(|restored| tokenizer.person_with(restored.stand_in()))
             .unwrap_or(id)
     }
 
@@ -225,7 +225,9 @@ impl Origin {
     fn may_be_no_id(&self, id: &str, tokenizer: &Tokenizer) -> bool {
         let is_address = id.contains('@');
         let was_shown_as_id = |restored: &RestoredValue| {
-            restored.value() == id && (!is_address || restored.stand_in().parse::<PersonToken>().is_ok())
+            restored.value() == id
+                && !is_name_token(restored.stand_in())
+                && (!is_address || restored.stand_in().parse::<PersonToken>().is_ok())
         };
         let is_word = (is_address || !id.contains(char::is_numeric))
             && !self.restored.iter().any(was_shown_as_id)

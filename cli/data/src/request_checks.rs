@@ -96,7 +96,7 @@ impl Session {
                 )));
             }
             return Err(usage(
-                "this write would put one person's name into another's note, where a later run would show it; leave the name out",
+                "this write would put one person's name or record number into another's note, where a later run would show it; leave it out",
             ));
         }
         if origin.unsafe_fields.has_unknown_column && tokenizer.keys().version() == KeyVersion::Two {

@@ -260,10 +260,10 @@ impl<'a> FieldChecker<'a> {
         let (rules, keys) = (self.tokenizer.rules(), self.tokenizer.keys());
         let notes = members
             .iter()
-            .filter(|(name, _)| self.personal_stand_in.is_some() && self.has_note(name));
+            .filter(|(name, _)| !self.restored.is_empty() && self.has_note(name));
         let mut named = notes
             .filter_map(|(_, note)| note.as_text())
-            .flat_map(people_named_in)
+            .flat_map(|note| people_named_in(note, self.tokenizer))
             .peekable();
         if named.peek().is_none() {
             return;
@@ -427,7 +427,7 @@ impl<'a> FieldChecker<'a> {
         if self.restored.is_empty() {
             return;
         }
-        let people = people_named_in(text);
+        let people = people_named_in(text, self.tokenizer);
         if !people.is_empty() && self.has_note(field) {
             self.found.people_in_notes.extend(people);
         }
@@ -447,15 +447,18 @@ fn has_upsert(request: &Value) -> bool {
     }
 }
 
-/// Returns the people of whose names `text` has the tokens.
-fn people_named_in(text: &str) -> Vec<PersonToken> {
+/// Returns the people of whose names, record numbers or email addresses `text` has the tokens.
+fn people_named_in(text: &str, tokenizer: &Tokenizer) -> Vec<PersonToken> {
     let text = with_plain_hyphens(text);
     let text = with_usual_prefixes(&text);
     let tokens = find_tokens(&text).map(|range| in_original_case(&text[range]));
-    tokens
-        .filter(|token| is_name_token(token))
-        .flat_map(|token| token.parse())
-        .collect()
+    let person_of = |token: String| match is_name_token(&token) {
+        true => token.parse().ok(),
+        false => tokenizer
+            .person_with(&token)
+            .map(|id| tokenizer.keys().person_token(id)),
+    };
+    tokens.filter_map(person_of).collect()
 }
 
 /// Returns an object with these `members`. Strings of JSON are parsed, because GraphQL accepts its `variables` as one.

@@ -24,6 +24,14 @@ pub struct ImpliedOwner {
 }
 
 impl ImpliedOwner {
+    /// Returns the owner of things that can be anybody's.
+    pub(crate) fn unknown() -> Self {
+        Self {
+            id: String::new(),
+            evidence: Evidence::UnknownOwner,
+        }
+    }
+
     /// Returns whether the objects are known to be things, whoever they belong to.
     pub(crate) fn has_things(&self) -> bool {
         matches!(self.evidence, Evidence::Things | Evidence::UnknownOwner)

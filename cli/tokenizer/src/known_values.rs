@@ -4,6 +4,8 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 
+use unicode_normalization::UnicodeNormalization as _;
+
 use crate::birthdays::find_birthday;
 use crate::csv::SEPARATORS;
 use crate::keys::{Person, PersonToken};
@@ -14,7 +16,7 @@ use crate::name_matches::{
 use crate::name_owners::NamePart;
 use crate::numbers::{digits_of, find_regrouped, without_country_code};
 use crate::ordinary_words::{
-    CONNECTIVES, PARTICLES, TITLES, begins_prohibition, has_word_of_name, is_placeholder, without_credentials,
+    CONNECTIVES, PARTICLES, TITLES, has_word_of_name, is_negation, is_placeholder, without_credentials,
 };
 use crate::person_ids::is_person_id;
 use crate::recent::Recent;
@@ -116,7 +118,12 @@ impl KnownPerson {
         if !class.is_name() && value.chars().nth(VALUE_CHARS_MIN - 1).is_none() {
             return false;
         }
-        let entry = (class, fold(&value[..value.floor_char_boundary(VALUE_BYTES_MAX)]));
+        let value = &value[..value.floor_char_boundary(VALUE_BYTES_MAX)];
+        // Texts are searched in composed form.
+        let entry = match value.is_ascii() {
+            true => (class, fold(value)),
+            false => (class, fold(&value.nfc().collect::<String>())),
+        };
         if !entry.1.contains(char::is_alphanumeric) || self.values.contains(&entry) {
             return false;
         }
@@ -507,7 +514,6 @@ impl KnownValues {
                         && !value.ends_with(word)
                         && (!value.starts_with(word) || value.contains(',') || known.is_surname(value));
                     matches.retain(|found| !is_particle || text[found.range.clone()] != *word);
-                    matches.retain(|found| word != "do" || !begins_prohibition(text, found.range.clone()));
                     matches.truncate((REPLACEMENTS_MAX + 1).saturating_sub(names.len()));
                     names.append(&mut matches);
                 }
@@ -530,6 +536,10 @@ impl KnownValues {
         let own_words = || known.names().flat_map(words).take(NAME_WORDS_MAX);
         for first in own_words().filter(|word| folded.text.contains(word)) {
             own_words().for_each(|second| find(&[first, second].concat(), ValueClass::Name, &mut names));
+        }
+        // A search that has reached the limit must still exceed it.
+        if names.len() <= REPLACEMENTS_MAX {
+            names.retain(|found| !is_negation(text, found.range.clone()));
         }
         let word_of = |name: &Finding| fold(&text[name.range.clone()]);
         let has_two_words = || {

@@ -136,14 +136,27 @@ pub(crate) fn without_credentials(name: &str) -> &str {
     parts.filter(has_degree).map_or(name, |(start, _)| start)
 }
 
-/// Returns whether the word "do" at `range` is that of "Do not resuscitate", and not that of "Mrs Do not eating".
-pub(crate) fn begins_prohibition(text: &str, range: Range<usize>) -> bool {
+/// Returns whether the name at `range` is the first word of "Do not resuscitate" or "No allergies". In "Mrs Do not eating"
+/// and "Jiwoo No came", it is a surname.
+pub(crate) fn is_negation(text: &str, range: Range<usize>) -> bool {
+    const CONTEXT_BYTES: usize = 32;
     let is_separator = |sign: char| !sign.is_alphabetic();
-    let (before, after) = (&text[..range.start], &text[range.end..]);
-    let previous = before.trim_end_matches([' ', '.']).rsplit(is_separator).next();
+    let (before, after, word) = (&text[..range.start], &text[range.end..], &text[range]);
+    let before = &before[before.ceil_char_boundary(before.len().saturating_sub(CONTEXT_BYTES))..];
     let next = after.strip_prefix(' ').and_then(|rest| rest.split(is_separator).next());
-    next.is_some_and(|word| word.eq_ignore_ascii_case("not"))
-        && !previous.is_some_and(|word| ["Mr", "Mrs", "Ms", "Miss"].contains(&word))
+    let follows_title = || {
+        let previous = before.trim_end_matches([' ', '.']).rsplit(is_separator).next();
+        previous.is_some_and(|word| ["Mr", "Mrs", "Ms", "Miss"].contains(&word))
+    };
+    let follows_name = || {
+        let previous = before
+            .strip_suffix(' ')
+            .and_then(|rest| rest.rsplit(is_separator).next());
+        word != "no" && previous.is_some_and(|word| word.starts_with(char::is_uppercase))
+    };
+    let is_prohibition = word.eq_ignore_ascii_case("do") && next.is_some_and(|word| word.eq_ignore_ascii_case("not"));
+    let is_denial = word.eq_ignore_ascii_case("no") && next.is_some_and(|word| !word.is_empty()) && !follows_name();
+    (is_prohibition || is_denial) && !follows_title()
 }
 
 /// Returns whether a folded `name` has more than initials, titles and numbers, and than what programs make of two missing parts, as in `NA NA`.

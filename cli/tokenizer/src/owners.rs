@@ -278,10 +278,7 @@ impl<'a> Planner<'a> {
         let is_included_thing =
             place.name == "included" && self.keys.version() == KeyVersion::Two && members.iter().any(is_thing);
         let is_listed_thing = place.is_among_things && !is_owned && self.keys.version() == KeyVersion::Two;
-        let implied_owner = implied_owner.or((is_included_thing || is_listed_thing).then_some(ImpliedOwner {
-            id: String::new(),
-            evidence: Evidence::UnknownOwner,
-        }));
+        let implied_owner = implied_owner.or((is_included_thing || is_listed_thing).then(ImpliedOwner::unknown));
         let implied_owner = implied_owner.and_then(|owner| self.check_owner(owner, members));
         if !is_person && !is_owned && self.is_envelope(&fields, members, implied_owner.is_some()) {
             return Some(Owners::of_envelope());

@@ -12,7 +12,7 @@ use crate::envelopes::{
 };
 use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
 use crate::field_names::{
-    embedded_subject, is_foreign_key, is_word_for_attendees, is_word_for_person, looks_like_field_name,
+    embedded_subject, has_only_staff, is_foreign_key, is_word_for_attendees, is_word_for_person, looks_like_field_name,
 };
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Scalar, Value, is_identifier};
@@ -595,10 +595,22 @@ impl<'a> Planner<'a> {
             fhir.has_local_code = has_local_code;
             let may_be_link = !place.is_fhir && rule.map_or(value.is_object(), |rule| rule.kind == Kind::Link);
             let is_key = is_own_key(&name, rule, self.keys.version());
+            // The visits of a patient's doctor can be anybody's.
+            let has_things_of_staff = place.person.is_some()
+                && !place.is_fhir
+                && (value.is_array() || value.is_object())
+                && self.keys.version() == KeyVersion::Two
+                && has_only_staff(place.name)
+                && has_things(&name);
             let member_place = Place {
                 name: &name,
                 rule,
-                person: owners.people.first().copied().or(place.person),
+                person: owners
+                    .people
+                    .first()
+                    .copied()
+                    .or(place.person)
+                    .filter(|_| !has_things_of_staff),
                 neighbour,
                 is_fhir: place.is_fhir,
                 fhir,
@@ -657,6 +669,7 @@ impl<'a> Planner<'a> {
                 };
                 ImpliedOwner { id, evidence }
             });
+            let owner = has_things_of_staff.then(ImpliedOwner::unknown).or(owner);
             let earlier_owner = owner.map(|owner| self.outer_owner.replace(owner));
             self.path.push(&name);
             let start = (self.fields.len(), self.appearances.len());

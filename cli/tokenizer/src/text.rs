@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 
 use regex::Regex;
-use unicode_normalization::char::{decompose_canonical, decompose_compatible};
+use unicode_normalization::char::{compose, decompose_canonical, decompose_compatible, is_combining_mark};
 
 use crate::REPLACEMENTS_MAX;
 use crate::escapes::{HIGHLIGHTS, UnescapedText};
@@ -100,12 +100,17 @@ pub(crate) fn is_unspaced(sign: char) -> bool {
 }
 
 pub(crate) fn continues_word(sign: char) -> bool {
-    sign.is_alphanumeric() && !is_unspaced(sign)
+    is_in_word(sign) && !is_unspaced(sign)
+}
+
+/// Returns whether `sign` is a letter or a digit, or joins two letters in a script of India.
+fn is_in_word(sign: char) -> bool {
+    sign.is_alphanumeric() || matches!(sign, '\u{900}'..='\u{dff}') && is_combining_mark(sign)
 }
 
 /// Returns the words of a name that have at least two characters.
 pub(crate) fn words(name: &str) -> impl Iterator<Item = &str> {
-    let words = name.split(|sign: char| !sign.is_alphanumeric() && sign != '_');
+    let words = name.split(|sign: char| !is_in_word(sign) && sign != '_');
     words.filter(|word| word.chars().nth(1).is_some())
 }
 
@@ -123,7 +128,13 @@ fn fold_each(text: &str, mut emit: impl FnMut(char, usize)) {
             '’' | 'ʼ' | 'ʻ' => emit('\'', offset),
             '\u{2010}'..='\u{2015}' | '\u{2212}' => emit('-', offset),
             // East Asian keyboards type letters and digits in full width, and older systems have kana in half width.
-            '\u{ff01}'..='\u{ff9f}' => decompose_compatible(sign, |part| emit(part.to_ascii_lowercase(), offset)),
+            'ﾞ' | 'ﾟ' => {}
+            '\u{ff01}'..='\u{ff9d}' => decompose_compatible(sign, |part| {
+                emit(
+                    with_voicing_mark(part, &text[offset + sign.len_utf8()..]).to_ascii_lowercase(),
+                    offset,
+                )
+            }),
             _ if is_unspaced(sign) => emit(sign, offset),
             _ => decompose_canonical(sign, |part| {
                 // Upper case comes first, because it turns ß into SS.
@@ -139,6 +150,16 @@ fn fold_each(text: &str, mut emit: impl FnMut(char, usize)) {
         }
         follows_space = is_space;
     }
+}
+
+/// Returns `kana` with the mark that half-width text has `after` it.
+fn with_voicing_mark(kana: char, after: &str) -> char {
+    let voiced = match after.chars().next() {
+        Some('ﾞ') => compose(kana, '\u{3099}'),
+        Some('ﾟ') => compose(kana, '\u{309a}'),
+        _ => None,
+    };
+    voiced.unwrap_or(kana)
 }
 
 /// Returns whether folding changes only the case of `text`, which is much faster.

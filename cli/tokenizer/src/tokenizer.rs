@@ -282,9 +282,9 @@ impl Tokenizer {
         }
     }
 
-    /// Returns the id of the person whose record had `restored` as a second id, such as a record number.
-    pub fn person_with(&self, restored: &RestoredValue) -> Option<&str> {
-        self.second_ids.get(&restored.stand_in)?.as_deref()
+    /// Returns the id of the person whose record had `stand_in` for a second id, such as a record number.
+    pub fn person_with(&self, stand_in: &str) -> Option<&str> {
+        self.second_ids.get(stand_in)?.as_deref()
     }
 
     /// Returns the request that `restored` continues, if that is a cursor.
@@ -535,7 +535,13 @@ impl Tokenizer {
                 ValueClass::NamePart(NamePart::Family)
             }
             Kind::Name => field.rule.name_part.map_or(ValueClass::Name, ValueClass::NamePart),
-            Kind::Alias if field.referenced_patient.as_deref().is_some_and(is_own_id) => ValueClass::Display,
+            Kind::Alias if field.referenced_patient.as_deref().is_some_and(is_own_id) => {
+                // `self-prescribed` has no name.
+                let is_description = value.is_ascii()
+                    && !value.contains([' ', '@'])
+                    && !value.contains(|sign: char| sign.is_uppercase() || sign.is_numeric());
+                Some(ValueClass::Display).filter(|_| !is_description)?
+            }
             Kind::Person(PersonForm::Token) if value.contains(char::is_numeric) && !field.names_thing => {
                 ValueClass::Id(field.kind, name_checksum(&field.rule.field))
             }

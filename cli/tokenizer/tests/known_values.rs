@@ -284,3 +284,23 @@ fn a_filled_questionnaire_and_a_descriptive_display_neither_show_nor_damage_anyt
     let shown = run.json(&json!({"resourceType": "Condition", "subject": subject, "code": {"text": "Lung Cancer"}}));
     assert_eq!(shown["code"]["text"], "Lung Cancer");
 }
+
+#[test]
+fn a_name_is_found_in_each_form_of_its_script_and_cuts_no_other_word() {
+    for (surname, note, expected) in [
+        (
+            "\u{1100}\u{1175}\u{11b7}\u{1106}\u{1175}\u{11ab}",
+            "김민 환자",
+            "_ 환자",
+        ),
+        ("ｽｽﾞｷ", "スズキ 様", "_ 様"),
+        ("ヤマダ", "ﾔﾏﾀﾞ 様", "_ 様"),
+        ("वर्मा", "वर्मा 5 वर्ष", "_ 5 वर्ष"),
+        ("No", "Ann No came. No fever", "_ _ came. No fever"),
+        ("Do", "Mrs Do. Do not resuscitate", "Mrs _. Do not resuscitate"),
+    ] {
+        let mut run = new_set("id=person; first_name=name; surname=name; note=text");
+        let shown = run.json(&json!({"id": 1, "first_name": "Ann", "surname": surname, "note": note}));
+        assert_eq!(blank(shown["note"].as_str().unwrap()), expected);
+    }
+}

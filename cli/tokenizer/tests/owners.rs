@@ -504,3 +504,16 @@ fn an_erasure_reaches_a_visit_with_other_lists_but_not_the_other_entries_of_a_ma
     assert!(shown.contains("I10") && !shown.contains("B20"), "{shown}");
     assert!(run.hide("id,dob,insured.id,code\n3,1980-05-15,3,I10\n").contains("I10"));
 }
+
+#[test]
+fn the_visits_of_a_patients_doctor_are_not_the_patients() {
+    let mut run = Run::with_keys(
+        rules("id=person; patient_id=person; dob=birthday; code=keep"),
+        true,
+        KeyVersion::Two,
+    );
+    run.release("3");
+    let visits = json!([{"id": 20, "code": "B20"}, {"id": 21, "patient_id": 3, "code": "I10"}]);
+    let shown = run.hide(&json!({"id": 3, "dob": "1980-05-15", "doctor": {"visits": visits}}).to_string());
+    assert!(shown.contains("I10") && !shown.contains("B20"), "{shown}");
+}

@@ -437,6 +437,8 @@ mod tests {
             ("fetch", r#"{"path":"/sap/PatientSet(7)"}"#),
             ("fetch", r#"{"path":"/patient-records/7-ann-lee"}"#),
             ("fetch", r#"{"path":"/patient.php?pk=7"}"#),
+            ("fetch", r#"{"path":"/Patients/Details/7"}"#),
+            ("fetch", r#"{"path":"/patient/v1/getPatient/7"}"#),
             ("/rpc/diagnosis", r#"{"p_patient_id":7}"#),
             ("/patients/bulk_delete", r#"{"ids":[7]}"#),
             ("/visits", r#"{"relationships":{"patient":{"data":{"id":7}}}}"#),

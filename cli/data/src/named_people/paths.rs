@@ -12,7 +12,7 @@ use super::{OTHER_PEOPLE, add};
 
 /// The words that stand between `/patients/` and an id, or in place of it, and say nothing.
 const LOOKUP_WORDS: &str =
-    "_doc _source detail details fetch get info item items lookup profile read record records rows show view";
+    "_doc _source detail details fetch get getbyid info item items lookup profile read record records rows show view";
 /// The words under which a person has groups of their own things. A case or a program can be shared.
 const CONTAINERS: &str = "billing care chart charts clinical current cycle cycles data dental ehr emergency emr folder folders health \
     histories history imaging inpatient insurance laboratory nursing outpatient pharmacy radiology surgical \
@@ -113,7 +113,7 @@ pub(super) fn without_lookup_words(path: &str) -> String {
     let path = resolved(path);
     let previous_segments = [""].into_iter().chain(path.split('/'));
     let is_lookup = |(segment, previous): &(&str, &str)| {
-        LOOKUP_WORDS.split(' ').any(|word| word == *segment) && precedes_person(previous)
+        LOOKUP_WORDS.split(' ').any(|word| word.eq_ignore_ascii_case(segment)) && precedes_person(previous)
     };
     let segments = path.split('/').zip(previous_segments).filter(|pair| !is_lookup(pair));
     segments.map(|(segment, _)| segment).collect::<Vec<_>>().join("/")
@@ -136,7 +136,7 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
             .filter(|segment| !["id", "by-id", "by_id", "byId"].contains(segment))
     };
     let names = segments().map(|name| {
-        ["by", "for"]
+        ["by", "for", "get", "Get"]
             .iter()
             .find_map(|word| name.strip_prefix(word))
             .unwrap_or(name)
@@ -171,7 +171,9 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
             add(&unescape(next), ids);
             add(OTHER_PEOPLE, ids);
         }
-        if !is_person(name) || id.starts_with(['$', '_']) || is_filter {
+        // A gateway puts the name of a service before its version, as in `/patient/v1/visits`.
+        let is_version = ["v1", "v2", "v3", "v4"].contains(&id) && position + 1 < pairs.len();
+        if !is_person(name) || id.starts_with(['$', '_']) || is_filter || is_version {
             continue;
         }
         // Google's APIs write `/patients/7:export`.
