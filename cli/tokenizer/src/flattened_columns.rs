@@ -1,7 +1,7 @@
 //! Reads the heading of a column that is the path of a nested field, such as `ward.name` or `subject.reference`.
 
 use crate::envelopes::{has_things, is_named_thing, is_type_of_other_range};
-use crate::field_names::{has_own_ids, is_role_of_subject, is_word_for_patient, precedes_person};
+use crate::field_names::{has_own_ids, is_foreign_key, is_role_of_subject, is_word_for_patient, precedes_person};
 use crate::keys::KeyVersion;
 use crate::name_owners::{is_name_of_other, is_nested_name_of_other, is_unknown_parent};
 use crate::rules::Rule;
@@ -18,6 +18,7 @@ pub(crate) fn without_wrapper(column: &str) -> &str {
     WRAPPERS
         .iter()
         .find_map(|wrapper| column.strip_suffix(wrapper))
+        .or_else(|| column.strip_suffix(".id").filter(|key| is_foreign_key(key)))
         .unwrap_or(column)
 }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::dates::Shift;
-use crate::envelopes::{is_named_thing, is_type_wrapper};
+use crate::envelopes::{has_things, is_named_thing, is_type_wrapper};
 use crate::field_names::{
     is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_relative, personal_kind, precedes_person,
 };
@@ -41,7 +41,7 @@ const KEY_ENDINGS: [&str; 19] = [
     "idright", "ids", "sk", "idvalue",
 ];
 /// What follows it in the name of a number, which can be a person's second id.
-const NUMBER_ENDINGS: [&str; 6] = ["number", "num", "no", "nr", "mrn", "identifier"];
+const NUMBER_ENDINGS: [&str; 7] = ["number", "num", "no", "nr", "nbr", "mrn", "identifier"];
 
 /// The names other than `id` that the keys of all tables can have.
 const GENERAL_KEYS: [&str; 6] = ["uuid", "guid", "pk", "sys_id", "sysId", "objectId"];
@@ -95,7 +95,7 @@ impl<'v> UnclaimedId<'v> {
             id,
             kind,
             is_patient: PATIENT_WORDS.contains(&word),
-            is_key: KEY_ENDINGS.contains(&ending),
+            is_key: is_key_ending(ending),
         })
     }
 
@@ -509,5 +509,12 @@ pub(crate) fn is_second_id(field: &str) -> bool {
 }
 
 fn is_id_ending(ending: &str) -> bool {
-    KEY_ENDINGS.contains(&ending) || NUMBER_ENDINGS.contains(&ending)
+    is_key_ending(ending) || NUMBER_ENDINGS.contains(&ending)
+}
+
+/// Programs also append their own word or a table's name, as in `patient_id_fk` and `Patient Id (Visits)`.
+fn is_key_ending(ending: &str) -> bool {
+    let addition = ending.strip_prefix("id");
+    KEY_ENDINGS.contains(&ending)
+        || addition.is_some_and(|word| ["id", "fk", "key", "ref"].contains(&word) || has_things(word))
 }

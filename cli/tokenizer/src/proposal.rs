@@ -700,6 +700,7 @@ impl SampleField {
             Some("number") if ["card", "mobile"].contains(&&*name) && self.mostly(|value| value.len() < 7) => {
                 return Guess::Unknown;
             }
+            Some("id") if name.ends_with("mail") && self.mostly(is_answer) => return Guess::Unknown,
             Some("id") if name == "encounter" && self.mostly(|value| !value.contains(char::is_numeric)) => {
                 return Guess::Unknown;
             }
@@ -720,6 +721,9 @@ impl SampleField {
             }
             // A drug was given, or a visit was the first.
             Some("name") if self.is_column && self.mostly(is_answer) => return Guess::Unknown,
+            Some("name") if name == "given" && self.values.iter().any(|value| value.eq_ignore_ascii_case("yes")) => {
+                return Guess::Unknown;
+            }
             // A vaccine was given on that day, and a pedigree numbers its families.
             Some("name") if self.mostly(is_code_or_date) => {
                 return guess_date("date", &self.name, &self.values).unwrap_or(Guess::Kind("id".to_owned()));

@@ -272,6 +272,10 @@ fn doses_and_durations_are_no_dates_and_an_id_with_two_birthdays_is_questioned()
         propose("id,name,dob\n1,Ann Ash,1980-01-05\n1,Cy Cedar,1982-01-05\n"),
         "id?"
     );
+    assert_eq!(
+        propose("patient_id,given,verified_email\n1,Yes,true\n2,Held,false\n"),
+        "patient_id=person; given=?; verified_email=?"
+    );
     assert_eq!(propose("customer_id,card\n1,25000\n"), "customer_id=person; card=?");
 }
 
