@@ -30,10 +30,11 @@ pub(crate) fn is_write_command(text: &str) -> bool {
 pub(crate) fn is_write_script(text: &str) -> bool {
     static CODE: LazyLock<Regex> = LazyLock::new(|| {
         compile(
-            r#"(?i-u)\.\w+\(|\w\(\s*["'{$@]|\w\(\w+=|@\w+\s*=|\bupdate="|\bset\s+[\w.]+\s*\+?=|=>|\{\s*["']?\w+["']?\s*:"#,
+            r#"(?i-u)\.\w+\(|\w\(\s*["'{$@]|_\w+\(\w+=|\bexec\w*\s+[\w.]+\s+@|\bupdate="|\bset\s+[\w.]+\s*\+?=|=>|\{\s*["']?\w+["']?\s*:"#,
         )
     });
-    static VERB: LazyLock<Regex> = LazyLock::new(|| compile(&format!(r"(?i-u)\b(?:{VERBS})(?:\b|\w*\(|\w*\s+@)")));
+    static VERB: LazyLock<Regex> =
+        LazyLock::new(|| compile(&format!(r"(?i-u)\b(?:{VERBS})(?:\b|(?-i:[A-Z_])\w*(?:\(|\s+@))")));
     // Scripts assign to a member without any verb, as in `doc.status = params.name`.
     static ASSIGNMENT: LazyLock<Regex> =
         LazyLock::new(|| compile(r#"(?-u)(?:^|[;{)\n]|\belse\s)\s*\w+(?:\.\w+|\[["']\w+["']\])+\s*\+?=(?u:[^=~])"#));
@@ -49,7 +50,7 @@ fn only_reads(text: &str) -> bool {
     // Other languages begin with `with` or `match` too.
     static STORING: LazyLock<Regex> = LazyLock::new(|| {
         compile(&format!(
-            r#"(?i-u)\b(?:update|replace) \w+ with\b|\b(?:insert|upsert) *\{{|\.(?:{VERBS})\w*\(|\bupdate=""#
+            r#"(?i-u)\b(?:update|replace) \w+ with\s*\{{|\b(?:insert|upsert) *\{{|\.(?:{VERBS})(?-i:[A-Z_]\w*)?\(\s*\{{|\bupdate=""#
         ))
     });
     // A query can pass named arguments to a function that writes.
@@ -98,6 +99,8 @@ mod tests {
             r#"{ patients(name: "x") { status add_on } }"#,
             "MATCH (p:Patient) WHERE p.name = 'x' RETURN p.status",
             "name:x AND status:open",
+            "SELECT status, dbo.AddressOf(id), pg_catalog.replace(name, 'a', 'b') FROM patients",
+            "An update on your status: the study group(n=40) is full",
             "-- latest update\nWITH p AS (SELECT replace('a', b, c), update_time FROM v) SELECT * FROM p",
             "MATCH (p:Patient {name: $n})\nWHERE (p.a) p.b = 1 RETURN p.status, p.create_date",
             "fragment F on P { status createDate } { patients(where: {name: $n}) { ...F } }",

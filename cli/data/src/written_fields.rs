@@ -20,7 +20,7 @@ use crate::write_scripts::{defines_variables, is_write_command, is_write_script,
 const SEARCH_FIELDS: [&str; 4] = ["q", "query", "search", "filter"];
 /// The members that only state the type of their parent's value.
 const TYPE_WRAPPERS: [&str; 6] = ["S", "N", "SS", "NS", "L", "stringValue"];
-/// The operators of MongoDB that select records. Only an upsert stores their values.
+/// The operators of MongoDB that select records. An upsert stores the value of `$eq`.
 const COMPARISONS: [&str; 5] = ["$eq", "$ne", "$in", "$nin", "$regex"];
 /// The members that say to which field the `value` beside them goes, as `path` does in a JSON Patch.
 const TARGET_NAMES: [&str; 7] = ["path", "field", "column", "attribute", "property", "key", "name"];
@@ -64,8 +64,8 @@ pub(crate) struct FieldChecker<'a> {
     values: HashMap<&'a str, &'a str>,
     /// Whether the current value is in a document inside SQL, whose strings are no statements.
     is_in_stored_document: bool,
-    /// Whether the request may create a record from its conditions.
-    has_upsert: bool,
+    /// Whether the request only looks for records.
+    is_search: bool,
     found: &'a mut UnsafeFields,
 }
 
@@ -82,7 +82,7 @@ impl<'a> FieldChecker<'a> {
                 .collect(),
             personal_stand_in: restored.iter().find(is_personal).map(RestoredValue::stand_in),
             is_in_stored_document: false,
-            has_upsert: false,
+            is_search: false,
             found,
         }
     }
@@ -108,11 +108,11 @@ impl<'a> FieldChecker<'a> {
             Value::Object(members) if !matches!(&**members, [(name, _)] if name == "value") => "",
             _ => field_in_path(path),
         };
-        self.has_upsert = has_upsert(&document);
+        self.is_search = is_search(path);
         self.check_member(field, &document, false);
         if let Some(field) = self
             .kept_field_among_values(&document)
-            .filter(|_| !is_search(path) && self.has_unruled_name("", &document))
+            .filter(|_| !self.is_search && self.has_unruled_name("", &document))
         {
             self.found.kept.get_or_insert_with(|| field.to_owned());
         }
@@ -201,7 +201,7 @@ impl<'a> FieldChecker<'a> {
                     }
                 }
                 let is_wrapper = members.iter().filter(|(name, _)| !name.starts_with("__")).count() == 1;
-                let is_in_kept_field = is_wrapper && !self.tokenizer.rules().writes_fhir() && self.is_kept(field);
+                let is_in_kept_field = !self.tokenizer.rules().writes_fhir() && self.is_kept(field);
                 let is_patch = members.iter().any(|(name, _)| name == "path");
                 for (name, value) in members {
                     let name = Some(last_name_in(name))
@@ -221,11 +221,17 @@ impl<'a> FieldChecker<'a> {
                     let inner_field = match name {
                         "value" if is_patch => targets.first().copied().unwrap_or(name),
                         "value" if !self.tokenizer.rules().have_rule_for(name) => field,
-                        name if name.starts_with('$') && (self.has_upsert || !COMPARISONS.contains(&name)) => field,
+                        name if name.starts_with('$')
+                            && (name == "$eq" && !self.is_search || !COMPARISONS.contains(&name)) =>
+                        {
+                            field
+                        }
                         name if TYPE_WRAPPERS.contains(&name) || ASSIGNING_OPERATORS.contains(&name) => field,
                         name if self.tokenizer.rules().replace_only_under(field, name) => "",
-                        // APIs have many ways to wrap a value, as Firestore's `arrayValue` and Solr's `add-distinct`.
+                        // APIs have many ways to wrap a value, as Firestore's `arrayValue`. Among several members, an id
+                        // is more likely that of a nested record's person.
                         name if is_in_kept_field
+                            && (is_wrapper || has_name_token(value))
                             && !self.tokenizer.rules().have_rule_for(name)
                             && !COMPARISONS.contains(&name) =>
                         {
@@ -271,7 +277,12 @@ impl<'a> FieldChecker<'a> {
         let owners = members.iter().filter_map(|(name, id)| match id {
             Value::Scalar(id) if rules.name_person(name) && !rules.is_own_key(name) => {
                 let id = id_in_link(id.canonical()).unwrap_or(id.canonical());
-                (!["", "0", "-1"].contains(&id)).then(|| keys.person_token(self.values.get(id).unwrap_or(&id)))
+                let own_id = self
+                    .tokenizer
+                    .person_with(id)
+                    .or(self.values.get(id).copied())
+                    .unwrap_or(id);
+                (!["", "0", "-1"].contains(&id)).then(|| keys.person_token(own_id))
             }
             _ => None,
         });
@@ -437,13 +448,13 @@ impl<'a> FieldChecker<'a> {
     }
 }
 
-fn has_upsert(request: &Value) -> bool {
-    match request {
-        Value::Array(items) => items.iter().any(has_upsert),
-        Value::Object(members) => members
-            .iter()
-            .any(|(name, value)| name == "upsert" || has_upsert(value)),
-        _ => false,
+fn has_name_token(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(has_name_token),
+        Value::Object(members) => members.iter().any(|(_, value)| has_name_token(value)),
+        value => value
+            .as_text()
+            .is_some_and(|text| find_tokens(text).any(|range| is_name_token(&text[range]))),
     }
 }
 

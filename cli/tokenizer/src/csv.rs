@@ -175,9 +175,12 @@ impl Table {
             .flatten();
         let first_id = first_record.as_ref().and_then(|row| self.ids_in(&row.cells).next());
         let letters = |id: &str| id.replace(char::is_numeric, "");
+        // These are like `Column1` and `int64`.
+        let is_heading = |id: &str| id.bytes().take(3).all(|byte| byte.is_ascii_alphabetic());
         let is_alike = |id: &str| {
             first_id.is_none_or(|first| {
-                letters(first) == letters(id) || id.len() >= RANDOM_ID_BYTES_MIN && first.len() == id.len()
+                letters(first) == letters(id)
+                    || first.len() == id.len() && (id.len() >= RANDOM_ID_BYTES_MIN || !is_heading(id))
             })
         };
         let rows = titles

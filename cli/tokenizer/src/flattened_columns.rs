@@ -33,6 +33,11 @@ pub(crate) fn is_id_of_role(column: &str) -> bool {
     parent_of(column).is_some_and(|parent| precedes_person(parent) && !is_word_for_patient(parent))
 }
 
+/// Returns whether that role is a user or a contact, whose ids are not the people's.
+pub(crate) fn is_id_of_user(column: &str) -> bool {
+    parent_of(column).is_some_and(has_own_ids)
+}
+
 /// Returns whether an id is like `participant.id`, and so may say whom its row is about.
 pub(crate) fn is_id_of_subject(column: &str) -> bool {
     parent_of(column).is_some_and(|role| is_role_of_subject(role) && !has_own_ids(role) && !precedes_person(role))

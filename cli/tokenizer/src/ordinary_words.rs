@@ -144,19 +144,24 @@ pub(crate) fn is_negation(text: &str, range: Range<usize>) -> bool {
     let (before, after, word) = (&text[..range.start], &text[range.end..], &text[range]);
     let before = &before[before.ceil_char_boundary(before.len().saturating_sub(CONTEXT_BYTES))..];
     let next = after.strip_prefix(' ').and_then(|rest| rest.split(is_separator).next());
-    let follows_title = || {
-        let previous = before.trim_end_matches([' ', '.']).rsplit(is_separator).next();
-        previous.is_some_and(|word| ["Mr", "Mrs", "Ms", "Miss"].contains(&word))
+    let previous = before
+        .trim_end_matches([' ', '.'])
+        .rsplit(is_separator)
+        .next()
+        .unwrap_or_default();
+    // In capitals, MS and MR are diagnoses.
+    let follows_title = previous.contains(char::is_lowercase)
+        && ["mr", "mrs", "ms", "miss", "dr", "prof"].contains(&&*previous.to_ascii_lowercase());
+    let follows_word = before.trim_end_matches(' ').ends_with(char::is_alphabetic);
+    let is_negation = match (word, next) {
+        ("no", Some(_)) => true,
+        ("No", Some(next)) => !follows_word && next.starts_with(char::is_lowercase),
+        (word, Some(next)) if word.eq_ignore_ascii_case("do") && next.eq_ignore_ascii_case("not") => {
+            word != "Do" || !follows_word || !previous.starts_with(char::is_uppercase)
+        }
+        _ => false,
     };
-    let follows_name = || {
-        let previous = before
-            .strip_suffix(' ')
-            .and_then(|rest| rest.rsplit(is_separator).next());
-        word != "no" && previous.is_some_and(|word| word.starts_with(char::is_uppercase))
-    };
-    let is_prohibition = word.eq_ignore_ascii_case("do") && next.is_some_and(|word| word.eq_ignore_ascii_case("not"));
-    let is_denial = word.eq_ignore_ascii_case("no") && next.is_some_and(|word| !word.is_empty()) && !follows_name();
-    (is_prohibition || is_denial) && !follows_title()
+    is_negation && !follows_title
 }
 
 /// Returns whether a folded `name` has more than initials, titles and numbers, and than what programs make of two missing parts, as in `NA NA`.

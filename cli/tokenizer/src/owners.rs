@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::dates::{Shift, is_date};
 use crate::document::{Field, Part};
 use crate::envelopes::{
-    is_id_of_response, is_named_thing, is_type_of_other_range, is_type_of_patients, is_type_wrapper, is_wrapper,
-    stated_type, type_among,
+    has_things, is_id_of_response, is_named_thing, is_type_of_other_range, is_type_of_patients, is_type_wrapper,
+    is_wrapper, stated_type, type_among,
 };
 use crate::field_names::{
     has_only_staff, is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_person, kind_of_people,
@@ -608,8 +608,12 @@ fn kind_by_ending(name: &str) -> Option<Kind> {
     let stem = ends_with_word(name, "name").then(|| &name[..name.len() - "name".len()]);
     let stem = stem.unwrap_or_default().trim_end_matches([' ', '_', '-']);
     // The words in `drug_full_name` must stay in notes.
-    let is_of_other =
-        || ends_with_word(stem, "full") && field_words(name).first().is_some_and(|word| is_named_thing(word));
+    let is_of_other = || {
+        ends_with_word(stem, "full")
+            && field_words(name)
+                .first()
+                .is_some_and(|word| has_things(word) || is_named_thing(word))
+    };
     let is_name = PARTS.iter().any(|part| ends_with_word(stem, part)) && !is_of_other();
     is_name
         .then_some(Kind::Name)

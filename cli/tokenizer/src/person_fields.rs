@@ -9,7 +9,7 @@ use crate::field_names::{
     is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_relative, personal_kind, precedes_person,
 };
 use crate::field_words::has_id_abbreviation;
-use crate::flattened_columns::{is_id_of_other_range, is_id_of_role, is_id_of_subject, without_wrapper};
+use crate::flattened_columns::{is_id_of_other_range, is_id_of_role, is_id_of_subject, is_id_of_user, without_wrapper};
 use crate::implied_owners::Evidence;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken};
@@ -162,6 +162,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
     pub(crate) fn collect(members: impl Iterator<Item = Member<'v, 'r>>, version: KeyVersion) -> Self {
         let (mut fields, mut last_own_id, mut has_other_key) = (Self::default(), None, false);
         let (mut id_of_subject, mut has_own_identity, mut has_id_of_role) = (None, false, false);
+        let mut position_of_user = None;
         for member @ (name, rule, value) in members {
             has_other_key |= is_named_id(name) && rule.is_none_or(|rule| !rule.names_person());
             fields.unclaimed_ids.extend(UnclaimedId::of(member));
@@ -254,10 +255,20 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 }
                 false if rule.is_plain_person_id() && is_id_of_role(name) => {
                     has_id_of_role = true;
+                    position_of_user = position_of_user.or(is_id_of_user(name).then_some(fields.named_ids.len()));
                     fields.named_ids.push((id, rule));
                 }
                 false => fields.named_ids.push((id, rule)),
             }
+        }
+        // The sets of earlier releases keep the user's token, and need the keys for both ids.
+        if let Some(position) = position_of_user
+            && has_own_identity
+            && fields.has_name
+            && !fields.own_ids.is_empty()
+            && version == KeyVersion::Two
+        {
+            fields.inner_ids.push(fields.named_ids.remove(position));
         }
         // A row with a birthday may be a person's own or a claim, so it needs the keys for both ids.
         if has_own_identity && has_id_of_role {

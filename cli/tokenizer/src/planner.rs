@@ -600,6 +600,7 @@ impl<'a> Planner<'a> {
                 && !place.is_fhir
                 && (value.is_array() || value.is_object())
                 && self.keys.version() == KeyVersion::Two
+                && rule.is_none()
                 && has_only_staff(place.name)
                 && has_things(&name);
             let member_place = Place {

@@ -100,7 +100,7 @@ pub(crate) fn is_unspaced(sign: char) -> bool {
 }
 
 pub(crate) fn continues_word(sign: char) -> bool {
-    is_in_word(sign) && !is_unspaced(sign)
+    sign.is_alphanumeric() && !is_unspaced(sign)
 }
 
 /// Returns whether `sign` is a letter or a digit, or joins two letters in a script of India.
@@ -111,6 +111,8 @@ fn is_in_word(sign: char) -> bool {
 /// Returns the words of a name that have at least two characters.
 pub(crate) fn words(name: &str) -> impl Iterator<Item = &str> {
     let words = name.split(|sign: char| !is_in_word(sign) && sign != '_');
+    // A suffix can follow the mark that ends a Tamil name.
+    let words = words.map(|word| word.trim_end_matches(|sign: char| !sign.is_alphanumeric() && sign != '_'));
     words.filter(|word| word.chars().nth(1).is_some())
 }
 

@@ -537,9 +537,7 @@ impl Tokenizer {
             Kind::Name => field.rule.name_part.map_or(ValueClass::Name, ValueClass::NamePart),
             Kind::Alias if field.referenced_patient.as_deref().is_some_and(is_own_id) => {
                 // `self-prescribed` has no name.
-                let is_description = value.is_ascii()
-                    && !value.contains([' ', '@'])
-                    && !value.contains(|sign: char| sign.is_uppercase() || sign.is_numeric());
+                let is_description = value.trim_start_matches('*').starts_with("self");
                 Some(ValueClass::Display).filter(|_| !is_description)?
             }
             Kind::Person(PersonForm::Token) if value.contains(char::is_numeric) && !field.names_thing => {

@@ -57,3 +57,13 @@ fn the_rule_for_a_short_name_shows_no_identifier() {
         assert!(shown.contains("7.1") && !shown.contains("secret"), "{shown}");
     }
 }
+
+#[test]
+fn the_user_in_a_patients_own_row_is_not_the_patient() {
+    let mut run = Run::with_keys(rules("id=person; name=name; dob=birthday"), false, KeyVersion::Two);
+    let own = run.hide("id,name,dob\n1,Ann,1980-05-15\n");
+    assert!(
+        run.hide("id,name,dob,user.id\n1,Ann,1980-05-15,9\n")
+            .contains(own.lines().last().unwrap())
+    );
+}

@@ -297,6 +297,9 @@ fn a_name_is_found_in_each_form_of_its_script_and_cuts_no_other_word() {
         ("ヤマダ", "ﾔﾏﾀﾞ 様", "_ 様"),
         ("वर्मा", "वर्मा 5 वर्ष", "_ 5 वर्ष"),
         ("No", "Ann No came. No fever", "_ _ came. No fever"),
+        ("No", "Dr. No saw patient No today", "Dr. _ saw patient _ today"),
+        ("Do", "Ann Do not eating", "_ _ not eating"),
+        ("குமார்", "குமார்க்கு", "_்க்கு"),
         ("Do", "Mrs Do. Do not resuscitate", "Mrs _. Do not resuscitate"),
     ] {
         let mut run = new_set("id=person; first_name=name; surname=name; note=text");

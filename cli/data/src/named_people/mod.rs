@@ -333,20 +333,14 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
 
 /// Returns whether a member such as `ExclusiveStartKey` or `page_token` says where a page begins or ends.
 fn is_position(name: &str) -> bool {
-    const ENDINGS: [&str; 6] = [
-        "exclusivestartkey",
-        "startafter",
-        "endbefore",
-        "pagetoken",
-        "nextcursor",
-        "cursor",
-    ];
-    ENDINGS.contains(&&*name.replace(['_', '-'], "").to_ascii_lowercase())
+    const ENDINGS: [&str; 5] = ["startkey", "startat", "startafter", "endbefore", "pagetoken"];
+    let words = field_words(name);
+    words.last().is_some_and(|word| word == "cursor") || ENDINGS.iter().any(|ending| words.concat().ends_with(ending))
 }
 
-/// Returns whether a member such as `startkey` has the first or the last person of a range.
+/// Returns whether a member such as `endkey` has the last person of a range, who may be its only one.
 fn is_end_of_range(name: &str) -> bool {
-    ["startkey", "endkey", "startat", "endat"].contains(&&*name.replace('_', "").to_ascii_lowercase())
+    ["endkey", "endat"].contains(&&*name.replace(['_', '-'], "").to_ascii_lowercase())
 }
 
 fn is_projection(value: &Value) -> bool {
@@ -416,7 +410,7 @@ mod tests {
         in_path("/patients/8/twin/visits", &rules, &mut ids);
         assert_eq!(ids, ["8", OTHER_PEOPLE]);
         in_json(
-            &Value::parse(r#"{"startkey":{"patient_id":7}}"#).unwrap(),
+            &Value::parse(r#"{"startCursor":{"patient_id":9},"endkey":{"patient_id":7}}"#).unwrap(),
             "/visits",
             &rules,
             &mut ids,

@@ -11,11 +11,10 @@ use symbolon_tokenizer::{Evidence, Rules, field_words, unescape};
 use super::{OTHER_PEOPLE, add};
 
 /// The words that stand between `/patients/` and an id, or in place of it, and say nothing.
-const LOOKUP_WORDS: &str =
-    "_doc _source detail details fetch get getbyid info item items lookup profile read record records rows show view";
+const LOOKUP_WORDS: &str = "_doc _source detail details fetch get getbyid info item items lookup profile read record records rows show v1 v2 v3 view";
 /// The words under which a person has groups of their own things. A case or a program can be shared.
 const CONTAINERS: &str = "billing care chart charts clinical current cycle cycles data dental ehr emergency emr folder folders health \
-    histories history imaging inpatient insurance laboratory nursing outpatient pharmacy radiology surgical \
+    histories history imaging inpatient laboratory nursing outpatient radiology surgical \
     latest medical past pregnancies pregnancy relationships timeline upcoming";
 /// The other words that follow `/patients/` in a path without being an id.
 const OPERATIONS: [&str; 14] = [
@@ -171,9 +170,7 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
             add(&unescape(next), ids);
             add(OTHER_PEOPLE, ids);
         }
-        // A gateway puts the name of a service before its version, as in `/patient/v1/visits`.
-        let is_version = ["v1", "v2", "v3", "v4"].contains(&id) && position + 1 < pairs.len();
-        if !is_person(name) || id.starts_with(['$', '_']) || is_filter || is_version {
+        if !is_person(name) || id.starts_with(['$', '_']) || is_filter {
             continue;
         }
         // Google's APIs write `/patients/7:export`.

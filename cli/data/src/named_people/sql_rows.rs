@@ -66,7 +66,7 @@ impl RowIds {
         let has_column = |table: &str, column: &str| rules.cover_people(table) && rules.is_own_key(column);
         match result_columns(sql, &has_column) {
             Some(_) if joins_people_twice(sql, rules) => Some(Self::Mixed),
-            Some(columns) if mix_things(&columns, joins_on_person(sql, rules), rules) => Some(Self::Mixed),
+            Some(columns) if mix_things(&columns, rules) => Some(Self::Mixed),
             Some(columns) => Self::of_columns(&columns, rules),
             None if !is_named => None,
             // This is GraphQL, or a search in plain words.
@@ -191,25 +191,8 @@ fn mix_people(columns: &[Column], rules: &Rules) -> bool {
         .is_some_and(|first| mentions.any(|other| other != first))
 }
 
-/// Returns whether `sql` has a condition such as `a.patient_id = b.patient_id`, and no alternative to it.
-fn joins_on_person(sql: &str, rules: &Rules) -> bool {
-    static CONDITION: LazyLock<Regex> =
-        LazyLock::new(|| compile(r"(?i-u)\.(\w+)\s*=\s*\w+\.(\w+)|\busing\s*\(\s*(\w+)|\b(?:or|not)\b"));
-    let is_person = |name: regex::Match<'_>| rules.name_person(name.as_str()) && !rules.is_own_key(name.as_str());
-    let mut is_joined = false;
-    for parts in CONDITION.captures_iter(sql) {
-        let mut columns = parts.iter().skip(1).flatten().peekable();
-        if columns.peek().is_none() {
-            return false;
-        }
-        is_joined |= columns.all(is_person);
-    }
-    is_joined
-}
-
-/// Returns whether a column such as `patient_id` has a visit's own id, or stands beside the columns of another visit,
-/// unless both are known to `have_one_person`.
-fn mix_things(columns: &[Column], have_one_person: bool, rules: &Rules) -> bool {
+/// Returns whether a column such as `patient_id` has a visit's own id, or stands beside the columns of another visit.
+fn mix_things(columns: &[Column], rules: &Rules) -> bool {
     let names_person = |column: &&Column| rules.name_person(&column.name) && !rules.is_own_key(&column.name);
     let is_from_thing = |source: &&Source| source.column.is_some() && has_things(&source.table);
     let owners: BTreeSet<&Source> = columns
@@ -220,7 +203,7 @@ fn mix_things(columns: &[Column], have_one_person: bool, rules: &Rules) -> bool 
         .collect();
     let is_of_other_row = |source: &Source| {
         let mut namesakes = owners.iter().filter(|owner| owner.table == source.table).peekable();
-        !have_one_person && namesakes.peek().is_some() && namesakes.all(|owner| owner.mention != source.mention)
+        namesakes.peek().is_some() && namesakes.all(|owner| owner.mention != source.mention)
     };
     owners
         .iter()
@@ -333,9 +316,6 @@ mod tests {
         let is_mixed = |sql| RowIds::of_parameter("sql", sql, &rules) == Some(RowIds::Mixed);
         assert!(is_mixed(
             "select a.patient_id, b.code from visits a join visits b on a.ward = b.ward"
-        ));
-        assert!(!is_mixed(
-            "select a.patient_id, b.code from visits a join visits b on a.patient_id = b.patient_id"
         ));
         assert!(is_mixed("select id as patient_id, code from visits"));
         assert!(!is_mixed(

@@ -58,7 +58,7 @@ pub(crate) fn resembles_storing(text: &str) -> bool {
 pub(crate) fn has_syntax_of_storing(text: &str) -> bool {
     static STATEMENT: LazyLock<Regex> = LazyLock::new(|| {
         compile(concat!(
-            r#"(?is-u)\b(?:set|update)\s+[\w."`\[\]]+\s*=|\bset\s*\(|\bwhen\s+(?:not\s+)?matched\b"#,
+            r#"(?is-u)^\s*(?:insert|replace|upsert)\s+into\s|\b(?:set|update)\s+[\w."`\[\]]+\s*\+?=|\bset\s*\(|\bwhen\s+(?:not\s+)?matched\b"#,
             r#"|\binto\s+[\w."`\[\]$#@-]+\s*(?:\(|\s(?:values?|select|format|json)\s*[('"*\w])|\bvalues\s*\("#
         ))
     });

@@ -61,9 +61,9 @@ pub(super) fn only_table(statement: &str) -> Option<&str> {
 fn without_comments(statement: &str) -> Cow<'_, str> {
     static PART: LazyLock<Regex> = LazyLock::new(|| {
         compile(concat!(
-            r#"(?s)('[^']*'|"[^"]*"|\$\$.*?(?:\$\$|$))|/\*(?:[^!].*?)??(?:\*/|($))"#,
+            r#"(?s)('[^']*'|"[^"]*"|\$\$.*?(?:\$\$|$)|\)<?--[>(])|/\*(?:[^!].*?)??(?:\*/|($))"#,
             // In MySQL, `5--3` is a subtraction, and Cypher has arrows.
-            r"|(?m:^)[ \t]*--(?:[^>(\n][^\n]*)?(?:\n|$)|--(?:[^0-9(>\[\n][^\n]*|\n|$)"
+            r"|(?m:^)[ \t]*--[^\n]*|--(?:[^0-9(\n][^\n]*|\n|$)"
         ))
     });
     match statement.contains("--") || statement.contains("/*") {
@@ -418,6 +418,7 @@ mod tests {
                 r"SELECT 1 FROM visits WHERE a = 'it\'s' AND b = 'c/*' AND patient_id = 7",
                 "7 ",
             ),
+            ("--> chart\nSELECT code FROM patients WHERE id = 7", "7"),
             ("-- her chart\nSELECT code FROM patients WHERE id = 7 /* or not */", "7"),
             ("SELECT code FROM visits WHERE patient_id = 7 --\n OR ward = 3", "7 "),
             (
