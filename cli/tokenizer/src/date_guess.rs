@@ -48,7 +48,7 @@ pub(crate) fn guess_date(kind: &str, name: &str, values: &[String]) -> Option<Gu
     let may_be_version = ["version", "firmware", "software", "revision"]
         .iter()
         .any(|word| name.to_lowercase().contains(word));
-    // So do the doses 14-8-10. Programs that write dates with hyphens pad them.
+    // The doses 14-8-10 fit a format too. Programs that write dates with hyphens pad them.
     let may_be_doses = count(&|value| value.len() < "01-01-26".len() && value.matches('-').count() == 2) > 0;
     let is_doubtful = |formats: &[&str]| {
         formats == ["YYYYMMDD"]

@@ -32,7 +32,7 @@ impl ImpliedOwner {
         }
     }
 
-    /// Returns whether the objects are known to be things, whoever they belong to.
+    /// Returns whether the objects are known to be things, even if their owner is unknown.
     pub(crate) fn has_things(&self) -> bool {
         matches!(self.evidence, Evidence::Things | Evidence::UnknownOwner)
     }

@@ -44,7 +44,7 @@ fn names_people(name: &str, subject: &str, rules: &Rules) -> bool {
         .iter()
         .find_map(|end| name.strip_suffix(end))
         .unwrap_or(name);
-    // The parameters of a database's functions often begin so.
+    // The parameters of a database's functions often begin with `p_`.
     let name = name.strip_prefix("p_").unwrap_or(name);
     let singular = name.strip_suffix('s').unwrap_or(name);
     if matches!(singular, "id" | "_id" | "pk") {
