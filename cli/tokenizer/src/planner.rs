@@ -5,25 +5,23 @@ use std::sync::Arc;
 
 use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, is_field_of_page};
 use crate::envelopes::{
-    Failure, are_alike, are_answers, has_list_of_records, has_opaque_records, has_subjects, has_things,
-    is_class_of_error, is_container, is_cursor, is_error_member, is_field_of_outcome, is_group_of_people,
-    is_list_wrapper, is_no_error, is_page_link, is_type_wrapper, is_wrapped_value, is_wrapper, reports_failure,
-    signals_error,
+    Failure, are_alike, are_answers, has_list_of_records, has_opaque_records, has_subjects, has_things, is_container,
+    is_error_member, is_field_of_outcome, is_group_of_people, is_list_wrapper, is_no_error, is_page_link,
+    is_type_wrapper, is_wrapped_value, is_wrapper, reports_failure, signals_error,
 };
 use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
 use crate::field_names::{
-    embedded_subject, has_only_staff, is_foreign_key, is_word_for_attendees, is_word_for_person, looks_like_field_name,
+    embedded_subject, has_only_staff, is_word_for_attendees, is_word_for_person, looks_like_field_name,
 };
 use crate::implied_owners::{Evidence, ImpliedOwner};
-use crate::json::{Scalar, Value, is_identifier};
+use crate::json::{Value, is_identifier};
 use crate::keys::{KeyVersion, Keys, PersonToken};
 use crate::links::leads_to_page;
 use crate::name_owners::{
     groups_fields_of_other, is_labelled_value, is_nested_name_of_other, is_somebody_else, is_unknown_parent,
 };
 use crate::notices::{Notice, NoticeKind, Notices};
-use crate::person_fields::{PersonFields, is_labelled_id, is_named_id, is_own_key};
-use crate::person_ids::{id_in_link, is_null_marker, is_person_id};
+use crate::person_fields::{PersonFields, is_labelled_id, is_own_key};
 use crate::rules::{FieldPath, Kind, PersonForm, Rule, Rules};
 use crate::value_classes::ValueClass;
 
@@ -298,102 +296,6 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn plan_scalar(&mut self, mut value: Scalar, rule: &Arc<Rule>, place: Place<'_>) -> Part {
-        if rule.kind != Kind::Keep && value.canonical().is_empty() {
-            return Part::Empty(Value::text(""));
-        }
-        let keeps_missing_values = !place.is_fhir && self.keys.version() == KeyVersion::Two;
-        let kind = match place.is_record_id && rule.names_person() {
-            _ if is_null_marker(value.canonical(), rule, keeps_missing_values) => Kind::Keep,
-            // A page has the flags `first` and `last`.
-            _ if rule.kind == Kind::Name && value.is_boolean() => Kind::Keep,
-            _ if matches!(rule.kind, Kind::Text | Kind::Link) && value.is_boolean() && !place.is_fhir => Kind::Keep,
-            // This cursor ends a list, and this foreign key leads nowhere.
-            // A thing's own id must stay too, or they would not join.
-            _ if (place.is_record_id || matches!(rule.kind, Kind::Id | Kind::IntegerId))
-                && keeps_missing_values
-                && matches!(value.as_str(), "0" | "-1")
-                && (is_cursor(&rule.field) || is_foreign_key(&rule.field) || is_named_id(&rule.field)) =>
-            {
-                Kind::Keep
-            }
-            // In JavaScript, an error has a name too.
-            _ if rule.kind == Kind::Name && keeps_missing_values && is_class_of_error(value.as_str()) => Kind::Keep,
-            // Some APIs write `false` for a missing value.
-            _ if matches!(
-                rule.kind,
-                Kind::Alias | Kind::Id | Kind::IntegerId | Kind::Number | Kind::Date(_)
-            ) && value.is_boolean()
-                && keeps_missing_values =>
-            {
-                Kind::Keep
-            }
-            true => rule.kind.for_record_id(),
-            false => place.fhir.adjust(rule.kind, &mut value, place.person.is_some()),
-        };
-        if matches!(kind, Kind::Person(_) | Kind::OtherPerson) && !is_person_id(value.canonical()) {
-            self.notices.add(NoticeKind::WrongForm, &rule.field);
-            return Part::Removed;
-        }
-        let referenced_patient: Option<Box<str>> = match kind {
-            Kind::Reference => self.patient_at(value.as_str()).map(Box::from),
-            Kind::Alias => place.referenced_patient.map(Box::from),
-            _ => None,
-        };
-        let subject = place.person.and_then(|person| self.people.get(person));
-        if let Some((id, (_, own_id))) = referenced_patient.as_deref().zip(subject)
-            && id != own_id
-        {
-            self.other_patients.insert(self.keys.person_token(id));
-        }
-        let mentioned_id = match kind {
-            Kind::Person(_) => Some(value.canonical()),
-            _ => referenced_patient.as_deref(),
-        };
-        if let Some(id) = mentioned_id.filter(|_| place.person.is_none() && self.keys.stores_people()) {
-            let person = self.add_person(id);
-            self.mentioned_people.push(person);
-        }
-        if kind == Kind::Link && !place.is_fhir && place.person.is_none() && self.keys.stores_people() {
-            self.note_linked_person(value.canonical(), place.is_page_link);
-        }
-        self.ruled_count += usize::from(!place.fhir.is_supplement);
-        let displayed_patient = referenced_patient.as_deref().filter(|_| kind == Kind::Alias);
-        let displayed_patient = displayed_patient.and_then(|id| self.add_displayed_patient(id, &value, place.person));
-        self.fields.push(Field {
-            referenced_patient,
-            value,
-            rule: Arc::clone(rule),
-            kind,
-            person: displayed_patient.or(place.person.filter(|_| !place.fhir.is_published_date(place.name))),
-            second_person: None,
-            has_implied_person: false,
-            resource: self.resource_count,
-            is_guarded: place.is_guarded,
-            is_page_link: place.is_page_link,
-            is_in_own_record: place.is_in_own_record,
-            needs_everyone: false,
-            failure: place.failure,
-            is_fhir: place.is_fhir,
-            is_public: place.fhir.is_public(),
-            names_thing: place.fhir.names_thing,
-            has_local_code: place.fhir.has_local_code,
-            is_object_id: place.is_object_id,
-            is_about_other: place.fhir.is_about_other || place.has_other_name || rule.is_name_of_other,
-            has_inferred_person: place.fhir.has_inferred_person,
-        });
-        Part::Field(self.fields.len() - 1)
-    }
-
-    /// Makes the enclosing object need the key of the person to whom `link` leads. It does not become their record.
-    fn note_linked_person(&mut self, link: &str, is_page_link: bool) {
-        // The link to another page of `/patients/overdue` ends with no id.
-        if let Some(id) = id_in_link(link).filter(|id| !is_page_link || id.contains(char::is_numeric)) {
-            self.people.push((self.keys.person_token(id), id.to_owned()));
-            self.mentioned_people.push(self.people.len() - 1);
-        }
-    }
-
     fn plan_object(&mut self, object: Value, mut place: Place<'_>) -> Part {
         if let Some(part) = self.plan_field_errors(&object, place) {
             return part;
@@ -507,12 +409,12 @@ impl<'a> Planner<'a> {
         let mut listed_people = self.add_listed_people(&person_fields);
         listed_people.extend(self.add_possible_relative(&person_fields, place));
         let is_page = || {
-            let mut kept = members
+            let mut kept_members = members
                 .iter()
                 .zip(&rules)
                 .filter(|(_, (rule, _))| rule.is_some_and(|rule| rule.keeps_values()));
             has_list_of_records(&members)
-                && kept.all(|((name, _), _)| is_field_of_page(name) || is_field_of_outcome(name))
+                && kept_members.all(|((name, _), _)| is_field_of_page(name) || is_field_of_outcome(name))
         };
         let has_list = !place.is_fhir && members.iter().any(|(_, value)| value.is_array());
         let could_be_visit = has_list && (person_fields.has_id || person_fields.has_kept_value && !is_page());

@@ -16,7 +16,7 @@ use crate::field_names::{
 use crate::field_words::field_words;
 use crate::flattened_columns::is_id_of_role;
 use crate::json::{Scalar, Value, is_identifier};
-use crate::known_values::is_code_or_date;
+use crate::known_person::is_code_or_date;
 use crate::numbers::digits_of;
 use crate::person_fields::{is_named_id, is_renamed_id, key_of_reference, single_id, without_key_word};
 use crate::planner::type_name;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::birthdays::possible_days;
 use crate::escapes::unescape;
 use crate::json::Value;
-use crate::known_values::BARE_DIGITS_MIN;
+use crate::known_person::BARE_DIGITS_MIN;
 use crate::numbers::{digits_of, without_country_code};
 use crate::text::is_unspaced;
 use crate::value_classes::ValueClass;
