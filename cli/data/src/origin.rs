@@ -231,10 +231,7 @@ impl Origin {
         };
         let is_word = (is_address || !id.contains(char::is_numeric))
             && !self.restored.iter().any(was_shown_as_id)
-            && !tokenizer
-                .rules()
-                .iter()
-                .any(|rule| rule.names_person() && rule.keeps_values());
+            && tokenizer.person_with(id).is_none();
         tokenizer.keys().version() == KeyVersion::Two && id != OTHER_PEOPLE && (is_word || self.has_other_key)
     }
 

@@ -119,7 +119,7 @@ impl Ids {
         let usual_decisions: HashMap<_, _> = people.decide(usual_spellings).await?.into_iter().collect();
         let refusal = |[person, usual]: &[PersonToken; 2]| {
             let error = usual_decisions.get(usual)?.as_ref().err()?;
-            Some((*person, Err(error.clone())))
+            Some((*person, Err(with_other_token(error, usual, person))))
         };
         let mut decisions: HashMap<PersonToken, Decision> = self.spellings.iter().filter_map(refusal).collect();
         let others = self.people.into_iter().filter(|person| !decisions.contains_key(person));
@@ -128,7 +128,8 @@ impl Ids {
         // An earlier release has erased only the spelling that it was given.
         for [person, usual] in &self.spellings {
             let erasure = decisions.get(person).and_then(|decision| decision.as_ref().err());
-            if let Some(erasure) = erasure.filter(|error| error.code == Code::NotFound).cloned() {
+            if let Some(erasure) = erasure.filter(|error| error.code == Code::NotFound) {
+                let erasure = with_other_token(erasure, person, usual);
                 decisions.entry(*usual).and_modify(|decision| *decision = Err(erasure));
             }
         }
@@ -156,6 +157,13 @@ impl Ids {
             .await?;
         Ok(decisions)
     }
+}
+
+/// Returns the `refusal` for one spelling as that for another. The user knows only the token that the output has had.
+fn with_other_token(refusal: &Error, refused: &PersonToken, shown: &PersonToken) -> Error {
+    let mut error = refusal.clone();
+    error.message = error.message.replace(&refused.to_string(), &shown.to_string());
+    error
 }
 
 /// Returns the person whom the user has named, by id or by a data token, and then the other spellings of their id.

@@ -122,6 +122,10 @@ impl Document {
             || !ids.is_empty()
                 && (asks_for_things || !has_own_records)
                 && self.root.has_field_outside(&is_named, false, &could_be_theirs);
+        // In a batch, the answer about one person does not decide on the others.
+        if !needs_all && self.root.has_answers() {
+            return;
+        }
         for id in ids.iter().filter(|id| is_person_id(id)) {
             if needs_all || self.people.iter().any(|(_, other)| other == id) {
                 self.people.push((keys.person_token(id), id.clone()));
@@ -268,6 +272,17 @@ impl Part {
         match people.is_empty() {
             true => part,
             false => Self::Record(people, Box::new(part)),
+        }
+    }
+
+    /// Returns whether this is the response to a batch.
+    fn has_answers(&self) -> bool {
+        match self {
+            Self::Array { has_answers, .. } => *has_answers,
+            Self::Object(members) => members
+                .iter()
+                .any(|(_, part)| matches!(part, Self::Array { .. }) && part.has_answers()),
+            _ => false,
         }
     }
 

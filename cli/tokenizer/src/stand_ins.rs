@@ -332,6 +332,11 @@ impl<'a> StandInWriter<'a> {
             });
             cursors.insert(stand_in.as_str().to_owned(), request, 1);
         }
+        // Only this tells such an id from the word in `/patients/discharged/visits`.
+        let id = stand_in.as_str();
+        if field.kind == Kind::Person(PersonForm::Keep) && (id.contains('@') || !id.contains(char::is_numeric)) {
+            self.tokenizer.second_ids.insert(id.to_owned(), Some(id.to_owned()), 1);
+        }
         if matches!(field.kind, Kind::Id | Kind::IntegerId | Kind::Number)
             && field.is_in_own_record
             && is_second_id(&field.rule.field)

@@ -282,7 +282,8 @@ impl Tokenizer {
         }
     }
 
-    /// Returns the id of the person whose record had `stand_in` for a second id, such as a record number.
+    /// Returns the id of the person whose record had `stand_in` for a second id, such as a record number, or as a kept id
+    /// that looks like a word.
     pub fn person_with(&self, stand_in: &str) -> Option<&str> {
         self.second_ids.get(stand_in)?.as_deref()
     }

@@ -4,6 +4,7 @@ mod filters;
 mod mutations;
 mod paths;
 mod sql_columns;
+mod sql_joins;
 mod sql_parser;
 mod sql_rows;
 mod sql_writes;
@@ -123,7 +124,7 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
             [] => in_filter(&values, path, rules, &mut named),
             _ => {}
         }
-        add_all(named, is_widened, ids);
+        add_all(named, is_widened || filters_only_embedded_record(&name, form), ids);
     }
     if !ids.is_empty() && parameters().any(|(name, value)| is_widening_setting(&name, &value)) {
         add(OTHER_PEOPLE, ids);
@@ -136,6 +137,22 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
         });
         add_all(named.collect(), true, ids);
     }
+}
+
+/// Returns whether a parameter such as `patient.id` only empties a member of the other people's rows. PostgREST does that
+/// for a record that `select` embeds without `!inner`.
+fn filters_only_embedded_record(parameter: &str, form: &str) -> bool {
+    let Some((table, _)) = parameter.split_once('.') else {
+        return false;
+    };
+    let embeds_loosely = |columns: &str| {
+        let mut embeddings = columns
+            .split([',', ')'])
+            .flat_map(|column| column.split('(').rev().skip(1));
+        embeddings.any(|name| name.trim().split([':', '!']).any(|word| word == table) && !name.contains("!inner"))
+    };
+    let mut parameters = form_urlencoded::parse(form.as_bytes());
+    parameters.any(|(name, columns)| name == "select" && embeds_loosely(&columns))
 }
 
 /// Returns whether a parameter says how to sort. `order[patient_id]=1` may also ask for the orders of patient 1.
@@ -318,17 +335,31 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
                         }
                         _ => walk(value, names, rules, &mut named),
                     }
-                    add_all(
-                        named,
-                        has_widening_setting || is_widening(member) || member == "anyOf" || is_end_of_range(member),
-                        ids,
-                    );
+                    let is_widened = has_widening_setting || is_widening(member) || is_end_of_range(member);
+                    add_all(named, is_widened || has_separate_conditions(member, value), ids);
                 }
             }
             _ => {}
         }
     }
-    walk(json, [subject, ""], rules, ids);
+    let mut named = Vec::new();
+    walk(json, [subject, ""], rules, &mut named);
+    add_all(named, has_separate_conditions("", json), ids);
+}
+
+/// Returns whether a condition inside the member `name` may hold for only a part of the response. A list of objects is a
+/// batch or a choice, unless its name says that all of them apply.
+fn has_separate_conditions(name: &str, value: &Value) -> bool {
+    const CONJUNCTIONS: &str = "all allof and conditions criteria filter filters must parameter pipeline";
+    let name = name.trim_start_matches(['$', '_']).to_ascii_lowercase();
+    let Value::Array(items) = value else {
+        return ["aggs", "aggregations", "anyof", "facet"].contains(&&*name);
+    };
+    let is_stage =
+        |item: &Value| matches!(item, Value::Object(members) if members.iter().all(|(name, _)| name.starts_with('$')));
+    items.iter().filter(|item| matches!(item, Value::Object(_))).count() > 1
+        && !CONJUNCTIONS.split(' ').any(|word| word == name)
+        && !(name.is_empty() && items.iter().all(is_stage))
 }
 
 /// Returns whether a member such as `ExclusiveStartKey` or `page_token` says where a page begins or ends.
@@ -419,6 +450,28 @@ mod tests {
     }
 
     #[test]
+    fn a_condition_holds_for_a_whole_response_only_if_nothing_stands_beside_it() {
+        for (body, expected) in [
+            (
+                r#"{"requests":[{"sql":"SELECT * FROM v WHERE patient_id = 7"},{"sql":"SELECT * FROM v"}]}"#,
+                "7 ",
+            ),
+            (r#"{"queries":[{"filter":"patient_id = 7"},{"q":"told"}]}"#, "7 "),
+            (r#"{"where":[{"patient_id":7},{"ward":3}]}"#, "7 "),
+            (r#"[{"patient_id":7},{"ward":3}]"#, "7 "),
+            (r#"{"aggs":{"own":{"filter":{"term":{"patient_id":7}}}}}"#, "7 "),
+            (r#"{"filterGroups":[{"filters":[{"patient_id":7},{"ward":3}]}]}"#, "7"),
+            (r#"[{"$match":{"patient_id":7}},{"$limit":3}]"#, "7"),
+            (r#"{"patient_id":7,"columns":[{"name":"a"},{"name":"b"}]}"#, "7"),
+            (r#"{"sql":"SELECT Status FROM Case WHERE patient_id = 7"}"#, "7"),
+        ] {
+            let mut ids = Vec::new();
+            in_json(&Value::parse(body).unwrap(), "/query", &Rules::default(), &mut ids);
+            assert_eq!(ids.join(" "), expected, "{body}");
+        }
+    }
+
+    #[test]
     fn a_write_names_its_person_in_any_language() {
         let rules = Rules::parse("[fields]\nid = 'person'").unwrap();
         for (path, body) in [
@@ -500,6 +553,13 @@ mod tests {
             ("/patients/7/contacts/3/visits?", "7 3 "),
             ("/patients/7/pregnancies/3/encounters/3/observations?", "7"),
             ("/patients/7/children?", "7"),
+            ("/patients/7/similar-cases?", "7 "),
+            ("/patients/7/householdVisits?", "7 "),
+            ("/patients/7/family-history?", "7"),
+            ("/patients/7/doctor-visits?", "7"),
+            ("/visits?select=id,patient(id)&patient.id=eq.7", "7 "),
+            ("/visits?select=id,patient:patients(id)&patient.id=eq.7", "7 "),
+            ("/visits?select=id,patient!inner(id)&patient.id=eq.7", "7"),
             ("/Visits?$apply=filter(patient_id+eq+7)", "7 "),
             ("/visits?formula={patient_id}=7&filter__patient_id__equal=8", "7 8 "),
             (r#"/visits?filter=[{"name":"patient_id","op":"eq","val":8}]"#, "8 "),

@@ -16,6 +16,9 @@ const LOOKUP_WORDS: &str = "_doc _source detail details fetch get getbyid info i
 const CONTAINERS: &str = "billing care chart charts clinical current cycle cycles data dental ehr emergency emr folder folders health \
     histories history imaging inpatient laboratory nursing outpatient radiology surgical \
     latest medical past pregnancies pregnancy relationships timeline upcoming";
+/// The words with which a path leads from one person to others.
+const COMPARING_WORDS: &str = "cohort comparable duplicate duplicates linked matches matching nearby peer peers related roommate \
+    same shared sibling siblings similar twin";
 /// The other words that follow `/patients/` in a path without being an id.
 const OPERATIONS: [&str; 14] = [
     "active", "recent", "all", "bulk", "count", "export", "find", "list", "me", "new", "query", "search", "stats",
@@ -224,6 +227,7 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
             && !OPERATIONS.contains(&name)
             && !own_words.any(|word| word == name)
     };
+    let mut later_segments = after_person.clone();
     let mut later_pairs = after_person.clone().skip(1).skip_while(|(name, _)| !may_be_group(name));
     for (name, next) in after_person.filter(|(name, _)| is_somebody_else(name)) {
         if next.contains(char::is_numeric) && !is_staff(name) {
@@ -231,7 +235,18 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
         }
         add(OTHER_PEOPLE, ids);
     }
-    if later_pairs.any(|(_, next)| are_things(next)) {
+    // The same holds for `/patients/7/household-visits` and `/patients/7/similar`, but not for their `family-history`.
+    let selects_others = |segment: &str| {
+        let words = field_words(without_extension(segment));
+        let has_group = words.len() > 1
+            && words.last().is_some_and(|word| word != "history")
+            && words.iter().any(|word| is_somebody_else(word) && !is_staff(word));
+        has_group
+            || words
+                .iter()
+                .any(|word| COMPARING_WORDS.split(' ').any(|other| other == word))
+    };
+    if later_pairs.any(|(_, next)| are_things(next)) || later_segments.any(|(_, next)| selects_others(next)) {
         add(OTHER_PEOPLE, ids);
     }
     // OData writes `/Patients(7)`.

@@ -356,7 +356,7 @@ impl Visitor for References {
 }
 
 /// Returns the name of the column that `expr` passes on, with another type or not.
-fn column_name(mut expr: &Expr) -> Option<&[Ident]> {
+pub(super) fn column_name(mut expr: &Expr) -> Option<&[Ident]> {
     loop {
         match expr {
             Expr::Identifier(name) => return Some(std::slice::from_ref(name)),

@@ -10,6 +10,7 @@ use symbolon_tokenizer::{Evidence, Rules, field_words};
 
 use super::evidence_for_owner;
 use super::sql_columns::{ALL_COLUMNS, Column, Source, result_columns};
+use super::sql_joins::joins_through_other_person;
 use super::statements::{compile, may_have_statement, only_table};
 
 /// What the ids in the rows of a statement identify.
@@ -67,6 +68,9 @@ impl RowIds {
         match result_columns(sql, &has_column) {
             Some(_) if joins_people_twice(sql, rules) => Some(Self::Mixed),
             Some(columns) if mix_things(&columns, rules) => Some(Self::Mixed),
+            Some(columns) if join_people_with_others(&columns, rules) && joins_through_other_person(sql, rules) => {
+                Some(Self::Mixed)
+            }
             Some(columns) => Self::of_columns(&columns, rules),
             None if !is_named => None,
             // This is GraphQL, or a search in plain words.
@@ -177,6 +181,13 @@ fn joins_people_twice(sql: &str, rules: &Rules) -> bool {
             .map_or(0, |table| count + usize::from(rules.cover_people(table.as_str())));
         count > 1
     })
+}
+
+/// Returns whether some `columns` are from the table of the people, and some from another.
+fn join_people_with_others(columns: &[Column], rules: &Rules) -> bool {
+    let sources = columns.iter().flat_map(|column| &column.sources);
+    let kinds: BTreeSet<bool> = sources.map(|source| rules.cover_people(&source.table)).collect();
+    kinds.len() == 2
 }
 
 /// Returns whether a row has the `columns` of two people, because their table is joined with itself.
@@ -318,6 +329,34 @@ mod tests {
             "select a.patient_id, b.code from visits a join visits b on a.ward = b.ward"
         ));
         assert!(is_mixed("select id as patient_id, code from visits"));
+        for (statement, expected) in [
+            (
+                "select p.id, v.code from patients p join visits v on v.patient_id = p.mother_id",
+                true,
+            ),
+            (
+                "select p.id, v.code from visits v, patients p where p.twin = v.patient_id",
+                true,
+            ),
+            (
+                "select p.id, v.code from patients p join visits v on v.mother_id = p.id",
+                true,
+            ),
+            (
+                "select v.patient_id, v.code from patients p join visits v on v.patient_id = p.mother_id",
+                false,
+            ),
+            (
+                "select p.id, v.code from patients p join visits v on v.patient_id = p.id",
+                false,
+            ),
+            (
+                "select p.id, g.phone from patients p join guardians g on g.id = p.guardian_id",
+                false,
+            ),
+        ] {
+            assert_eq!(is_mixed(statement), expected, "{statement}");
+        }
         assert!(!is_mixed(
             "select a.patient_id, a.code, count(b.id) from visits a join visits b on true"
         ));

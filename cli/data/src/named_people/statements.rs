@@ -124,7 +124,7 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
         placeholder_offsets(statement),
     );
     let mut may_select_others = table.is_none()
-        || count_words(statement, &["or", "xor", "not", "case", "false"]) > 0
+        || count_words(statement, &["or", "xor", "not", "when", "false"]) > 0
         || ["--", "/*", "||"].iter().any(|signs| statement.contains(signs));
     let conditions = CONDITION.captures_iter(statement);
     let names_person = |(name, _): &(Match<'_>, Match<'_>)| {

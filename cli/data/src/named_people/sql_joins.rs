@@ -1,0 +1,101 @@
+//! Finds the joins that give a person the visits of somebody else, as `ON v.patient_id = p.mother_id` does.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+
+use sqlparser::ast::{BinaryOperator, Expr, TableFactor, Visit as _, Visitor};
+use symbolon_tokenizer::field_names::is_word_for_relative;
+use symbolon_tokenizer::{Rules, field_words};
+
+use super::sql_columns::column_name;
+use super::sql_parser::{last_part, with_statements};
+use super::sql_rows::has_things;
+
+/// A column in a condition, in lower case.
+struct Operand {
+    /// The name or the alias of its table.
+    relation: String,
+    column: String,
+}
+
+impl Operand {
+    fn of(expr: &Expr) -> Option<Self> {
+        let [.., relation, column] = column_name(expr)? else {
+            return None;
+        };
+        Some(Self {
+            relation: relation.value.to_lowercase(),
+            column: column.value.to_lowercase(),
+        })
+    }
+}
+
+#[derive(Default)]
+struct Joins {
+    tables_by_alias: HashMap<String, String>,
+    equalities: Vec<[Operand; 2]>,
+}
+
+impl Joins {
+    fn table_of<'a>(&'a self, operand: &'a Operand) -> &'a str {
+        self.tables_by_alias.get(&operand.relation).unwrap_or(&operand.relation)
+    }
+}
+
+impl Visitor for Joins {
+    type Break = Infallible;
+
+    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<Self::Break> {
+        if let TableFactor::Table {
+            name,
+            alias: Some(alias),
+            ..
+        } = factor
+        {
+            self.tables_by_alias
+                .insert(alias.name.value.to_lowercase(), last_part(name).to_owned());
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Self::Break> {
+        if let Expr::BinaryOp {
+            left,
+            op: BinaryOperator::Eq,
+            right,
+        } = expr
+        {
+            self.equalities
+                .extend(Operand::of(left).zip(Operand::of(right)).map(<[Operand; 2]>::from));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Returns whether `sql` joins the people with another table through the id of a relative or the like.
+pub(super) fn joins_through_other_person(sql: &str, rules: &Rules) -> bool {
+    let Some(joins) = with_statements(sql, |statements| {
+        let mut joins = Joins::default();
+        let ControlFlow::Continue(()) = statements.visit(&mut joins);
+        Some(joins)
+    }) else {
+        return false;
+    };
+    let names_person = |column: &str| rules.cover_people(column) || rules.name_person(column);
+    let is_key = |column: &str| rules.is_own_key(column) || names_person(column);
+    let is_crossed = |person: &Operand, other: &Operand| {
+        let table = joins.table_of(other);
+        let is_relative = || field_words(&other.column).iter().any(|word| is_word_for_relative(word));
+        rules.cover_people(joins.table_of(person))
+            && !rules.cover_people(table)
+            && match is_key(&person.column) {
+                true => has_things(table) && is_relative() && !names_person(&other.column),
+                false => {
+                    names_person(&other.column) && !rules.is_own_key(&other.column) && person.column != other.column
+                }
+            }
+    };
+    let mut equalities = joins.equalities.iter();
+    equalities.any(|[left, right]| is_crossed(left, right) || is_crossed(right, left))
+}
