@@ -120,8 +120,13 @@ pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), 
     let earlier_rules = existing
         .as_ref()
         .and_then(|secret| parse_rules(secret.value.expose()).ok());
-    if let Some(earlier_rules) = earlier_rules.filter(|_| keys.stores_people) {
-        check_person_fields(rule_set, &earlier_rules, &rules, keys.key_version)?;
+    match earlier_rules {
+        _ if !keys.stores_people => {}
+        Some(earlier_rules) => check_person_fields(rule_set, &earlier_rules, &rules, keys.key_version)?,
+        None => say(&format!(
+            "warning: {rule_set} has had other rules, which cannot be read. Unless the person fields are the same as in those, \
+             people who were erased are shown again. To restore deleted rules: symbolon undelete {rules_path} --all"
+        )),
     }
     let starts_storing = add.store && !keys.stores_people;
     keys.stores_people |= add.store;

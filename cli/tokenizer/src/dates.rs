@@ -10,7 +10,7 @@ use time::{Date, Month, OffsetDateTime};
 
 use crate::keys::{KeyVersion, Person};
 use crate::notices::NoticeKind;
-use crate::time_of_day::{is_precise, is_time_of_day, with_neutral_offset};
+use crate::time_of_day::{is_precise, is_time_of_day, minutes_in_utc, with_neutral_offset};
 
 /// The formats that are always accepted, because they cannot be mistaken for another.
 const UNAMBIGUOUS_FORMATS: [&str; 9] = [
@@ -261,6 +261,15 @@ pub(crate) fn begins_with_last_day(after: &str) -> bool {
 /// Returns the date in `text`, which must have an unambiguous format, and the time of day that follows it.
 pub(crate) fn date_and_time(text: &str) -> Option<(Date, &str)> {
     parse_any(text, None).map(|(_, date, time)| (date, time))
+}
+
+/// Returns whether `text` is within a few minutes of this machine's time. Without an offset, it counts as UTC.
+pub(crate) fn is_present_time(text: &str) -> bool {
+    const TOLERANCE_SECONDS: i64 = 5 * 60;
+    let seconds = date_and_time(text).and_then(|(date, time)| {
+        Some(date.midnight().assume_utc().unix_timestamp() + 60 * i64::from(minutes_in_utc(time)?))
+    });
+    seconds.is_some_and(|seconds| (seconds - OffsetDateTime::now_utc().unix_timestamp()).abs() <= TOLERANCE_SECONDS)
 }
 
 /// Parses `text`, and returns its format, its date and its time of day. If the year ends the stated `format`, it may have

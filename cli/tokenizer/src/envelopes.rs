@@ -425,7 +425,8 @@ impl Planner<'_> {
                         (inner.has_birthday || inner.has_personal_name || is_feature)
                             && inner.own_ids.iter().any(is_other_id)
                     }
-                    false => inner.named_ids.iter().any(is_foreign_key),
+                    // Airtable has the time at which a visit was created beside its `fields`.
+                    false => inner.named_ids.iter().any(is_foreign_key) && !(name == "fields" && has_implied_owner),
                 }) {
                     return true;
                 }

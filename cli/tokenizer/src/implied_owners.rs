@@ -12,7 +12,7 @@ use crate::person_fields::{PersonFields, is_named_id, is_own_key, single_id};
 use crate::person_ids::{id_in_link, is_person_id};
 use crate::planner::{Place, Planner};
 use crate::record_forms::{field_names, has_grouped_identity};
-use crate::rules::{Kind, normalize};
+use crate::rules::{Kind, Rules, normalize};
 
 /// The person to whom an object with an `id` of its own probably belongs.
 #[derive(Clone)]
@@ -130,6 +130,14 @@ impl Planner<'_> {
                 self.path.push(name);
                 let subject = match name.as_str() {
                     "_links" | "links" => fields.iter().find_map(|(name, link)| self.linked_patient(name, link)),
+                    "associations" if is_new_set => {
+                        associated_patients(value)
+                            .filter(|ids| ids.len() == 1)
+                            .map(|ids| ImpliedOwner {
+                                id: ids.concat(),
+                                evidence: Evidence::NestedPatient,
+                            })
+                    }
                     "relationships" => self.find_nested_subject(fields, is_person),
                     // JSON:API states the type of a relationship, whatever its name is.
                     name if self.keys.version() == KeyVersion::Two
@@ -253,7 +261,7 @@ impl Planner<'_> {
             let inner_name = match name.as_str() {
                 _ if is_embedded => Some(&*fields.iter().find(|(name, _)| is_patient(name))?.0),
                 "data" => Some("object"),
-                name if has_things(name) || ["metadata", "meta", "context"].contains(&name) => None,
+                name if has_things(name) || ["metadata", "meta", "context", "fields"].contains(&name) => None,
                 _ => return None,
             };
             let Value::Object(fields) = inner_name.map_or(Some(value), |name| value.member(name))? else {
@@ -289,7 +297,7 @@ impl Planner<'_> {
         let is_new_set = self.keys.version() == KeyVersion::Two;
         let member = |names: &[&str]| names.iter().find_map(|name| value.member(name)).filter(|_| is_new_set);
         let id = match &*normalize(ending) {
-            "" if let Some(key) = member(&["pk", "objectId"]) => single_id(key)?,
+            "" if let Some(key) = member(&["pk", "objectId", "_ref", "$id"]) => single_id(key)?,
             "" => id_in_link(
                 member(&["href", "url", "uri", "@id", "reference"])
                     .unwrap_or(value)
@@ -461,6 +469,12 @@ impl Planner<'_> {
                 let id = match value {
                     Value::Scalar(id) if names_person() => Some(id.canonical().to_owned()),
                     Value::Object(fields) if name == "data" => self.person_id_among(fields, accepts_plain_id),
+                    // Airtable has a list for each reference.
+                    Value::Array(_)
+                        if !accepts_plain_id && self.keys.version() == KeyVersion::Two && names_person() =>
+                    {
+                        single_id(value).map(str::to_owned)
+                    }
                     value if is_wrapped_value(value) && names_person() => single_id(value).map(str::to_owned),
                     _ => None,
                 };
@@ -484,4 +498,45 @@ fn is_join(members: &[(String, Value)], fields: &[(String, Value)]) -> bool {
 fn names_event((name, value): &(String, Value), is_new_set: bool) -> bool {
     let is_dotted = || value.as_text().is_some_and(|text| text.contains('.'));
     name.starts_with("event") || is_new_set && ["type", "topic"].contains(&name.as_str()) && is_dotted()
+}
+
+/// Returns the ids of the patients in HubSpot's member `associations`.
+fn associated_patients(associations: &Value) -> Option<Vec<&str>> {
+    let Value::Array(results) = associations.member("patients")?.member("results")? else {
+        return None;
+    };
+    let ids = results.iter().filter_map(|result| single_id(result.member("id")?));
+    Some(ids.filter(|id| is_person_id(id)).collect())
+}
+
+/// Returns the people whom the framework around a record names, whatever the rules for those members are: in HubSpot's
+/// `associations`, in the link to the record itself, or in the `pk` that Django writes beside its `model`.
+pub(crate) fn people_in_framework<'v>(members: &'v [(String, Value)], rules: &Rules) -> Vec<&'v str> {
+    let member = |wanted: &str| members.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
+    let own_link = member("_links")
+        .or(member("links"))
+        .and_then(|links| links.member("self"));
+    let own_link = own_link.and_then(|link| link.member("href").unwrap_or(link).as_text());
+    let is_own_range = |link: &&str| {
+        link.trim_end_matches('/')
+            .rsplit('/')
+            .nth(1)
+            .is_some_and(|name| rules.cover_people(name))
+    };
+    // `/patients/overdue` is a page.
+    let linked_id = own_link
+        .filter(is_own_range)
+        .and_then(id_in_link)
+        .filter(|id| id.contains(char::is_numeric));
+    let model = member("model").and_then(|model| model.as_text()?.rsplit_once('.'));
+    let key =
+        member("pk").filter(|_| model.is_some_and(|(_, name)| is_subject_of_record(name) && rules.cover_people(name)));
+    let mut ids = member("associations").and_then(associated_patients).unwrap_or_default();
+    ids.extend(
+        linked_id
+            .into_iter()
+            .chain(key.and_then(single_id))
+            .filter(|id| is_person_id(id)),
+    );
+    ids
 }

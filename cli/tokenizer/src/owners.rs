@@ -10,7 +10,7 @@ use crate::envelopes::{
 };
 use crate::field_names::{
     has_only_staff, is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_person, kind_of_people,
-    names_own_birthday, personal_kind, stem_of,
+    names_own_birthday, personal_kind, precedes_person, stem_of,
 };
 use crate::field_words::{ends_with_word, field_words, has_id_abbreviation};
 use crate::implied_owners::{Evidence, ImpliedOwner};
@@ -442,7 +442,11 @@ impl<'a> Planner<'a> {
 
     /// Returns the stored person of the member that has a name such as `patient`.
     pub(crate) fn find_neighbour(&mut self, members: &[(String, Value)]) -> Option<usize> {
-        let is_person = |(name, value): &&(String, Value)| value.is_object() && is_subject_of_record(name);
+        // A contact is the subject only if the rules say so.
+        let has_person_field = |name: &str| precedes_person(name) && self.rules.name_person(&format!("{name}_id"));
+        let is_person = |(name, value): &&(String, Value)| {
+            value.is_object() && (is_subject_of_record(name) || has_person_field(name))
+        };
         let (name, value) = members.iter().find(is_person).filter(|_| self.keys.stores_people())?;
         let fields = self.person_fields_in(name, value)?;
         self.find_owners(fields, false, None)?.people.first().copied()

@@ -175,7 +175,13 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             {
                 fields.renamed_id = single_id(value).map(|id| (name, id));
             }
-            let Some(rule) = rule else { continue };
+            let Some(rule) = rule else {
+                // PHP writes a date as an object.
+                fields.has_birthday |= version == KeyVersion::Two
+                    && value.member("date").is_some()
+                    && personal_kind([name, ""]) == Some(Kind::Date(Shift::Birthday));
+                continue;
+            };
             if rule.is_plain_person_id() && is_id_of_subject(name) {
                 id_of_subject = single_id(value).map(|id| (name, id));
             }
@@ -367,6 +373,12 @@ impl<'v, 'r> PersonFields<'v, 'r> {
 
 /// Returns `name` without the table in `visits.patient_id`, `visit_patient_id` or `v_patient_id`, and with `pt_` written out.
 fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
+    // Dynamics writes a reference as `_new_patient_value`.
+    if let Some(start) = name.strip_suffix("patient_value")
+        && (start.is_empty() || start.ends_with('_'))
+    {
+        return "patient".into();
+    }
     let name = without_key_word(
         name.rsplit_once('.')
             .map_or(name, |(_, column)| if column.len() > 3 { column } else { name }),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use crate::dates::{Shift, is_present_time};
 use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, is_field_of_page};
 use crate::envelopes::{
     Failure, are_alike, are_answers, has_list_of_records, has_opaque_records, has_subjects, has_things, is_container,
@@ -13,7 +14,7 @@ use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, n
 use crate::field_names::{
     embedded_subject, has_only_staff, is_word_for_attendees, is_word_for_person, looks_like_field_name,
 };
-use crate::implied_owners::{Evidence, ImpliedOwner};
+use crate::implied_owners::{Evidence, ImpliedOwner, people_in_framework};
 use crate::json::{Value, is_identifier};
 use crate::keys::{KeyVersion, Keys, PersonToken};
 use crate::links::leads_to_page;
@@ -441,6 +442,13 @@ impl<'a> Planner<'a> {
         {
             listed_people.push(self.add_person(&subject.id));
         }
+        if !place.is_fhir && place.person.is_none() && !owners.is_certain && self.keys.stores_people() {
+            let ids = people_in_framework(&members, self.rules);
+            listed_people.extend(ids.into_iter().map(|id| self.add_person(id)));
+        }
+        // The time of a response is known, so its stand-in would reveal the shift of the person inside.
+        let may_have_own_time =
+            self.is_response && self.path.depth() == 0 && nested_subject.is_some() && !owners.is_own_record;
         let has_own_id = !owners.people.is_empty() && subject_id.is_none();
         let neighbour =
             match owners.people.is_empty() && place.person.is_none() && !place.is_fhir && !has_separate_answers {
@@ -505,6 +513,9 @@ impl<'a> Planner<'a> {
                 && rule.is_none()
                 && has_only_staff(place.name)
                 && has_things(&name);
+            let is_time_of_response = may_have_own_time
+                && rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Earlier))
+                && value.as_text().is_some_and(is_present_time);
             let member_place = Place {
                 name: &name,
                 rule,
@@ -513,7 +524,7 @@ impl<'a> Planner<'a> {
                     .first()
                     .copied()
                     .or(place.person)
-                    .filter(|_| !has_things_of_staff),
+                    .filter(|_| !has_things_of_staff && !is_time_of_response),
                 neighbour,
                 is_fhir: place.is_fhir,
                 fhir,

@@ -37,6 +37,20 @@ pub(crate) fn is_precise(time: &str) -> bool {
     minute.is_some_and(|minute| !["00", "15", "30", "45", "14", "29", "44", "59"].contains(&minute))
 }
 
+/// Returns the minutes from midnight in UTC on the date of `time`, which counts as UTC unless it has an offset.
+pub(crate) fn minutes_in_utc(time: &str) -> Option<i32> {
+    let parts = TIME_OF_DAY.captures(time)?;
+    let text = |name| parts.name(name).map_or("", |part| part.as_str());
+    let number = |name| text(name).parse::<i32>().ok();
+    let sign = if text("offset").starts_with('-') { -1 } else { 1 };
+    let offset = 60 * number("offset_hours").unwrap_or(0) + sign * number("offset_minutes").unwrap_or(0);
+    let hour = match text("half") {
+        "" => number("hour")?,
+        half => number("hour")? % 12 + 12 * i32::from(half.contains(['P', 'p'])),
+    };
+    Some(60 * hour + number("minute")? - offset)
+}
+
 /// Returns the instant `time` in UTC, if it has an offset. If UTC has another date then, it uses the other
 /// [`NEUTRAL_OFFSETS`], so that the time keeps its order with birthdays and other plain dates. `is_iso` says whether
 /// its date has the format that programs write.
@@ -73,14 +87,7 @@ pub(crate) fn with_neutral_offset(time: &str, is_iso: bool) -> Option<String> {
     {
         return None;
     }
-    let sign = if text("offset").starts_with('-') { -1 } else { 1 };
-    let offset = 60 * number("offset_hours")? + sign * number("offset_minutes").unwrap_or(0);
-    let (half, hour) = (text("half"), number("hour")?);
-    let hour = match half {
-        "" => hour,
-        _ => hour % 12 + 12 * i32::from(half.contains(['P', 'p'])),
-    };
-    let utc_minutes = 60 * hour + number("minute")? - offset;
+    let (half, utc_minutes) = (text("half"), minutes_in_utc(time)?);
     let mut offsets = NEUTRAL_OFFSETS.into_iter();
     let new_offset = offsets.find(|hours| (0..MINUTES_PER_DAY).contains(&(utc_minutes + 60 * hours)))?;
     let (hour, minute) = (utc_minutes.div_euclid(60) + new_offset, utc_minutes.rem_euclid(60));

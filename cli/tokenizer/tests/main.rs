@@ -11,6 +11,7 @@ mod erasures;
 mod fhir;
 mod flattened_columns;
 mod formats;
+mod frameworks;
 mod free_text;
 mod kinds;
 mod known_values;

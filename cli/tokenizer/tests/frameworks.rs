@@ -1,0 +1,71 @@
+//! The forms in which frameworks and services say whose record it is.
+
+use serde_json::json;
+use symbolon_tokenizer::KeyVersion;
+
+use crate::{Run, rules};
+
+/// Returns a run that has the key of patient 7 and that of 77, which is also the id of a visit.
+fn run_with(fields: &str) -> Run {
+    let mut run = Run::with_keys(rules(fields), true, KeyVersion::Two);
+    run.release("7");
+    run.release("77");
+    run
+}
+
+#[test]
+fn a_record_needs_the_key_of_the_patient_whom_its_framework_names() {
+    for record in [
+        r#"{"id":"77","associations":{"patients":{"results":[{"id":"ID"}]}},"code":"B20"}"#,
+        r#"{"id":"77","associations":{"patients":{"results":[{"id":"7"},{"id":"ID"}]}},"code":"B20"}"#,
+        r#"{"id":"77","patient":{"_type":"reference","_ref":"ID"},"code":"B20"}"#,
+        r#"{"_new_patient_value":"ID","code":"B20"}"#,
+        r#"{"_embedded":{"patients":[{"code":"B20","_links":{"self":{"href":"http://x/patients/ID"}}}]}}"#,
+        r#"{"code":"B20","_links":{"patient":{"href":"http://x/patients/ID"}}}"#,
+        r#"[{"model":"clinic.patient","pk":"ID","fields":{"code":"B20"}}]"#,
+    ] {
+        let mut run = run_with("id=person; code=keep");
+        assert!(run.hide(&record.replace("ID", "7")).contains("B20"), "{record}");
+        assert!(!run.hide(&record.replace("ID", "8")).contains("B20"), "{record}");
+    }
+    assert_eq!(
+        run_with("id=person; code=keep").hide(r#"{"id":"77","_patient_value":"8","code":"B20"}"#),
+        ""
+    );
+}
+
+#[test]
+fn the_time_beside_airtables_fields_moves_with_their_patient() {
+    let mut run = run_with("id=person; Patient=person; createdTime=date");
+    let patient = run.json(&json!({"id": "7", "createdTime": "2026-03-01"}));
+    let visit = |id: &str| json!({"id": "rec1", "createdTime": "2026-03-01", "fields": {"Patient": [id]}});
+    assert_eq!(run.json(&visit("7"))["createdTime"], patient["createdTime"]);
+    assert_eq!(run.hide(&visit("8").to_string()), "");
+}
+
+#[test]
+fn the_lines_of_an_invoice_need_the_key_of_its_contact() {
+    let invoice =
+        |id: &str| json!({"Contact": {"ContactID": id}, "Lines": [{"LineID": "l1", "Quantity": 2}]}).to_string();
+    let mut run = run_with("ContactID=person; LineID=id; Quantity=keep");
+    assert!(run.hide(&invoice("7")).contains("Quantity"));
+    assert!(!run.hide(&invoice("8")).contains("Quantity"));
+}
+
+#[test]
+fn the_time_of_a_response_does_not_move_with_the_person_inside_it() {
+    let mut run = run_with("id=id; employeeID=person; dob=birthday; time=date");
+    let now = time::OffsetDateTime::now_utc();
+    let now = format!("{}T{:02}:{:02}:00", now.date(), now.hour(), now.minute());
+    for (time, is_shown) in [(now.as_str(), false), ("2026-03-01T10:00:00", true)] {
+        let shown = run.json(&json!({"id": "r1", "time": time, "employee": {"employeeID": "7", "dob": "1985-03-24"}}));
+        assert_eq!(shown["time"].is_string(), is_shown, "{shown}");
+    }
+}
+
+#[test]
+fn a_birthday_as_php_writes_it_makes_the_record_its_persons_own() {
+    let mut run = run_with("patient_id=person; name=name; dob.date=birthday; notes=text");
+    let record = json!({"patient_id": 7, "name": "Ann Quill", "dob": {"date": "1980-05-15 00:00:00.000000"}, "notes": "Quill came"});
+    assert_eq!(crate::blank(run.json(&record)["notes"].as_str().unwrap()), "_ came");
+}
