@@ -179,8 +179,15 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
     let record = agent.curl("$clinic/patients/7");
     let name = after(&record, r#""name":""#);
     api.respond(JSON_HEAD, br#"{"patient_id":"8","visit_id":"v55"}"#);
-    let visit_path = format!("visits/{}", after(&agent.curl("$clinic/visits"), r#""visit_id":""#));
-    let post = |path: &str, body: &str| format!("--json '{}' $clinic/{path}", body.replace("NAME", name));
+    let visits = agent.curl("$clinic/visits");
+    let visit = after(&visits, r#""visit_id":""#);
+    let visit_path = format!("visits/{visit}");
+    let post = |path: &str, body: &str| {
+        format!(
+            "--json '{}' $clinic/{path}",
+            body.replace("NAME", name).replace("VISIT", visit)
+        )
+    };
     for (path, body, reason) in [
         (
             "visits",
@@ -195,6 +202,31 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
             "another's note",
         ),
         (visit_path.as_str(), r#"{"note":"Sister of NAME"}"#, "another's note"),
+        (
+            "notes",
+            r#"[{"visit_id":"VISIT","note":"Sister of NAME"}]"#,
+            "another's note",
+        ),
+        (
+            "notes",
+            r#"[{"patient":{"id":7}},{"patient":{"id":8},"note":"NAME"}]"#,
+            "another's note",
+        ),
+        (
+            "notes",
+            r#"{"patient_id":"7","note":"Same as VISIT"}"#,
+            "another's note",
+        ),
+        (
+            "query",
+            r#"{"sql":"UPDATE v SET note = ? WHERE id = ?","params":["NAME","VISIT"]}"#,
+            "another's note",
+        ),
+        (
+            "query",
+            r#"{"sql":"INSERT INTO v (patient_id, note) VALUES (7, 1), (8, \"NAME\")"}"#,
+            "another's note",
+        ),
         (
             "query",
             r#"{"sql":"UPDATE v SET status = ?1 WHERE id = ?2 AND status <> ?1","params":[["a",1],["NAME",2]]}"#,
@@ -228,6 +260,14 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
     for (path, body) in [
         ("visits", r#"{"patient_id":"7","note":"Called NAME"}"#),
         ("visits", r#"{"patient_id":"Patient/7","note":"Called NAME"}"#),
+        (
+            "visits",
+            r#"[{"patient_id":"7","note":"Called NAME"},{"patient_id":"8","note":"After VISIT"}]"#,
+        ),
+        (
+            "query",
+            r#"{"sql":"UPDATE v SET note = ? WHERE patient_id = 7","params":["NAME"]}"#,
+        ),
         ("visits", r#"{"insurance":{"status":"NAME"}}"#),
         (
             "query",

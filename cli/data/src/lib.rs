@@ -29,6 +29,7 @@ mod session;
 mod update_expressions;
 mod write_scripts;
 mod written_fields;
+mod written_notes;
 
 pub use api::ApiFilter;
 pub use finder::Finder;

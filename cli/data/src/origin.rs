@@ -15,6 +15,7 @@ use crate::named_people::{
     OTHER_PEOPLE, PEOPLE_MAX, RowIds, evidence_for_owner, has_things, is_graphql_request, is_telling, subject_of,
 };
 use crate::written_fields::{FieldChecker, UnsafeFields};
+use crate::written_notes::RecordOwners;
 
 /// The stand-ins that one API or server turns back.
 pub type SharedStandIns = Arc<Mutex<IssuedStandIns>>;
@@ -52,8 +53,7 @@ pub struct Origin {
     topic: OnceLock<Topic>,
     /// The people whose values the request has in place of stand-ins.
     pub(crate) owners: BTreeSet<PersonToken>,
-    /// The people in whose records the run has shown the ids in the request's path.
-    pub(crate) owners_of_things: BTreeSet<PersonToken>,
+    pub(crate) record_owners: RecordOwners,
 }
 
 /// What a request asks for, after its cursor and its second ids have been looked up.
@@ -205,20 +205,13 @@ impl Origin {
             .unwrap_or(id)
     }
 
-    /// Returns whether a note would get the name of somebody else than the people whom the request names.
-    pub(crate) fn writes_name_of_other(&self, tokenizer: &Tokenizer) -> bool {
-        let people = &self.unsafe_fields.people_in_notes;
-        let ids = self
-            .named_people
-            .iter()
-            .filter(|id| !people.is_empty() && *id != OTHER_PEOPLE);
-        let mut named: BTreeSet<_> = ids
-            .map(|id| tokenizer.keys().person_token(self.own_id(id, tokenizer)))
-            .collect();
-        if named.is_empty() && has_things(&self.subject) {
-            named.clone_from(&self.owners_of_things);
-        }
-        self.unsafe_fields.has_name_of_other || !named.is_empty() && !people.is_subset(&named)
+    /// Returns whether a note may get a value of somebody else than its person.
+    pub(crate) fn writes_value_of_other(&self, tokenizer: &Tokenizer) -> bool {
+        let notes = &self.unsafe_fields.notes;
+        let ids = self.named_people.iter().filter(|id| *id != OTHER_PEOPLE);
+        let named = ids.map(|id| tokenizer.keys().person_token(self.own_id(id, tokenizer)));
+        let path = if has_things(&self.subject) { &*self.path } else { "" };
+        !notes.are_empty() && notes.may_have_value_of_other(named.collect(), path, &self.record_owners)
     }
 
     /// Returns whether `id` may be a word, as in `/patients/discharged/visits`, or only another key, as an email address.
@@ -238,7 +231,7 @@ impl Origin {
     /// Returns what searches the request for fields that must not be stored, if it can write.
     pub(crate) fn field_checker<'a>(&'a mut self, tokenizer: &'a Tokenizer) -> Option<FieldChecker<'a>> {
         self.may_write
-            .then(|| FieldChecker::new(tokenizer, &self.restored, &mut self.unsafe_fields))
+            .then(|| FieldChecker::new(tokenizer, &self.restored, &self.record_owners, &mut self.unsafe_fields))
     }
 
     /// Gives the links in a response the owners of the request, because the link to the next page repeats its values.

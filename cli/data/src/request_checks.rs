@@ -81,7 +81,7 @@ impl Session {
     /// stand-in from an earlier run, and so another person's real id. The rule sets of earlier releases accepted both.
     pub fn check_write(&self, origin: &Origin) -> Result<(), Error> {
         let tokenizer = self.tokenizer.lock();
-        if let Some(field) = &origin.unsafe_fields.kept
+        if let Some(field) = &origin.unsafe_fields.kept_field
             && tokenizer.keys().version() == KeyVersion::Two
         {
             return Err(usage(format!(
@@ -89,14 +89,15 @@ impl Session {
                 printable(field)
             )));
         }
-        if tokenizer.keys().version() == KeyVersion::Two && origin.writes_name_of_other(&tokenizer) {
+        if tokenizer.keys().version() == KeyVersion::Two && origin.writes_value_of_other(&tokenizer) {
             if origin.named_people.len() > PEOPLE_MAX {
                 return Err(usage(format!(
                     "a write with names in its notes may name at most {PEOPLE_MAX} people; split it"
                 )));
             }
             return Err(usage(
-                "this write would put one person's name or record number into another's note, where a later run would show it; leave it out",
+                "this write could put one person's name or id into another's note, where a later run would show it; leave it out, \
+                 or write each person's note in a request that names only them",
             ));
         }
         if origin.unsafe_fields.has_unknown_column && tokenizer.keys().version() == KeyVersion::Two {

@@ -14,7 +14,7 @@ use symbolon_client::{Client, Rights};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
     Document, FormCounts, IssuedStandIns, KeyVersion, Lookups, Notice, NoticeKind, Outcome, PersonToken, RecordReader,
-    Rules, StandIn, TEXT_BYTES_MAX, Tokenizer, prompt, unescape,
+    RestoredValue, Rules, StandIn, TEXT_BYTES_MAX, Tokenizer, prompt, unescape,
 };
 use symbolon_wire::Code;
 
@@ -161,13 +161,15 @@ impl Session {
         let (result, restored) = (restore(&mut issued), issued.take_restored());
         origin.owners.append(&mut issued.take_owners());
         let result = result?;
-        let ids = restored
+        for stand_in in restored
             .iter()
-            .map(|id| id.stand_in())
-            .filter(|id| origin.path.split('/').any(|segment| segment == *id));
-        origin
-            .owners_of_things
-            .extend(ids.filter_map(|id| issued.only_owner_of(id)));
+            .filter(|_| origin.may_write)
+            .map(RestoredValue::stand_in)
+        {
+            if let Some(owner) = issued.only_owner_of(stand_in) {
+                origin.record_owners.insert(stand_in, owner);
+            }
+        }
         origin
             .restored_texts
             .extend(restored.iter().map(|value| value.value().to_owned()));

@@ -1,11 +1,10 @@
 //! Finds the fields of a request that must not be stored as they are.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    PersonToken, RestoredValue, Tokenizer, find_tokens, id_in_link, in_original_case, is_name_token,
-    with_plain_hyphens, with_usual_prefixes,
+    PersonToken, RestoredValue, Tokenizer, find_tokens, is_name_token, with_plain_hyphens, with_usual_prefixes,
 };
 
 use crate::fhir_patches::patched_resources;
@@ -15,6 +14,7 @@ use crate::named_people::{
 };
 use crate::update_expressions::updated_attributes;
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
+use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
 
 /// The fields that have what a search looks for.
 const SEARCH_FIELDS: [&str; 4] = ["q", "query", "search", "filter"];
@@ -38,17 +38,14 @@ const STATEMENTS_MAX: usize = 8;
 pub(crate) struct UnsafeFields {
     /// A kept field that would get a real value. A later run would show that, because only this one knows that it was
     /// turned back.
-    pub(crate) kept: Option<String>,
+    pub(crate) kept_field: Option<String>,
     /// Whether SQL would store a real value without naming its column, which may be a kept one.
     pub(crate) has_unknown_column: bool,
     /// Whether a statement that cannot be parsed, or is beyond the limits, may store a real value.
     pub(crate) has_unparsed_write: bool,
     /// A kept field that a script mentions, whose request has a name or an email address.
     pub(crate) in_script: Option<String>,
-    /// The people whose names a note would get. A later run looks only for those of the note's own person.
-    pub(crate) people_in_notes: BTreeSet<PersonToken>,
-    /// Whether a record has both a person field and a note with somebody else's name.
-    pub(crate) has_name_of_other: bool,
+    pub(crate) notes: WrittenNotes,
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
 }
@@ -60,8 +57,9 @@ pub(crate) struct FieldChecker<'a> {
     restored: &'a [RestoredValue],
     /// The first stand-in of a name, an address or an email address among them. An id may only select a record.
     personal_stand_in: Option<&'a str>,
-    /// The same values by their stand-ins.
-    values: HashMap<&'a str, &'a str>,
+    notes: NoteChecker<'a>,
+    /// The people of the innermost record around the current value that says whose it is.
+    record_people: BTreeSet<PersonToken>,
     /// Whether the current value is in a document inside SQL, whose strings are no statements.
     is_in_stored_document: bool,
     /// Whether the request only looks for records.
@@ -70,16 +68,19 @@ pub(crate) struct FieldChecker<'a> {
 }
 
 impl<'a> FieldChecker<'a> {
-    pub(crate) fn new(tokenizer: &'a Tokenizer, restored: &'a [RestoredValue], found: &'a mut UnsafeFields) -> Self {
+    pub(crate) fn new(
+        tokenizer: &'a Tokenizer,
+        restored: &'a [RestoredValue],
+        owners: &'a RecordOwners,
+        found: &'a mut UnsafeFields,
+    ) -> Self {
         let is_personal =
             |restored: &&RestoredValue| is_name_token(restored.stand_in()) || restored.value().contains('@');
         Self {
             tokenizer,
             restored,
-            values: restored
-                .iter()
-                .map(|restored| (restored.stand_in(), restored.value()))
-                .collect(),
+            notes: NoteChecker::new(tokenizer, restored, owners),
+            record_people: BTreeSet::new(),
             personal_stand_in: restored.iter().find(is_personal).map(RestoredValue::stand_in),
             is_in_stored_document: false,
             is_search: false,
@@ -114,14 +115,14 @@ impl<'a> FieldChecker<'a> {
             .kept_field_among_values(&document)
             .filter(|_| !self.is_search && self.has_unruled_name("", &document))
         {
-            self.found.kept.get_or_insert_with(|| field.to_owned());
+            self.found.kept_field.get_or_insert_with(|| field.to_owned());
         }
         // In FHIR, an element's type says whether it is kept, and not its name.
         if !self.restored.is_empty() && self.tokenizer.rules().writes_fhir() {
             let resources = patched_resources(path, &document).into_iter().chain([document]);
             let mut elements = resources.flat_map(|resource| self.tokenizer.kept_elements(resource));
             let element = elements.find(|(_, text)| self.has_stand_in(text));
-            self.found.kept = self.found.kept.take().or(element.map(|(name, _)| name));
+            self.found.kept_field = self.found.kept_field.take().or(element.map(|(name, _)| name));
         }
     }
 
@@ -191,7 +192,10 @@ impl<'a> FieldChecker<'a> {
             }
             Value::Object(members) => {
                 let targets: Vec<&str> = self.targets_among(members).take(TARGETS_MAX).collect();
-                self.check_note_in_record(members);
+                self.found.has_unparsed_write |=
+                    !self.restored.is_empty() && self.targets_among(members).nth(TARGETS_MAX).is_some();
+                let people = Some(self.notes.people_of_record(members)).filter(|people| !people.is_empty());
+                let outer_people = people.map(|people| std::mem::replace(&mut self.record_people, people));
                 self.check_statements(value);
                 let attributes = updated_attributes(value);
                 self.found.has_unparsed_write |= attributes.is_none() && !self.restored.is_empty();
@@ -241,6 +245,9 @@ impl<'a> FieldChecker<'a> {
                     };
                     self.check_member(inner_field, value, is_embedded);
                 }
+                if let Some(people) = outer_people {
+                    self.record_people = people;
+                }
             }
             Value::Null | Value::Unreadable => {}
         }
@@ -259,36 +266,6 @@ impl<'a> FieldChecker<'a> {
         };
         let targets = members.iter().filter(move |(name, _)| has_value && is_target(name));
         targets.filter_map(|(_, path)| path.as_text().map(last_name_in))
-    }
-
-    /// Notes whether the note of a record in a batch has the name of somebody else than the record's person.
-    fn check_note_in_record(&mut self, members: &[(String, Value)]) {
-        let (rules, keys) = (self.tokenizer.rules(), self.tokenizer.keys());
-        let notes = members
-            .iter()
-            .filter(|(name, _)| !self.restored.is_empty() && self.has_note(name));
-        let mut named = notes
-            .filter_map(|(_, note)| note.as_text())
-            .flat_map(|note| people_named_in(note, self.tokenizer))
-            .peekable();
-        if named.peek().is_none() {
-            return;
-        }
-        let owners = members.iter().filter_map(|(name, id)| match id {
-            Value::Scalar(id) if rules.name_person(name) && !rules.is_own_key(name) => {
-                let id = id_in_link(id.canonical()).unwrap_or(id.canonical());
-                let own_id = self
-                    .tokenizer
-                    .person_with(id)
-                    .or(self.values.get(id).copied())
-                    .unwrap_or(id);
-                (!["", "0", "-1"].contains(&id)).then(|| keys.person_token(own_id))
-            }
-            _ => None,
-        });
-        let owners: BTreeSet<PersonToken> = owners.collect();
-        let has_other = !owners.is_empty() && named.any(|person| !owners.contains(&person));
-        self.found.has_name_of_other |= has_other;
     }
 
     /// Checks the values for the placeholders of the statements among the members of a `request`.
@@ -438,12 +415,11 @@ impl<'a> FieldChecker<'a> {
         if self.restored.is_empty() {
             return;
         }
-        let people = people_named_in(text, self.tokenizer);
-        if !people.is_empty() && self.has_note(field) {
-            self.found.people_in_notes.extend(people);
+        if self.has_stand_in(text) && self.has_note(field) {
+            self.notes.check(text, &self.record_people, &mut self.found.notes);
         }
-        if self.found.kept.is_none() && self.is_kept(field) && self.has_stand_in(text) {
-            self.found.kept = Some(field.to_owned());
+        if self.found.kept_field.is_none() && self.is_kept(field) && self.has_stand_in(text) {
+            self.found.kept_field = Some(field.to_owned());
         }
     }
 }
@@ -456,20 +432,6 @@ fn has_name_token(value: &Value) -> bool {
             .as_text()
             .is_some_and(|text| find_tokens(text).any(|range| is_name_token(&text[range]))),
     }
-}
-
-/// Returns the people of whose names, record numbers or email addresses `text` has the tokens.
-fn people_named_in(text: &str, tokenizer: &Tokenizer) -> Vec<PersonToken> {
-    let text = with_plain_hyphens(text);
-    let text = with_usual_prefixes(&text);
-    let tokens = find_tokens(&text).map(|range| in_original_case(&text[range]));
-    let person_of = |token: String| match is_name_token(&token) {
-        true => token.parse().ok(),
-        false => tokenizer
-            .person_with(&token)
-            .map(|id| tokenizer.keys().person_token(id)),
-    };
-    tokens.filter_map(person_of).collect()
 }
 
 /// Returns an object with these `members`. Strings of JSON are parsed, because GraphQL accepts its `variables` as one.

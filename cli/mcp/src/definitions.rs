@@ -83,6 +83,7 @@ fn remove_personal_values(schema: &mut Value, session: &Session) {
             }) {
                 remove_values(argument, &mut references);
             }
+            allow_tokens(argument, session.with_rules(|rules| rules.give_tokens_to(name)));
         }
         match value {
             Value::Array(items) => pending.extend(items),
@@ -116,5 +117,52 @@ fn remove_values(schema: &mut Value, references: &mut Vec<String>) {
             members.remove("oneOf");
         }
         _ => {}
+    }
+}
+
+/// Removes what a token would violate from the `schema` of an argument, if that `has_tokens`, a UUID or an email address.
+/// Clients check arguments before they send them. The server still checks the real value.
+fn allow_tokens(schema: &mut Value, has_tokens: bool) {
+    match schema {
+        Value::Array(items) => items.iter_mut().for_each(|item| allow_tokens(item, has_tokens)),
+        Value::Object(members) => {
+            let format = members.get("format").and_then(Value::as_str);
+            if has_tokens || format.is_some_and(|format| format == "email" || format.starts_with("uuid")) {
+                members.retain(|name, _| !["format", "pattern", "minLength", "maxLength"].contains(&name.as_str()));
+            }
+            for name in ["items", "anyOf", "allOf"] {
+                if let Some(inner) = members.get_mut(name) {
+                    allow_tokens(inner, has_tokens);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_argument_that_gets_tokens_loses_its_pattern_and_a_date_keeps_its_format() {
+        for (mut schema, has_tokens, expected) in [
+            (
+                json!({"type": "string", "pattern": "^MR", "maxLength": 9}),
+                true,
+                json!({"type": "string"}),
+            ),
+            (
+                json!({"anyOf": [{"items": {"format": "uuid"}}]}),
+                false,
+                json!({"anyOf": [{"items": {}}]}),
+            ),
+            (json!({"format": "date"}), false, json!({"format": "date"})),
+        ] {
+            allow_tokens(&mut schema, has_tokens);
+            assert_eq!(schema, expected);
+        }
     }
 }

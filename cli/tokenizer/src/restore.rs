@@ -264,8 +264,12 @@ impl IssuedStandIns {
 
     /// Returns the person in whose records `stand_in` was shown, unless it was in those of several.
     pub fn only_owner_of(&self, stand_in: &str) -> Option<PersonToken> {
+        let key = match stand_in.contains(char::is_alphabetic) {
+            true => in_original_case(stand_in),
+            false => digits_of(stand_in).trim_start_matches('0').to_owned(),
+        };
         self.originals
-            .get(stand_in)
+            .get(&key)
             .filter(|original| !original.has_other_owner)?
             .record_owner
     }

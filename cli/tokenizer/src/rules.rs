@@ -530,6 +530,19 @@ impl Rules {
         self.have_personal_name_in(name) || self.for_column(name).is_some_and(is_identity)
     }
 
+    /// Returns whether the values in a member of this name become tokens.
+    pub fn give_tokens_to(&self, name: &str) -> bool {
+        self.for_column(name).map_or_else(
+            || self.cover_people(name),
+            |rule| {
+                matches!(
+                    rule.kind,
+                    Kind::Person(PersonForm::Token) | Kind::OtherPerson | Kind::Name | Kind::Alias | Kind::Id
+                )
+            },
+        )
+    }
+
     /// Returns whether a person's name is spread over several fields, of which a request can select only one.
     pub(crate) fn have_name_parts(&self) -> bool {
         let has_part = |part| {
