@@ -128,6 +128,7 @@ impl Origin {
         if self.row_ids.as_ref().is_some_and(RowIds::have_other_names) {
             document.distrust_names();
         }
+        document.note_subject(subject);
         document.attribute_to(ids, has_things, tokenizer.keys());
         document
     }

@@ -6,12 +6,15 @@ use std::sync::LazyLock;
 use regex::Regex;
 use time::OffsetDateTime;
 
-use crate::dates::date_and_time;
+use crate::dates::{date_and_time, ticks_per_day};
 use crate::patterns::is_part_of_other_value;
 
 const MONTHS: [&str; 12] = [
     "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
 ];
+
+/// The time of day that Java and Unix write between the day and the year.
+const TIME: &str = r"\d\d:\d\d:\d\d(?: [a-z]{1,5})?";
 
 /// A date in folded text. Its ends are checked separately, because a label or a time may touch it.
 static DATE: LazyLock<Regex> = LazyLock::new(|| {
@@ -20,7 +23,7 @@ static DATE: LazyLock<Regex> = LazyLock::new(|| {
         r"\d\d?(?:st|nd|rd|th|\.)?",
     );
     crate::compile(&format!(
-        r"(?-u)\d{{1,4}}(?:[-/_]|\. ?)\d\d?(?:[-/_]|\. ?)\d{{1,4}}|\d{{8}}|\d{{6}}|\d{{4}}[ /-]{month}[ /-]\d\d?|{day}[ /_-]?(?:of )?{month},?[ /_-]?\d{{2,4}}|{month}[ /_-]+{day}[, /_-]+(?:\d{{4}}|'?\d\d)|\d{{4}} \d\d \d\d|\d\d? \d\d? \d{{4}}|\d{{4}}(?u:[年년]) ?\d\d?(?u:[月월]) ?\d\d?(?u:[日일]?)"
+        r"(?-u)\d{{1,4}}(?:[-/_]|\. ?| [-/] )\d\d?(?:[-/_]|\. ?| [-/] )\d{{1,4}}|\d{{8}}|\d{{6}}|\d{{4}}[ /-]{month}[ /-]\d\d?|{day}[ /_-]?(?:of )?{month},?[ /_-]?'?\d{{2,4}}|{month} \d\d? {TIME} \d{{4}}|{month}[ /_-]*(?:the )?{day}[, /_-]+(?:\d{{4}}|'?\d\d)|\d{{4}} \d\d \d\d|\d\d? \d\d? \d{{4}}|\d{{4}}(?u:[年년]) ?\d\d?(?u:[月월]) ?\d\d?(?u:[日일]?)"
     ))
 });
 
@@ -34,6 +37,9 @@ impl Numbers {
     fn parse(date: &str) -> Option<Self> {
         let groups = date.split(|sign: char| !sign.is_ascii_digit());
         let mut groups: Vec<&str> = groups.filter(|group| !group.is_empty()).collect();
+        if let [day, _, _, _, year] = *groups {
+            groups = vec![day, year];
+        }
         if let [digits] = *groups {
             let ends = if digits.get(4..6)? <= "12" { [4, 6] } else { [2, 4] };
             groups = vec![
@@ -98,7 +104,11 @@ pub(crate) fn possible_days(birthday: &str) -> Vec<String> {
 }
 
 /// Returns whether `birthday` is a time in UTC that is midnight further east, where the next day has begun.
-pub(crate) fn may_be_eastern_midnight(birthday: &str) -> bool {
+pub(crate) fn may_be_eastern_midnight(birthday: &str, format: Option<&str>) -> bool {
+    if let Some((ticks_per_day, ticks)) = format.and_then(ticks_per_day).zip(birthday.parse::<i64>().ok()) {
+        let (time_of_day, hour) = (ticks.rem_euclid(ticks_per_day), ticks_per_day / 24);
+        return time_of_day % (hour / 4) == 0 && matches!(time_of_day / hour, 10 | 11 | 13..);
+    }
     static MIDNIGHT: LazyLock<Regex> =
         LazyLock::new(|| crate::compile(r"[T ](?:1[013-9]|2[0-3]):(?:00|15|30):00(?:\.0+)?(?:Z|\+00(?::?00)?| UTC)$"));
     birthday.len() > "1980-05-15T00:00".len() && MIDNIGHT.is_match(birthday)

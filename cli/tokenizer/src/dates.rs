@@ -124,6 +124,13 @@ impl Shift {
             if is_seconds && version == KeyVersion::Two && format == Some("unix-ms") {
                 return Err(NoticeKind::WrongForm);
             }
+            // `20260301` would be a time in August 1970. A real birthday then is at midnight in some time zone.
+            if (19_000_101..21_000_101).contains(&ticks)
+                && is_date(text, Some("YYYYMMDD"))
+                && (keeps_time || ticks % (15 * 60) != 0)
+            {
+                return Err(NoticeKind::WrongForm);
+            }
             let epoch = OffsetDateTime::UNIX_EPOCH.date().to_julian_day();
             let day = i32::try_from(ticks.div_euclid(ticks_per_day)).ok();
             let date = day.and_then(|day| Date::from_julian_day(day.checked_add(epoch)?).ok());
@@ -307,7 +314,7 @@ pub(crate) fn is_valid_format(format: &str) -> bool {
     counts == [1, 1, 1, 0] || ticks_per_day(format).is_some()
 }
 
-fn ticks_per_day(format: &str) -> Option<i64> {
+pub(crate) fn ticks_per_day(format: &str) -> Option<i64> {
     match format {
         "unix" => Some(86_400),
         "unix-ms" => Some(86_400_000),

@@ -4,8 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::dates::Shift;
-use crate::envelopes::{Failure, has_things, is_group_of_people, is_wrapper};
+use crate::envelopes::{Failure, has_things, is_group_of_people, is_named_thing, is_wrapper};
 use crate::fhir::Mask;
+use crate::field_words::field_words;
 use crate::free_text::KEPT_DIGITS_MAX;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, Keys, PersonToken};
@@ -141,6 +142,16 @@ impl Document {
         names.for_each(|field| field.is_about_other = true);
     }
 
+    /// Keeps the names of the records from being looked for in texts, if the `subject` of their request ends with a word
+    /// such as `medications`.
+    pub fn note_subject(&mut self, subject: &str) {
+        if field_words(subject).last().is_some_and(|word| is_named_thing(word)) {
+            self.fields
+                .iter_mut()
+                .for_each(|field| field.names_thing |= field.is_name_of_record);
+        }
+    }
+
     /// Returns whether the document has values that are nobody's, apart from those that describe a page.
     pub fn has_only_unowned_values(&self) -> bool {
         self.people.is_empty()
@@ -196,8 +207,10 @@ pub(crate) struct Field {
     pub(crate) is_public: bool,
     /// Whether `person` is not the subject of a FHIR resource, but the only patient that it mentions.
     pub(crate) has_inferred_person: bool,
-    /// Whether the value is the `display` of a FHIR reference to something other than a person, such as a drug.
+    /// Whether the value is the `display` of a FHIR reference to something other than a person, or the name of a drug.
     pub(crate) names_thing: bool,
+    /// Whether the value is the `name` of a record that is no person. It may be a drug's, or a contact's.
+    pub(crate) is_name_of_record: bool,
     /// Whether the value is the text of a FHIR code that no published system defines.
     pub(crate) has_local_code: bool,
     /// Whether the value is in MongoDB's wrapper `$oid`.
@@ -209,6 +222,11 @@ pub(crate) struct Field {
 }
 
 impl Field {
+    /// Returns whether the field is the `display` of a FHIR reference.
+    pub(crate) fn is_display(&self) -> bool {
+        self.is_fhir && self.kind == Kind::Alias && self.rule.field.ends_with("display")
+    }
+
     /// Returns whether the field has a total, a cursor or the like.
     pub(crate) fn describes_page(&self) -> bool {
         self.kind == Kind::Link || is_field_of_page(&self.rule.field)

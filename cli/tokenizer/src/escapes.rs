@@ -3,12 +3,14 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use pulldown_cmark::{Event, Parser};
+
 /// The number of kinds of escapes that are decoded on top of each other. JSON inside JSON counts as one.
 const LAYERS_MAX: usize = 4;
 /// The length in bytes of the longest HTML entity that is decoded.
-const ENTITY_BYTES_MAX: usize = 10;
-/// The spaces and the dashes that editors put between the groups of a number.
-const NON_BREAKING: [char; 4] = ['\u{a0}', '\u{202f}', '\u{2011}', '\u{2013}'];
+const ENTITY_BYTES_MAX: usize = 12;
+/// The spaces and the dashes that editors and East Asian keyboards put between the groups of a number.
+const NON_BREAKING: [char; 6] = ['\u{a0}', '\u{202f}', '\u{2011}', '\u{2013}', '\u{3000}', '－'];
 
 /// The tags with which search engines mark a match, even inside a word.
 pub(crate) const HIGHLIGHTS: [&str; 4] = ["<em>", "</em>", "<mark>", "</mark>"];
@@ -50,7 +52,7 @@ impl UnescapedText {
         let has_highlight = || original.contains('<') && HIGHLIGHTS.iter().any(|tag| original.contains(tag));
         if !original.bytes().any(may_have_escape)
             && !has_highlight()
-            && (original.is_ascii() || !original.contains(NON_BREAKING))
+            && (original.is_ascii() || !original.contains(NON_BREAKING) && !original.contains(is_full_width_digit))
         {
             return None;
         }
@@ -70,6 +72,8 @@ impl UnescapedText {
                 {
                     Some((if sign.is_whitespace() { ' ' } else { '-' }, &rest[sign.len_utf8()..]))
                 }
+                sign if is_full_width_digit(sign) => char::from_digit(u32::from(sign) - u32::from('０'), 10)
+                    .map(|digit| (digit, &rest[sign.len_utf8()..])),
                 // A run of backslashes is decoded as a whole, so it is examined only once.
                 '\\' if !original[..offset as usize].ends_with('\\') => take_backslash_escape(rest),
                 '%' => take_encoded_bytes(rest, |text| text.strip_prefix('%')),
@@ -89,6 +93,10 @@ impl UnescapedText {
     pub(crate) fn original(&self, range: Range<usize>) -> Option<Range<usize>> {
         Some(*self.offsets.get(range.start)? as usize..*self.offsets.get(range.end)? as usize)
     }
+}
+
+fn is_full_width_digit(sign: char) -> bool {
+    ('０'..='９').contains(&sign)
 }
 
 /// Skips the code with which a terminal changes the colour, or clears the rest of the line.
@@ -151,29 +159,6 @@ fn take_encoded_bytes(text: &str, skip_prefix: fn(&str) -> Option<&str>) -> Opti
 }
 
 fn take_entity(text: &str) -> Option<(char, &str)> {
-    const ACCENTS: [(&str, char); 11] = [
-        ("grave", '\u{300}'),
-        ("acute", '\u{301}'),
-        ("circ", '\u{302}'),
-        ("tilde", '\u{303}'),
-        ("uml", '\u{308}'),
-        ("ring", '\u{30a}'),
-        ("macr", '\u{304}'),
-        ("dblac", '\u{30b}'),
-        ("caron", '\u{30c}'),
-        ("ogon", '\u{328}'),
-        ("cedil", '\u{327}'),
-    ];
-    /// Searches ignore the case.
-    const LETTERS: [(&str, char); 7] = [
-        ("aelig", 'æ'),
-        ("oelig", 'œ'),
-        ("eth", 'ð'),
-        ("thorn", 'þ'),
-        ("lstrok", 'ł'),
-        ("dstrok", 'đ'),
-        ("zdot", 'ż'),
-    ];
     let end = text.bytes().take(ENTITY_BYTES_MAX).position(|byte| byte == b';')?;
     let sign = match &text[1..end] {
         "amp" => '&',
@@ -182,21 +167,21 @@ fn take_entity(text: &str) -> Option<(char, &str)> {
         "lt" => '<',
         "gt" => '>',
         "nbsp" => ' ',
-        "szlig" => 'ß',
-        "oslash" => 'ø',
-        "Oslash" => 'Ø',
         name if name.starts_with("#x") || name.starts_with("#X") => {
             char::from_u32(u32::from_str_radix(&name[2..], 16).ok()?)?
         }
         name if name.starts_with('#') => char::from_u32(name[1..].parse().ok()?)?,
-        name => {
-            if let Some((_, letter)) = LETTERS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
-                return Some((*letter, &text[end + 1..]));
-            }
-            let (letter, accent) = name.split_at_checked(1)?;
-            let (_, accent) = ACCENTS.iter().find(|(name, _)| *name == accent)?;
-            unicode_normalization::char::compose(letter.chars().next()?, *accent)?
-        }
+        name if name.bytes().all(|byte| byte.is_ascii_alphanumeric()) => named_entity(&text[..=end])?,
+        _ => return None,
     };
     Some((sign, &text[end + 1..]))
+}
+
+/// Returns the character for an `entity` such as `&alpha;`. The parser for Markdown has HTML's whole list.
+fn named_entity(entity: &str) -> Option<char> {
+    let text = Parser::new(entity).find_map(|event| match event {
+        Event::Text(text) => Some(text),
+        _ => None,
+    })?;
+    text.parse().ok().filter(|sign| *sign != '&')
 }

@@ -71,6 +71,13 @@ impl StandInWriter<'_> {
                 return Err(NoticeKind::NoName);
             }
             Kind::Text | Kind::Label if may_be_forgotten => return Err(NoticeKind::Forgotten),
+            // The comment of a free slot can say who has cancelled it.
+            Kind::Label if field.is_public && known_values.has_forgotten() && field.rule.field == "comment" => {
+                return Err(NoticeKind::Forgotten);
+            }
+            Kind::Label if known_values.has_forgotten() => {
+                self.tokenizer.notices.add(NoticeKind::Unsearched, &field.rule.field)
+            }
             Kind::Term if !may_be_forgotten => {}
             Kind::Label | Kind::Term if person.is_some() => {
                 self.tokenizer.notices.add(NoticeKind::Unsearched, &field.rule.field)
@@ -304,7 +311,7 @@ impl StandInWriter<'_> {
         }
     }
 
-    /// Returns whether `finding` is somebody's town or id inside such a text, which the program passes on as a string of
+    /// Returns whether `finding` is somebody's town, ward or id inside such a text, which the program passes on as a string of
     /// JSON. The code `29463-7` has nothing to do with the visit 29463.
     fn is_part_of_shown_text(&self, text: &str, finding: &Finding) -> bool {
         let (range, found) = (&finding.range, &text[finding.range.clone()]);
@@ -313,7 +320,7 @@ impl StandInWriter<'_> {
             Replacement::Field(Kind::Id | Kind::IntegerId | Kind::Person(_) | AMBIGUOUS_ID, _)
         ) && (found.len() <= KEPT_DIGITS_MAX && is_number(found) || found.chars().all(char::is_alphabetic))
             || found.contains("://");
-        if !self.lookups.is_from_program || !is_id && !self.tokenizer.known_values.is_town(found) {
+        if !self.lookups.is_from_program || !is_id && !self.tokenizer.known_values.is_possible_term(found) {
             return false;
         }
         let string = widen(text, range, SHOWN_TEXT_BYTES_MAX, |byte| *byte != b'"');
@@ -434,6 +441,12 @@ impl StandInWriter<'_> {
                 written.into()
             };
             let replacement = match finding.replacement {
+                // With a stand-in that turns back, the model could search for an erased person.
+                Replacement::Field(_, None)
+                    if self.lookups.is_from_program && self.tokenizer.known_values.is_withheld(&value) =>
+                {
+                    Replacement::StandIn(self.tokenizer.keys.identifier(&format!("\0withheld {value}")).into())
+                }
                 Replacement::Field(AMBIGUOUS_ID, _) => self.ambiguous_id(&text[..finding.range.start], &value),
                 replacement => replacement,
             };

@@ -44,6 +44,8 @@ pub(crate) struct KnownPerson {
     pub(crate) has_family_name: bool,
     /// Whether there were too many names, as when all guests of a shop have one id.
     pub(crate) has_lost_name: bool,
+    /// Whether the person was erased or denied.
+    pub(crate) is_withheld: bool,
 }
 
 impl KnownPerson {

@@ -9,8 +9,8 @@ use crate::csv::SEPARATORS;
 use crate::keys::{Person, PersonToken};
 use crate::known_person::{KnownPerson, NAME_WORDS_MAX, VALUE_CHARS_MIN, is_code_or_date, is_initial};
 use crate::name_matches::{
-    continued_names, find_single_characters, find_with_other_punctuation, find_with_umlauts, joins_two_names,
-    split_at_fields, without_middle_names, without_overlaps,
+    continued_names, find_single_characters, find_with_other_punctuation, find_with_umlauts, is_single_character,
+    joins_two_names, split_at_fields, without_middle_names, without_overlaps,
 };
 use crate::numbers::find_regrouped;
 use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, has_word_of_name, is_negation, without_credentials};
@@ -20,7 +20,7 @@ use crate::rules::Kind;
 use crate::text::{Finding, FoldedText, Replacement, fold, words};
 use crate::units::without_dose;
 use crate::value_classes::ValueClass;
-use crate::value_forms::other_forms;
+use crate::value_forms::{find_with_other_separators, other_forms};
 use crate::value_searcher::ValueSearcher;
 use crate::{Error, REPLACEMENTS_MAX};
 
@@ -33,6 +33,8 @@ const SEARCHED_PEOPLE_MAX: usize = 2 * MEMORY_BYTES / (4 * ENTRY_OVERHEAD_BYTES)
 /// The memory in bytes that an entry takes in addition to its text.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
+/// The number of a person's first values that are also found with other punctuation. They are from their own record.
+const REGROUPED_VALUES_MAX: usize = 32;
 /// The number of changed people from which it is cheaper to start the search for everyone's values again.
 const CHANGED_PEOPLE_MAX: usize = 20_000;
 /// Stands for the kind of a value that is both a person's id and that of something else.
@@ -43,13 +45,15 @@ pub(crate) struct KnownValues {
     people: Recent<PersonToken, KnownPerson>,
     /// The ids of people's other FHIR resources, and of things without a person. They are so many that they would displace the names.
     resource_ids: Recent<PersonToken, KnownPerson>,
-    /// The latest towns of several words.
-    towns: Recent<String, ()>,
+    /// The latest towns and displays of several words, which the name of a diagnosis can have too.
+    possible_terms: Recent<String, ()>,
     /// Everyone's distinctive values. Those of `changed_people` are added when they are needed.
     searcher: Option<ValueSearcher<Replacement>>,
     /// The size from which the searcher is rebuilt, because it still has the values of people who were forgotten.
     searcher_bytes_max: usize,
     changed_people: HashSet<PersonToken>,
+    /// The values in the searcher that only erased or denied people have.
+    withheld_values: HashSet<String>,
 }
 
 impl KnownValues {
@@ -57,10 +61,11 @@ impl KnownValues {
         Self {
             people: Recent::new(MEMORY_BYTES),
             resource_ids: Recent::new(MEMORY_BYTES / 2),
-            towns: Recent::new(MEMORY_BYTES / 12),
+            possible_terms: Recent::new(MEMORY_BYTES / 12),
             searcher: None,
             searcher_bytes_max: MEMORY_BYTES,
             changed_people: HashSet::new(),
+            withheld_values: HashSet::new(),
         }
     }
 
@@ -100,6 +105,7 @@ impl KnownValues {
             person: person.cloned(),
             ..earlier.unwrap_or_default()
         };
+        let mut towns = Vec::new();
         for (class, value) in values {
             let is_phrase = class == ValueClass::Display
                 && value.starts_with(char::is_uppercase)
@@ -126,17 +132,10 @@ impl KnownValues {
             } else {
                 value
             };
-            // A reference can describe its patient, as in `Ann Lee with asthma`.
-            let value = value
-                .split_once(" with ")
-                .filter(|_| class == ValueClass::Display)
-                .map_or(value, |(name, _)| name);
             let mut is_new = known.add(class, value);
             match class {
                 ValueClass::Name => known.note_name_part(part, value, is_new),
-                ValueClass::Town if is_new && value.contains(' ') && !value.contains(char::is_numeric) => {
-                    self.towns.insert(fold(value), (), value.len() + ENTRY_OVERHEAD_BYTES);
-                }
+                ValueClass::Town if is_new => towns.push(value),
                 _ => {}
             }
             for form in other_forms(class, value) {
@@ -152,6 +151,27 @@ impl KnownValues {
         let value_bytes = known.values.iter().map(|(_, value)| value.len() + ENTRY_OVERHEAD_BYTES);
         let weight = value_bytes.sum::<usize>() + 4 * ENTRY_OVERHEAD_BYTES;
         people.insert(token, known, weight);
+        towns.into_iter().for_each(|town| self.remember_possible_term(town));
+    }
+
+    /// Notes a town or a display that stays in a prompt if it is a part of a kept text.
+    pub(crate) fn remember_possible_term(&mut self, value: &str) {
+        if value.contains(' ') && !value.contains(char::is_numeric) {
+            self.possible_terms
+                .insert(fold(value), (), value.len() + ENTRY_OVERHEAD_BYTES);
+        }
+    }
+
+    /// Notes that the values under `token` are those of a person whose key was not released.
+    pub(crate) fn withhold(&mut self, token: PersonToken) {
+        if let Some(known) = self.people.get_mut(&token) {
+            known.is_withheld = true;
+        }
+    }
+
+    /// Returns whether only such people have `value`, as of the last [`Self::prepare_for_anyone`].
+    pub(crate) fn is_withheld(&self, value: &str) -> bool {
+        !self.withheld_values.is_empty() && self.withheld_values.contains(&fold(value))
     }
 
     /// Gives `person` the values that were remembered under `token` while their key was not released.
@@ -217,9 +237,9 @@ impl KnownValues {
         matches!(replacement, Some(Replacement::Field(Kind::Number, _)))
     }
 
-    /// Returns whether `text` is somebody's town.
-    pub(crate) fn is_town(&self, text: &str) -> bool {
-        self.towns.get(&fold(text)).is_some()
+    /// Returns whether `text` was passed to [`Self::remember_possible_term`].
+    pub(crate) fn is_possible_term(&self, text: &str) -> bool {
+        self.possible_terms.get(&fold(text)).is_some()
     }
 
     /// Finds one person's values, and each word of their names. In the `kind` of a term, one word alone does not count.
@@ -251,6 +271,7 @@ impl KnownValues {
             let could_be_words =
                 kind != Kind::Text && !value.contains(|sign: char| sign.is_ascii_digit() || sign == '@');
             match is_name {
+                true if is_single_character(value) => {}
                 true if is_initial(value) => find(value, *class, &mut initials),
                 true => find(value, *class, &mut names),
                 false
@@ -288,6 +309,7 @@ impl KnownValues {
                         .chain(find_single_characters(value, text));
                     names.extend(ranges.map(to_finding));
                 }
+                ValueClass::Display => names.extend(find_single_characters(value, text).map(to_finding)),
                 ValueClass::Birthday => {
                     let ranges = find_birthday(value, &folded.text).filter_map(|range| folded.original(range));
                     others.extend(ranges.take(REPLACEMENTS_MAX + 1).map(to_finding));
@@ -295,9 +317,37 @@ impl KnownValues {
                 _ => {}
             }
         }
-        let own_words = || known.names().flat_map(words).take(NAME_WORDS_MAX);
+        let characters = || {
+            known
+                .names()
+                .flat_map(|name| name.split([' ', ',', '^']))
+                .filter(|part| is_single_character(part))
+        };
+        let own_words = || {
+            known
+                .names()
+                .flat_map(words)
+                .take(NAME_WORDS_MAX)
+                .chain(characters().take(NAME_WORDS_MAX))
+        };
         for first in own_words().filter(|word| folded.text.contains(word)) {
             own_words().for_each(|second| find(&[first, second].concat(), ValueClass::Name, &mut names));
+        }
+        if kind == Kind::Text && folded.text.contains(|sign: char| sign.is_ascii_digit()) {
+            let values = known
+                .values
+                .iter()
+                .filter(|(class, _)| !class.is_name() && *class != ValueClass::Birthday);
+            for (class, value) in values.take(REGROUPED_VALUES_MAX) {
+                let ranges =
+                    find_with_other_separators(value, &folded.text).filter_map(|range| folded.whole_words(range));
+                let room = (REPLACEMENTS_MAX + 1).saturating_sub(others.len());
+                others.extend(
+                    ranges
+                        .take(room)
+                        .map(|range| Finding::new(range, known.replacement(*class))),
+                );
+            }
         }
         // A search that has reached the limit must still exceed it.
         if names.len() <= REPLACEMENTS_MAX {
@@ -354,6 +404,9 @@ impl KnownValues {
         let is_new = self.searcher.is_none();
         let changed_people = std::mem::take(&mut self.changed_people);
         let mut searcher = self.searcher.take().unwrap_or_default();
+        let mut withheld_values = Some(std::mem::take(&mut self.withheld_values))
+            .filter(|_| !is_new)
+            .unwrap_or_default();
         let people: Vec<&KnownPerson> = match is_new {
             true => self
                 .people
@@ -373,6 +426,11 @@ impl KnownValues {
                     ValueClass::Id(kind, _) => Replacement::Field(kind, known.person.clone()),
                     _ => known.replacement(class),
                 };
+                if !known.is_withheld {
+                    withheld_values.remove(&value);
+                } else if searcher.get(&value).is_none() {
+                    withheld_values.insert(value.clone());
+                }
                 // A name that several people have must not be attributed to one of them.
                 if let Replacement::Field(kind, person) = searcher.insert(&value, own_replacement) {
                     person.take_if(|other| known.person.as_ref().is_none_or(|own| own.token() != other.token()));
@@ -385,6 +443,7 @@ impl KnownValues {
                 }
             }
         }
+        self.withheld_values = withheld_values;
         if is_new {
             self.searcher_bytes_max = MEMORY_BYTES.max(2 * searcher.bytes);
         }

@@ -4,11 +4,14 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::LINK_PARAMETER;
+use crate::document::Field;
 use crate::echoes::RestoredValue;
 use crate::json::is_identifier;
 use crate::keys::{KeyVersion, Person};
+use crate::known_person::VALUE_CHARS_MIN;
 use crate::rules::Kind;
 use crate::stand_ins::StandInWriter;
+use crate::text::{fold, words};
 use crate::tokenizer::StandInKind;
 
 /// The beginnings of the words in the names of the links that lead to a page of the same list.
@@ -57,17 +60,41 @@ fn template_parameters(link: &str) -> Option<&str> {
 impl StandInWriter<'_> {
     /// Returns whether the host of `link` is named after `person`, as `annlee.example.org` is.
     pub(crate) fn has_personal_host(&self, link: &str, person: &Person) -> bool {
-        let host = link
-            .split_once("://")
-            .and_then(|(_, rest)| rest.split(['/', ':', '?', '#']).next());
-        let host = host.filter(|host| !host.eq_ignore_ascii_case(&self.lookups.api_host));
-        host.is_some_and(|host| {
+        self.other_host_in(link).is_some_and(|host| {
             let known_values = &self.tokenizer.known_values;
             known_values.has_name_inside(person.token(), host)
                 || !known_values
                     .find_for_person(person.token(), host, Kind::Label)
                     .is_empty()
         })
+    }
+
+    /// Returns whether the field at `position` is a link outside any record whose host has a word of a name near it.
+    pub(crate) fn has_host_of_neighbour(&self, position: usize) -> bool {
+        const NEIGHBOURS: usize = 1_000;
+        const NAMES_MAX: usize = 8;
+        let (before, after) = self.fields.split_at(position);
+        let link = after.first().filter(|field| {
+            field.kind == Kind::Link && field.person.is_none() && !field.is_page_link && !field.is_fhir
+        });
+        let Some(host) = link
+            .and_then(|link| self.other_host_in(link.value.canonical()))
+            .map(fold)
+        else {
+            return false;
+        };
+        let is_name = |field: &&Field| field.kind == Kind::Name && field.person.is_none();
+        let earlier = before.iter().rev().take(NEIGHBOURS).filter(is_name).take(NAMES_MAX);
+        let mut names = earlier.chain(after.iter().take(NEIGHBOURS).filter(is_name).take(NAMES_MAX));
+        names.any(|name| {
+            words(&fold(name.value.canonical())).any(|word| word.len() >= VALUE_CHARS_MIN && host.contains(word))
+        })
+    }
+
+    /// Returns the host of `link`, unless that is the API's.
+    fn other_host_in<'l>(&self, link: &'l str) -> Option<&'l str> {
+        let host = link.split_once("://")?.1.split(['/', ':', '?', '#']).next();
+        host.filter(|host| !host.eq_ignore_ascii_case(&self.lookups.api_host))
     }
 
     /// Returns a link with a token in place of its path and its query. Clients check that a link begins with their base

@@ -21,7 +21,12 @@ pub(crate) const FIELD_BOUNDARY: &str = concat!(
     r#"["']\s*\}\s*,\s*\{\s*["'](?i-u:v|varcharvalue|stringvalue)["']\s*:\s*["']|"#,
     r#"["']\s*[;|\t]\s*["']|\b\*{1,2}\b|"#,
     r"\s{0,16}</[\w:]+>(?:\s*<dt>[^<>]{0,40}</dt>|\s*</tr>\s*<tr>\s*<t[hd]>[^<>]{0,40}[Nn]ame:?</t[hd]>)?\s*<[\w:]+(?: [^<>]{0,100})?>\s{0,16}|",
-    r"(?-u:[\s[:punct:]]{1,16})(?i-u:(?:first|middle|last|given|family|sur)[_ ]?(?:name| value)?|[flm]_?name|forename|vorname|nachname)(?-u:[\s[:punct:]0-9]{1,24})",
+    // Playwright lists the cells of a table, and LaTeX separates them.
+    r#"["'](?: \[[^\]]{0,20}\])*\s+- (?:grid)?cell ["']| +& +|"#,
+    // A form can have further words around the label of a field.
+    r"(?-u:[\s[:punct:]]{1,16})(?i-u:(?:field|key|name|label|input|textbox|type|text)[\s[:punct:]]{1,6}){0,4}",
+    r"(?i-u:(?:first|middle|last|given|family|sur)[_ ]?(?:name| value)?|[flm]_?name|forename|vorname|nachname)(?-u:[\s[:punct:]0-9]{1,24})",
+    r"(?i-u:(?:value|ref=e[0-9]{1,6})[\s[:punct:]]{1,8})?",
     r#"|["'](?:::\w+)?\]?\s*,\s*[bnuBNU]?["'](?:\w+["']\s*:\s*\[?\s*["'])?|\s*[|;^│┃┆┊║]\s*"#,
     r"|(?:\*{1,2}|</[a-z]{1,6}>),? (?:\*{1,2}|<[a-z]{1,6}>)?|,? (?:\*{1,2}|<[a-z]{1,6}>)|<br ?/?>|\b ?/ ?\b| - |\\, ",
     // These begin the next line of a quotation, a comment, a patch, a listing or a folded string.
@@ -138,20 +143,29 @@ pub(crate) fn find_with_umlauts<'a>(name: &'a str, text: &'a str) -> impl Iterat
         .take(REPLACEMENTS_MAX + 1)
 }
 
-/// Finds the Chinese, Japanese or Korean parts of `name` that have one character. Inside a longer word, that is ordinary
-/// text, unless a form of address follows.
+/// Returns whether `name` is one Chinese, Japanese or Korean character, which many ordinary words have too.
+pub(crate) fn is_single_character(name: &str) -> bool {
+    let mut signs = name.chars();
+    signs.next().is_some_and(is_ideograph_or_syllable) && signs.next().is_none()
+}
+
+fn is_ideograph_or_syllable(sign: char) -> bool {
+    sign >= '\u{3400}' && is_unspaced(sign)
+}
+
+/// Finds the parts of `name` that have one such character. Inside a longer word, that is ordinary text, unless a form of
+/// address or a Japanese particle stands beside it.
 pub(crate) fn find_single_characters<'a>(name: &'a str, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
-    const ADDRESSES: &str = "さん さま くん ちゃん 様 氏 君 殿 先生 女士 小姐 太太 患者 某 씨 님 환자";
-    let is_kana = |sign: char| matches!(sign, '\u{3040}'..='\u{30ff}');
-    let continues = move |sign: char| is_unspaced(sign) && !is_kana(sign);
-    let parts = name.split([' ', ',', '^']);
-    let parts =
-        parts.filter(move |part| part.len() < name.len() && part.chars().count() == 1 && part.starts_with(continues));
+    const ADDRESSES: &str = "さん さま くん ちゃん 様 氏 君 殿 先生 女士 小姐 太太 阿姨 大爷 大妈 奶奶 爷爷 叔叔 老师 医生 患者 某 姓 씨 님 환자 선생";
+    const PARTICLES: [char; 8] = ['は', 'が', 'の', 'を', 'に', 'と', 'へ', 'も'];
+    let parts = name.split([' ', ',', '^']).filter(|part| is_single_character(part));
     let matches = parts.flat_map(move |part| text.match_indices(part));
     let is_name = move |range: &Range<usize>| {
-        let after = &text[range.end..];
+        let (before, after) = (&text[..range.start], &text[range.end..]);
+        let ends_word = !after.starts_with(is_unspaced) || after.starts_with(PARTICLES);
         ADDRESSES.split(' ').any(|address| after.starts_with(address))
-            || !after.starts_with(is_unspaced) && !text[..range.start].ends_with(continues)
+            || before.ends_with(['老', '小', '姓'])
+            || ends_word && !before.ends_with(is_ideograph_or_syllable)
     };
     matches
         .map(|(start, part)| start..start + part.len())

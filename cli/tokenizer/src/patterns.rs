@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::LazyLock;
 
-use regex::Regex;
+use regex::{Captures, Regex};
 
 use crate::REPLACEMENTS_MAX;
 use crate::field_words::field_words;
@@ -18,7 +18,7 @@ const UUID_BYTES: usize = 36;
 /// A function that tells an identifier from other numbers of the same form.
 type Check = fn(&str) -> bool;
 
-const NUMBER_FORMS: [(&str, Check); 11] = [
+const NUMBER_FORMS: [(&str, Check); 14] = [
     (r"\b\d{4}(?:[ -]\d{4}){3}[ -]\d{3}", is_card),
     (r"\b\d{4}(?:[ -]\d{4}){3}", is_card),
     (r"\b\d{4}[ -]\d{6}[ -]\d{4,5}", is_card),
@@ -29,6 +29,16 @@ const NUMBER_FORMS: [(&str, Check); 11] = [
         r"(?:\(\d{3}\)[ -]?\d{3}[ .-]?|\b[2-9]\d\d/[2-9]\d\d-|\b\d{3}\.\d{3}\.|\b\d{3}-\d{3}[ -]|\b\d{3} \d{3}-|\b[2-9]\d\d \d{3} )\d{4}(?:x\d{2,5})?",
         |_| true,
     ),
+    (r"\(\d{3}\) ?\d{3} - \d{4}", |_| true),
+    // German and Brazilian ones.
+    (r"\B\+[1-9]\d{0,2} \d{2,5} ?/ ?\d{2,8}(?:[ -]\d{2,5}){0,3}", |text| {
+        digits_of(text).len() >= 10
+            && !text
+                .split([' ', '/'])
+                .skip(1)
+                .all(|group| group.is_empty() || is_round(group))
+    }),
+    (r"\(\d\d\) ?9\d{4}-\d{4}", |_| true),
     // Social security numbers.
     (r"\b\d{3}[ -]\d{2}[ -]\d{4}", |_| true),
     // National phone numbers.
@@ -48,13 +58,15 @@ pub(crate) fn find_patterns(text: &str, version: KeyVersion, are_known: impl Fn(
     static EMAIL: LazyLock<Regex> = LazyLock::new(|| {
         // The last label begins with a letter, unlike the version in `react@18.2.0`.
         // These are Latin, Greek and Cyrillic letters, and accents. Other scripts touch an address without a space.
-        let letter = "A-Za-zÀ-ɏ\u{300}-\u{52f}\u{1e00}-\u{1eff}";
+        let letter = "A-Za-zÀ-ɏ\u{300}-\u{52f}\u{1e00}-\u{1eff}Ａ-Ｚａ-ｚ";
         crate::compile(&format!(
-            r"[{letter}0-9_][{letter}0-9_.%+'-]*@(?:[{letter}0-9-]+\.)+[{letter}][{letter}0-9-]*"
+            r"[{letter}0-9_][{letter}0-9_.%+'-]*[@＠](?:[{letter}0-9-]+\.)+[{letter}][{letter}0-9-]*"
         ))
     });
+    static TOUCHING_LABEL: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r"(?i-u)\b(ssn|tel|phone|fax|card)([0-9])"));
     static ANY_NUMBER: LazyLock<Regex> = LazyLock::new(|| compile_form(&NUMBER_FORMS.map(|(form, _)| form).join("|")));
-    static NUMBERS: LazyLock<[(Regex, Check); 11]> =
+    static NUMBERS: LazyLock<[(Regex, Check); 14]> =
         LazyLock::new(|| NUMBER_FORMS.map(|(form, check)| (compile_form(form), check)));
 
     let finding = |range, kind| Finding::new(range, Replacement::Field(kind, None));
@@ -73,6 +85,8 @@ pub(crate) fn find_patterns(text: &str, version: KeyVersion, are_known: impl Fn(
     // An underscore ends a number, as in Markdown and in the names of files.
     let without_underscores = text.contains('_').then(|| text.replace('_', "*"));
     let text = without_underscores.as_deref().unwrap_or(text);
+    // So does a label that touches it, as in `SSN123-45-6789`.
+    let text = &*TOUCHING_LABEL.replace_all(text, |parts: &Captures<'_>| "*".repeat(parts[1].len()) + &parts[2]);
     if !ANY_NUMBER.is_match(text) {
         return findings;
     }
@@ -333,7 +347,7 @@ pub(crate) fn could_be_amount(text: &str, range: Range<usize>) -> bool {
 }
 
 fn follows_label(before: &str, version: KeyVersion) -> bool {
-    const LABELS: &str = "tel ph ssn security mobil mobile mobilnr mobilnummer callback";
+    const LABELS: &str = "tel tél ph ssn security mobil mobile mobilnr mobilnummer callback";
     const BEGINNINGS: [&str; 2] = ["telef", "fax"];
     /// The words between "call" and a number. In "on call: heparin 500-750-1250", the number is none to call.
     const FILLERS: &str = "at back her him me on patient pt them to us";

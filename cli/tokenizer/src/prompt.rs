@@ -8,6 +8,7 @@ use serde_json::value::RawValue;
 use crate::Error;
 use crate::field_names::{is_plain_name, personal_kind};
 use crate::json::{EditedJson, Node, names_and_values, parse_raw};
+use crate::name_owners::NamePart;
 use crate::rules::Kind;
 
 /// The members of a request that configure the model.
@@ -200,6 +201,11 @@ impl Walker<'_, '_> {
                 self.edited.replace(raw, &value, replaced.trim_matches('"').to_owned());
                 return Ok(());
             }
+        }
+        // Only the whole text shows whose first name or surname this is. It has this string as it is written.
+        let is_part_of_name = || personal_kind([name, ""]) == Some(Kind::Name) && NamePart::of_field(name).is_some();
+        if raw.get().starts_with('"') && !raw.get().contains('\\') && is_part_of_name() {
+            return Ok(());
         }
         if raw.get().starts_with('[')
             && let Node::Array(items) = Node::of(raw, depth)?

@@ -35,6 +35,13 @@ impl<K: Eq + Hash, V> Recent<K, V> {
             .map(|(value, _)| value)
     }
 
+    pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        self.newer
+            .get_mut(key)
+            .or_else(|| self.older.get_mut(key))
+            .map(|(value, _)| value)
+    }
+
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let newer = self.newer.remove(key).inspect(|(_, weight)| self.weight -= weight);
         newer.or_else(|| self.older.remove(key)).map(|(value, _)| value)

@@ -16,7 +16,7 @@ use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, Person, PersonToken, find_tokens, is_name_token};
 use crate::name_owners::has_other_owner;
 use crate::notices::NoticeKind;
-use crate::numbers::digits_of;
+use crate::numbers::{digits_of, without_country_code};
 use crate::person_fields::is_second_id;
 use crate::positions::is_page_list;
 use crate::restore::RESERVED;
@@ -240,6 +240,9 @@ impl<'a> StandInWriter<'a> {
                 self.stand_in(other)
                     .map(|date| Scalar::Text(date.as_str().chars().take(length).collect()))
             }
+            None if self.has_host_of_neighbour(position) => Ok(Scalar::Text(
+                self.identifier(field.value.canonical(), StandInKind::Token),
+            )),
             None => self.stand_in(field),
         };
         // Many records refer to the same doctor or ward.
@@ -275,7 +278,10 @@ impl<'a> StandInWriter<'a> {
             }
         }
         let stand_in = result.map_err(|kind| self.note_removal(kind, &field.rule.field)).ok()?;
-        if self.tokenizer.serves_prompts && matches!(field.kind, Kind::Keep | Kind::Term) && !field.has_local_code {
+        if self.tokenizer.serves_prompts
+            && matches!(field.kind, Kind::Keep | Kind::Term | Kind::Label)
+            && !field.has_local_code
+        {
             self.remember_shown_text(stand_in.as_str());
         }
         if self.tokenizer.serves_prompts && !field.is_fhir {
@@ -448,7 +454,7 @@ impl<'a> StandInWriter<'a> {
             },
             Kind::Date(shift) => {
                 let person = person.ok_or(NoticeKind::NoPerson)?;
-                if shift == Shift::Birthday && may_be_eastern_midnight(value) {
+                if shift == Shift::Birthday && may_be_eastern_midnight(value, field.rule.date_format.as_deref()) {
                     self.tokenizer
                         .notices
                         .add(NoticeKind::EasternMidnight, &field.rule.field);
@@ -579,7 +585,12 @@ impl<'a> StandInWriter<'a> {
 
     fn give_out_number(&mut self, shown: String, value: &str, kind: StandInKind) -> String {
         if self.tokenizer.serves_prompts {
-            self.tokenizer.shown_numbers.insert(digits_of(&shown), (), 1);
+            let digits = digits_of(&shown);
+            // Without its country code, it must not be encrypted a second time.
+            for national in without_country_code(&digits).filter(|_| shown.starts_with('+')) {
+                self.tokenizer.shown_numbers.insert(national.to_owned(), (), 0);
+            }
+            self.tokenizer.shown_numbers.insert(digits, (), 1);
         }
         self.give_out(shown, value, kind)
     }

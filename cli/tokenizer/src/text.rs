@@ -119,9 +119,15 @@ pub(crate) fn words(name: &str) -> impl Iterator<Item = &str> {
 /// Passes `text` to `emit` without case, accents and repeated spaces. Each character comes with its original offset.
 fn fold_each(text: &str, mut emit: impl FnMut(char, usize)) {
     let mut follows_space = false;
-    for (offset, sign) in text.char_indices() {
-        // A form writes a space as a plus sign.
-        let is_space = sign.is_whitespace() || sign == '+' && text[..offset].ends_with(char::is_alphabetic);
+    let mut signs = text.char_indices().peekable();
+    while let Some((offset, mut sign)) = signs.next() {
+        // macOS writes Korean syllables and voiced kana in parts.
+        while (is_unspaced(sign) || matches!(sign, '\u{1100}'..='\u{1112}'))
+            && let Some(composed) = signs.peek().and_then(|(_, next)| compose(sign, *next))
+        {
+            (sign, _) = (composed, signs.next());
+        }
+        let is_space = sign.is_whitespace() || sign == '+' && is_space_in_form(&text[..offset], &text[offset + 1..]);
         match sign {
             '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{feff}' => continue,
             _ if is_space && follows_space => {}
@@ -152,6 +158,13 @@ fn fold_each(text: &str, mut emit: impl FnMut(char, usize)) {
         }
         follows_space = is_space;
     }
+}
+
+/// Returns whether a plus sign between these texts may be how a form writes a space.
+fn is_space_in_form(before: &str, after: &str) -> bool {
+    before.ends_with(char::is_alphabetic)
+        || before.ends_with(|sign: char| sign.is_ascii_digit() || sign == ')')
+            && after.starts_with(|sign: char| sign.is_alphanumeric() || sign == '(')
 }
 
 /// Returns `kana` with the mark that half-width text has `after` it.
@@ -209,7 +222,7 @@ impl FoldedText {
     pub(crate) fn without_name_separators(&self) -> Option<Self> {
         static SEPARATOR: LazyLock<Regex> = LazyLock::new(|| {
             crate::compile(&format!(
-                r"{FIELD_BOUNDARY}|, ?(?:mrs?|ms|miss|mx|dr|prof)\.? |(?: ?, ?| )(?:\p{{Ll}}\.? )+| ?, ?|\\ |[_.-]"
+                r"{FIELD_BOUNDARY}|, ?(?:mrs?|ms|miss|mx|dr|prof)\.? |,? (?:jr|sr|ii|iii)\.?, |(?: ?, ?| )(?:(?:\p{{Ll}}\.){{0,2}}\p{{Ll}}\.? )+| ?, ?|\\ |[_.-]"
             ))
         });
         let (mut text, mut offsets, mut position) = (String::new(), Vec::new(), 0);

@@ -27,8 +27,15 @@ static OTHER_TIME_OF_DAY: LazyLock<Regex> = LazyLock::new(|| {
     ))
 });
 
+/// The times with a zone that HL7 version 2, DICOM and iCalendar write without colons. `0800-1200` may be a range.
+static COMPACT_TIME: LazyLock<Regex> = LazyLock::new(|| {
+    crate::compile(
+        r"^(T?)([01][0-9]|2[0-3])([0-5][0-9])([0-5][0-9](?:\.[0-9]{1,9})?)(Z|[+-](?:0[0-9]|1[0-4])[034][05])$",
+    )
+});
+
 pub(crate) fn is_time_of_day(text: &str) -> bool {
-    TIME_OF_DAY.is_match(text) || OTHER_TIME_OF_DAY.is_match(text)
+    TIME_OF_DAY.is_match(text) || OTHER_TIME_OF_DAY.is_match(text) || COMPACT_TIME.is_match(text)
 }
 
 /// Returns whether `time` has minutes that the beginning or the end of a day has in no time zone.
@@ -55,6 +62,12 @@ pub(crate) fn minutes_in_utc(time: &str) -> Option<i32> {
 /// [`NEUTRAL_OFFSETS`], so that the time keeps its order with birthdays and other plain dates. `is_iso` says whether
 /// its date has the format that programs write.
 pub(crate) fn with_neutral_offset(time: &str, is_iso: bool) -> Option<String> {
+    if !time.contains(':')
+        && let Some((_, [gap, hour, minute, second, offset])) = COMPACT_TIME.captures(time).map(|parts| parts.extract())
+    {
+        let neutral = with_neutral_offset(&format!("T{hour}:{minute}:{second}{offset}"), true)?;
+        return Some(gap.to_owned() + &neutral.replace(['T', ':'], "").replace('Z', "+0000"));
+    }
     let parts = TIME_OF_DAY.captures(
         Some(time).filter(|time| time.contains(['+', '-', '[']) || time.starts_with(' ') && time.ends_with('Z'))?,
     )?;
@@ -120,6 +133,8 @@ mod tests {
             ("T21:05:09.120-04:00", "T13:05:09.120-12:00"),
             ("T00:15:00+05:30[Asia/Kolkata]", "T08:45:00+14:00"),
             ("T10:00:00+00:00", "T10:00:00Z"),
+            ("093456+1100", "123456+1400"),
+            ("T140000.5-0500", "T190000.5+0000"),
             (" 10:00:00-00:30", " 10:30:00+00:00"),
             (" 14:37-04:00", " 18:37+00:00"),
             (" 03:30-0400", " 07:30+0000"),

@@ -467,7 +467,11 @@ impl Tokenizer {
                 let value = self
                     .class_of(field, person)
                     .filter(|_| !is_message)
-                    .map(|class| (class, field.value.canonical()));
+                    .map(|class| (class, searched_part(field)));
+                // Another patient's procedure can be called like this one's ward.
+                if self.serves_prompts && field.is_display() && field.referenced_patient.is_none() {
+                    self.known_values.remember_possible_term(field.value.canonical());
+                }
                 match field.is_fhir && field.is_about_other && field.rule.field == "id" && person.is_some() {
                     true => resource_ids.extend(value),
                     false => values.extend(value),
@@ -495,6 +499,9 @@ impl Tokenizer {
             let is_thing =
                 first.person.is_none() && values.iter().all(|(class, _)| matches!(class, ValueClass::Id(..)));
             self.known_values.remember(token, person, values.into_iter(), is_thing);
+            if person.is_none() && first.person.is_some() {
+                self.known_values.withhold(token);
+            }
             if !resource_ids.is_empty() {
                 self.known_values
                     .remember(token, person, resource_ids.into_iter(), true);
@@ -526,6 +533,7 @@ impl Tokenizer {
         Some(match field.kind {
             // R writes NA for a missing value, but Na is a surname too.
             Kind::Name if value == "NA" && field.rule.name_part != Some(NamePart::Family) => return None,
+            Kind::Name if field.names_thing && !field.is_fhir => return None,
             Kind::Name if field.is_about_other && field.person.is_some() => ValueClass::Display,
             // Beside the German `Vorname`, `Name` has the surname.
             Kind::Name
@@ -558,4 +566,13 @@ impl Tokenizer {
             _ => return None,
         })
     }
+}
+
+/// Returns the part of a value that is looked for in text. A reference can describe its patient, as in `Ann Lee with asthma`.
+fn searched_part(field: &Field) -> &str {
+    let value = field.value.canonical();
+    let parts = value
+        .split_once(" with ")
+        .filter(|_| field.is_display() && field.referenced_patient.is_some());
+    parts.map_or(value, |(name, _)| name)
 }

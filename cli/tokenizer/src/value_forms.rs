@@ -1,6 +1,7 @@
 //! The other forms in which a text can have a known value.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use crate::birthdays::possible_days;
 use crate::escapes::unescape;
@@ -151,10 +152,49 @@ fn other_forms_of_number(class: ValueClass, number: &str) -> Vec<String> {
     let digits = if is_number { digits_of(number) } else { String::new() };
     match digits.len() == number.len() {
         true if number.starts_with('0') => vec![digits.trim_start_matches('0').to_owned()],
+        // A North American phone number has the country code 1.
+        true if class == ValueClass::Number && digits.len() == 11 => {
+            digits.strip_prefix('1').map(str::to_owned).into_iter().collect()
+        }
         false if digits.len() >= BARE_DIGITS_MIN => {
-            let national = digits.get(1..).filter(|_| number.starts_with("+1")).map(str::to_owned);
+            let national = match number.strip_prefix('+') {
+                Some(rest) if rest.starts_with('1') => digits.get(1..).map(str::to_owned),
+                // Longer ones are found in any grouping anyway.
+                Some(rest) => rest
+                    .split_once([' ', '-'])
+                    .map(|(_, national)| national.to_owned())
+                    .filter(|national| (7..BARE_DIGITS_MIN).contains(&digits_of(national).len())),
+                None => None,
+            };
             national.into_iter().chain([digits]).collect()
         }
         _ => Vec::new(),
     }
+}
+
+/// Finds the letters and digits of an identifier or an address with other signs between them. Both `value` and `text` are folded.
+pub(crate) fn find_with_other_separators<'a>(value: &'a str, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
+    /// Fewer letters and digits could be a dose or a result.
+    const SIGNS_MIN: usize = 7;
+    let signs = move || value.chars().filter(|sign| sign.is_alphanumeric());
+    let has_letter = value.contains(char::is_alphabetic);
+    let is_distinctive = value.contains(char::is_numeric)
+        && !value.contains('@')
+        && signs().count() >= if has_letter { SIGNS_MIN } else { BARE_DIGITS_MIN };
+    // A list of readings has commas and spaces.
+    let separators = if has_letter { " ,.-/#" } else { ".-/" };
+    let length_at = move |start: usize| {
+        let mut rest = &text[start..];
+        for sign in signs() {
+            let gap = rest
+                .bytes()
+                .take(3)
+                .take_while(|byte| separators.as_bytes().contains(byte));
+            rest = rest[gap.count()..].strip_prefix(sign)?;
+        }
+        Some(start..text.len() - rest.len()).filter(|range| text[range.clone()] != *value)
+    };
+    let first_sign = signs().next().filter(|_| is_distinctive);
+    let starts = first_sign.into_iter().flat_map(move |sign| text.match_indices(sign));
+    starts.filter_map(move |(start, _)| length_at(start))
 }

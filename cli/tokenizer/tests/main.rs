@@ -23,6 +23,7 @@ mod proposals;
 mod record_forms;
 mod requests;
 mod responses;
+mod spellings;
 
 use std::sync::Arc;
 

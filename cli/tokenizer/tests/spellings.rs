@@ -1,0 +1,215 @@
+//! Notes and prompts lose a value in any usual spelling, and keep the words that only resemble it.
+
+use serde_json::{Value, json};
+use symbolon_tokenizer::{KeyVersion, NoticeKind, prompt};
+
+use crate::{Run, blank, rules};
+
+const FIELDS: &str = "patient_id=person; first_name=name; last_name=name; name=name; dob=birthday; card=id; email=id; \
+                      phone=number; street=alias; url=link; note=text";
+
+fn new_run(stores_people: bool) -> Run {
+    let mut run = Run::with_keys(rules(FIELDS), stores_people, KeyVersion::Two);
+    run.lookups.is_from_program = true;
+    run
+}
+
+/// Returns the record of Ann Quill, with these `members` in addition or instead.
+fn patient(members: Value) -> Value {
+    let mut record = json!({"patient_id": 7, "first_name": "Ann", "last_name": "Quill", "dob": "1980-05-15"});
+    record
+        .as_object_mut()
+        .unwrap()
+        .extend(members.as_object().unwrap().clone());
+    record
+}
+
+fn note_beside(members: Value, note: &str) -> String {
+    let mut record = patient(members);
+    record["note"] = json!(note);
+    blank(new_run(false).json(&record)["note"].as_str().unwrap())
+}
+
+#[test]
+fn a_known_value_is_found_with_other_punctuation() {
+    for (field, value, written) in [
+        ("card", "1EG4TE5MK73", "1EG4-TE5-MK73"),
+        ("card", "1EG4-TE5-MK73", "1eg4 te5 mk73"),
+        ("card", "12345678909", "123.456.789-09"),
+        ("phone", "+45 20123456", "20123456"),
+        ("street", "12 Elm Street Apt 4", "12 Elm Street, Apt. 4"),
+        ("street", "14 Oak St.", "14 Oak St"),
+        (
+            "last_name",
+            "Παπαδόπουλος",
+            "&Pi;&alpha;&pi;&alpha;&delta;ό&pi;&omicron;&upsilon;&lambda;&omicron;&sigmaf;",
+        ),
+        ("last_name", "Müller", "M&uuml;l&shy;ler"),
+        ("dob", "1980-05-15", "15th May '80"),
+        ("dob", "1980-05-15", "15 / 05 / 1980"),
+        ("dob", "1980-05-15", "May the 15th, 1980"),
+        ("dob", "1980-05-15", "May15,1980"),
+        ("dob", "1980-05-15", "May 15 00:00:00 CEST 1980"),
+    ] {
+        assert_eq!(
+            note_beside(json!({field: value}), &format!("see {written} now")),
+            "see _ now",
+            "{written}"
+        );
+    }
+    assert!(!note_beside(json!({"phone": "13127148142"}), "call 3127148142").contains("3127148142"));
+    let readings = "pulse 120, 110, 100; 14 oak stumps &unknown;";
+    assert_eq!(
+        note_beside(json!({"card": "120110100", "street": "14 Oak St."}), readings),
+        readings
+    );
+}
+
+#[test]
+fn an_unknown_number_is_found_in_the_typography_of_other_countries() {
+    for (note, value) in [
+        ("電話０９０－１２３４－５６７８", "５６７８"),
+        ("卡号４１１１ １１１１ １１１１ １１１１", "１１１１"),
+        ("ｖｉｃｔｉｍ@example.com", "example"),
+        ("Tel. +49 30 / 123 45 67", "123 45 67"),
+        ("phone (312) 714 - 8142", "714 - 8142"),
+        ("SSN123-45-6789", "123-45-6789"),
+        ("tel (11) 91234-5678", "91234-5678"),
+    ] {
+        assert!(!note_beside(json!({}), note).contains(value), "{note}");
+    }
+    let amounts = "血圧１２０／８０, balance +1 200 / 2400 3000";
+    assert_eq!(note_beside(json!({}), amounts), amounts);
+}
+
+#[test]
+fn a_surname_of_one_character_stays_inside_ordinary_words() {
+    for (first, last, note, expected) in [
+        (
+            "小明",
+            "高",
+            "高小明有高血压，高先生血钾高于正常",
+            "_有高血压，_先生血钾高于正常",
+        ),
+        ("伟", "周", "周伟每周一次，老周同意", "_每周一次，老_同意"),
+        ("민수", "이", "이민수 이상 없음", "_ 이상 없음"),
+        ("太郎", "林", "林は林檎を食べた", "_は林檎を食べた"),
+    ] {
+        assert_eq!(
+            note_beside(json!({"first_name": first, "last_name": last}), note),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_prompt_loses_a_full_name_in_forms_and_tables() {
+    let mut run = new_run(false);
+    run.json(&patient(
+        json!({"street": "12 Harbour Road", "phone": "+1 415 555 0134"}),
+    ));
+    run.json(&patient(
+        json!({"patient_id": 8, "first_name": "민준", "last_name": "김"}),
+    ));
+    for text in [
+        "- cell \"Ann\" [ref=e12]\n- cell \"Quill\" [ref=e13]",
+        "- textbox \"First name\" [ref=e3]: Ann\n- textbox \"Last name\" [ref=e4]: Quill",
+        r#"[{"field":"first_name","value":"Ann"},{"field":"last_name","value":"Quill"}]"#,
+        r#"<input name="first_name" value="Ann"><input type="text" name="last_name" value="Quill">"#,
+        r"Ann & Quill & E11.9 \\",
+    ] {
+        assert_eq!(blank(&run.prompt(text)), text.replace("Ann", "_").replace("Quill", "_"));
+    }
+    for text in [
+        "Quill Jr., Ann",
+        "Ann M.E. Quill",
+        "12+Harbour+Road",
+        "\u{1100}\u{1175}\u{11b7}\u{1106}\u{1175}\u{11ab}\u{110c}\u{116e}\u{11ab}",
+    ] {
+        assert_eq!(blank(&run.prompt(text)), "_", "{text}");
+    }
+    assert!(!run.prompt("phone=%2B1+415+555+0134").contains("555+0134"));
+}
+
+#[test]
+fn a_double_first_name_in_json_gets_the_token_of_its_record() {
+    let mut run = new_run(false);
+    let record = run.json(&patient(json!({"first_name": "Mary Ann"})));
+    let request = json!({"input": r#"{"first_name": "Mary Ann", "last_name": "Quill"}"#}).to_string();
+    let shown = prompt::rewrite(&request, &mut |text| Ok(run.prompt(text))).unwrap();
+    for field in ["first_name", "last_name"] {
+        assert!(shown.contains(record[field].as_str().unwrap()), "{shown}");
+    }
+}
+
+#[test]
+fn a_prompt_does_not_encrypt_a_stand_in_without_its_country_code_again() {
+    let mut run = new_run(false);
+    let record = run.json(&patient(json!({"phone": "+1 415 555 0134"})));
+    let digits = record["phone"].as_str().unwrap().replace(['+', ' '], "");
+    let national = format!("({}) {}-{}", &digits[1..4], &digits[4..7], &digits[7..]);
+    assert_eq!(run.prompt(&national), national);
+}
+
+#[test]
+fn the_values_of_an_erased_person_get_tokens_that_never_turn_back() {
+    let mut run = new_run(true);
+    run.release("8");
+    let erased = patient(json!({"email": "ann@mail.example", "street": "12 Harbour Road"}));
+    let husband = patient(json!({"patient_id": 8, "first_name": "Bob", "street": "12 Harbour Road"}));
+    run.json(&json!([erased, husband]));
+    for (value, turns_back) in [
+        ("Ann Quill", false),
+        ("ann@mail.example", false),
+        ("12 Harbour Road", true),
+    ] {
+        let token = run.prompt(value);
+        assert_eq!(
+            (blank(&token).as_str(), run.issued.restore(&token).is_ok()),
+            ("_", turns_back),
+            "{value}"
+        );
+    }
+}
+
+#[test]
+fn the_name_of_a_drug_stays_in_a_prompt_and_that_of_a_contact_does_not() {
+    let mut run = new_run(false);
+    run.json(&patient(
+        json!({"medications": [{"name": "Folic Acid"}], "contacts": [{"name": "Tom Lee"}]}),
+    ));
+    assert_eq!(blank(&run.prompt("Folic acid for Tom Lee")), "Folic acid for _");
+}
+
+#[test]
+fn a_removed_name_is_looked_for_behind_the_word_with() {
+    assert_eq!(
+        note_beside(json!({"nickname": "lives with Kowalski"}), "Kowalski called"),
+        "_ called"
+    );
+}
+
+#[test]
+fn a_link_outside_records_loses_a_host_that_has_the_name_beside_it() {
+    let shown = new_run(false).json(&json!({"last_name": "Cantwell", "terms": [{"url": "https://cantwell.example"}, {"url": "https://senate.example"}]}));
+    assert_eq!(
+        blank(&shown["terms"].to_string()),
+        r#"[{"url":"_"},{"url":"https://senate.example/_"}]"#
+    );
+}
+
+#[test]
+fn a_unix_time_is_no_date_with_eight_digits_and_may_be_midnight_further_east() {
+    let mut run = Run::with_keys(
+        rules("id=person; day=date unix; dob=birthday unix-ms"),
+        false,
+        KeyVersion::Two,
+    );
+    assert!(run.json(&json!({"id": 7, "day": 20_260_301, "dob": 327_189_600_000_i64}))["day"].is_null());
+    assert!(
+        run.tokenizer
+            .take_notices()
+            .iter()
+            .any(|notice| notice.kind == NoticeKind::EasternMidnight)
+    );
+}
