@@ -539,15 +539,18 @@ impl Table {
                 position + count(first) + 1 == cells.len() && rest.rsplit('\n').next().map(count) == Some(position)
             })
         };
-        // Notes have commas too, but with a space after them, and their last line does not begin with an id.
+        // Notes have commas too, but with a space after them, and their last line has no id.
         let has_row_with_id = |(position, cell): &(usize, &Cell)| {
             let last_line = cell.text.rsplit('\n').next().unwrap_or_default();
             let mut values = last_line.split(self.separator);
             *position >= 2
                 && values.clone().all(|value| !value.starts_with(' '))
-                && values
-                    .next()
-                    .is_some_and(|id| id.contains(char::is_numeric) && !id.contains(' ') && !is_dose(id))
+                && values.clone().zip(0..*position).any(|(id, column)| {
+                    (column == 0 || self.id_columns.binary_search(&column).is_ok())
+                        && id.contains(char::is_numeric)
+                        && !id.contains(' ')
+                        && !is_dose(id)
+                })
                 && values.any(|value| value.starts_with(char::is_alphabetic))
         };
         let mut swallowing = cells.iter().enumerate().filter(|cell| has_rows(*cell));

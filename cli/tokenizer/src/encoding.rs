@@ -1,6 +1,9 @@
 //! Detects the encoding of a stream of text, and converts from and to it.
 
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use std::borrow::Cow;
+
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252, X_USER_DEFINED};
+use oem_cp::code_table::{DECODING_TABLE_CP437, DECODING_TABLE_CP850, DECODING_TABLE_CP852};
 
 use crate::Error;
 
@@ -16,7 +19,28 @@ const BINARY_FORMATS: [(&[u8], &str); 4] = [
 
 /// Returns whether a stream can be declared to have the encoding with this name.
 pub fn is_encoding(name: &str) -> bool {
-    Encoding::for_label_no_replacement(name.as_bytes()).is_some()
+    Encoding::for_label_no_replacement(name.as_bytes()).is_some() || code_page(name).is_some()
+}
+
+/// The characters for the bytes from 128 on.
+type CodePage = &'static [char; 128];
+
+/// The character that [`X_USER_DEFINED`] has for the first of those bytes. The others follow it.
+const FIRST_PRIVATE_CHARACTER: u32 = 0xf780;
+
+/// Returns the code page of MS-DOS that has a `name` such as `cp850`. Excel still writes those.
+fn code_page(name: &str) -> Option<CodePage> {
+    match name
+        .to_ascii_lowercase()
+        .trim_start_matches("cp")
+        .trim_start_matches("ibm")
+        .trim_start_matches('-')
+    {
+        "437" => Some(&DECODING_TABLE_CP437),
+        "850" => Some(&DECODING_TABLE_CP850),
+        "852" => Some(&DECODING_TABLE_CP852),
+        _ => None,
+    }
 }
 
 /// Decodes UTF-8, UTF-16 or Windows-1252. Without a byte order mark, the first character outside ASCII decides.
@@ -29,6 +53,8 @@ pub(crate) struct TextDecoder {
     pub(crate) has_byte_order_mark: bool,
     /// The encoding that the user has named for text that is not Unicode.
     chosen: Option<&'static Encoding>,
+    /// The code page that the user has named. Its bytes are then read as [`X_USER_DEFINED`] first.
+    code_page: Option<CodePage>,
 }
 
 impl TextDecoder {
@@ -41,7 +67,8 @@ impl TextDecoder {
 
     /// Uses the encoding that the user has named, unless the text is Unicode.
     pub(crate) fn choose(&mut self, name: &str) {
-        match Encoding::for_label_no_replacement(name.as_bytes()) {
+        self.code_page = code_page(name);
+        match Encoding::for_label_no_replacement(name.as_bytes()).or(self.code_page.and(Some(X_USER_DEFINED))) {
             Some(encoding) if encoding.is_ascii_compatible() => self.chosen = Some(encoding),
             _ => self.declare(name),
         }
@@ -68,6 +95,16 @@ impl TextDecoder {
         let old_length = output.len();
         let (result, _) = decoder.decode_to_string_without_replacement(&self.undecoded, output, is_last);
         self.undecoded.clear();
+        if let Some(code_page) = self.code_page.filter(|_| decoder.encoding() == X_USER_DEFINED) {
+            let translate = |sign: char| {
+                let position = u32::from(sign).checked_sub(FIRST_PRIVATE_CHARACTER);
+                *position
+                    .and_then(|position| code_page.get(position as usize))
+                    .unwrap_or(&sign)
+            };
+            let text = output.split_off(old_length);
+            output.extend(text.chars().map(translate));
+        }
         match result {
             _ if decoder.encoding() == WINDOWS_1252
                 && self.chosen.is_none()
@@ -134,7 +171,24 @@ impl TextDecoder {
 
     /// Returns whether the encoding of the input has all characters of `text`.
     pub(crate) fn can_encode(&self, text: &str) -> bool {
-        !self.encoding().encode(text).2
+        !self.encoding().encode(&self.with_private_characters(text)).2
+    }
+
+    /// Returns `text` with the characters that [`X_USER_DEFINED`] writes as the bytes of the code page, if there is one.
+    fn with_private_characters<'a>(&self, text: &'a str) -> Cow<'a, str> {
+        let Some(code_page) = self.code_page.filter(|_| self.encoding() == X_USER_DEFINED) else {
+            return text.into();
+        };
+        let translate = |sign: char| {
+            let position = code_page
+                .iter()
+                .take_while(|_| !sign.is_ascii())
+                .position(|other| *other == sign);
+            position
+                .and_then(|position| char::from_u32(FIRST_PRIVATE_CHARACTER + position as u32))
+                .unwrap_or(sign)
+        };
+        text.chars().map(translate).collect()
     }
 
     /// Converts `text` into the encoding of the input.
@@ -143,7 +197,7 @@ impl TextDecoder {
             encoding if encoding == UTF_8 => text.into_bytes(),
             encoding if encoding == UTF_16LE => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             encoding if encoding == UTF_16BE => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            encoding => encoding.encode(&text).0.into_owned(),
+            encoding => encoding.encode(&self.with_private_characters(&text)).0.into_owned(),
         }
     }
 }
@@ -173,4 +227,19 @@ fn has_utf_8(text: &str) -> bool {
 fn is_inside_latin_word(before: &str, text: &str) -> bool {
     let is_letter = |sign: char| sign.is_ascii_alphabetic();
     (before.ends_with(is_letter) || text.chars().nth(1).is_some_and(is_letter)) && text.chars().all(|sign| sign <= 'ɏ')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_code_page_of_ms_dos_is_read_and_written() {
+        let (mut decoder, mut text, bytes) = (TextDecoder::default(), String::new(), b"J\x94rg M\x81ller");
+        decoder.choose("CP850");
+        decoder.push(bytes, true, &mut text).unwrap();
+        assert_eq!(text, "Jörg Müller");
+        assert!(decoder.can_encode(&text) && !decoder.can_encode("Łukasz"));
+        assert_eq!(decoder.encode(text), bytes);
+    }
 }

@@ -136,7 +136,7 @@ fn code_in_markdown(text: &str) -> Vec<Range<usize>> {
 /// Returns `value` with entities for the signs that Markdown would take for an entity, or at the start of a line for a
 /// list, a heading or a quotation.
 fn without_block_markers(value: &str) -> String {
-    static MARKER: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"^([0-9]{0,9})([-+.)] |#+ |>)|&#?\w+;"));
+    static MARKER: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"^([0-9]{0,9})([-+.)] |#|>)|&#?\w+;"));
     let escape = |parts: &Captures<'_>| {
         let number = parts.get(1).map_or("", |number| number.as_str());
         let mut signs = parts[0][number.len()..].chars();
