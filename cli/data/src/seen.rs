@@ -152,8 +152,8 @@ impl PersonHistory {
         }
     }
 
-    /// Prints one row for each principal and set of reasons.
-    pub fn print(mut self, settings: &Settings) -> Result<(), Error> {
+    /// Prints one row for each principal and set of reasons. `is_whole_log` says whether no period was given.
+    pub fn print(mut self, is_whole_log: bool, settings: &Settings) -> Result<(), Error> {
         self.releases.sort_by_key(|leaf| (leaf.state_index, leaf.local_time_ms));
         self.changes.sort_by_key(|leaf| (leaf.state_index, dating_rank(leaf)));
         self.changes.dedup_by_key(|leaf| {
@@ -184,11 +184,15 @@ impl PersonHistory {
                  and one that remains may allow less",
             );
         }
-        settings.output.list(
-            &records,
-            "in this period, this cluster's audit log shows nobody who saw this person; check any --since and --until, and \
-             that this is the exact value of their person field",
-        )
+        let nobody = match is_whole_log {
+            true => {
+                "this cluster's audit log shows nobody who saw this person; check that this is the exact value of their person field"
+            }
+            false => {
+                "in this period, this cluster's audit log shows nobody who saw this person; without --since and --until, it may"
+            }
+        };
+        settings.output.list(&records, nobody)
     }
 
     /// Groups the sorted releases by principal, by what they released, and by their reasons.

@@ -59,7 +59,7 @@ pub(crate) async fn data(verb: &Data, settings: &Settings) -> Result<u8, Error> 
                 history.add(*entry.leaf, until_ms)
             })
             .await?;
-            history.print(settings)?;
+            history.print(when.span().since_ms == 0 && until_ms == u64::MAX, settings)?;
         }
     }
     Ok(DONE)

@@ -146,7 +146,7 @@ fn a_note_loses_further_forms_of_known_values() {
         "address": "1 Elm Rd\nBath BA1", "note": note});
     assert_eq!(
         blank(run.json(&record)["note"].as_str().unwrap()),
-        "_, _, _, _, bed 1123 _; _; _; DOB_"
+        "_, _, _, bed 1123 _; _; _; DOB_"
     );
 }
 
