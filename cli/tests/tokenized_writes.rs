@@ -172,13 +172,15 @@ async fn a_delete_needs_a_known_number_and_the_fields_of_a_graphql_query_share_n
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no_write() {
-    let rules = "--rule patient_id=person --rule note=text --rule status=keep --rule insurance.status=remove --rule visit_id=id";
+    let rules = "--rule patient_id=person --rule note=text --rule status=keep --rule insurance.status=remove --rule visit_id=id --rule doctor_id=id";
     let world = World::with_rule_set(&format!("--key prod/clinic {rules}")).await;
     let (api, agent) = start_writer(&world);
     api.respond(JSON_HEAD, br#"{"id":"7","name":"Smith","note":"IMG-2026-03-01.jpg"}"#);
     let record = agent.curl("$clinic/patients/7");
     let name = after(&record, r#""name":""#);
-    api.respond(JSON_HEAD, br#"{"patient_id":"8","visit_id":"v55"}"#);
+    api.respond(JSON_HEAD, br#"{"patient_id":"7","visit_id":"v54"}"#);
+    let own_visit = agent.curl("$clinic/visits");
+    api.respond(JSON_HEAD, br#"{"patient_id":"8","visit_id":"v55","doctor_id":"d77"}"#);
     let visits = agent.curl("$clinic/visits");
     let visit = after(&visits, r#""visit_id":""#);
     let visit_path = format!("visits/{visit}");
@@ -202,6 +204,11 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
             "another's note",
         ),
         (visit_path.as_str(), r#"{"note":"Sister of NAME"}"#, "another's note"),
+        (
+            visit_path.as_str(),
+            &json!({"id": after(&own_visit, r#""visit_id":""#), "note": "NAME"}).to_string(),
+            "another's note",
+        ),
         (
             "notes",
             r#"[{"visit_id":"VISIT","note":"Sister of NAME"}]"#,
@@ -267,6 +274,10 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
         (
             "query",
             r#"{"sql":"UPDATE v SET note = ? WHERE patient_id = 7","params":["NAME"]}"#,
+        ),
+        (
+            "tasks",
+            &json!({"doctor_id": after(&visits, r#""doctor_id":""#), "note": "Call NAME"}).to_string(),
         ),
         ("visits", r#"{"insurance":{"status":"NAME"}}"#),
         (

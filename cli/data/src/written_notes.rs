@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use symbolon_tokenizer::field_names::is_word_for_patient;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    PersonToken, RestoredValue, Tokenizer, find_tokens, id_in_link, in_original_case, is_name_token,
+    PersonToken, RestoredValue, Tokenizer, field_words, find_tokens, id_in_link, in_original_case, is_name_token,
     with_plain_hyphens, with_usual_prefixes,
 };
 
@@ -51,15 +51,18 @@ impl WrittenNotes {
         path: &str,
         owners: &RecordOwners,
     ) -> bool {
+        let named = match named.is_empty() {
+            true => path.split('/').filter_map(|segment| owners.get(segment)).collect(),
+            false => named,
+        };
         if self.has_mismatch || !named.is_empty() && !self.people.is_subset(&named) {
             return true;
         }
-        let in_path = path.split('/').filter_map(|segment| owners.get(segment)).collect();
         let others = owners
             .0
             .iter()
             .filter(|(stand_in, _)| !self.stand_ins.contains(*stand_in));
-        let candidates = [named, in_path, others.map(|(_, owner)| *owner).collect()];
+        let candidates = [named, others.map(|(_, owner)| *owner).collect()];
         let selected = candidates.into_iter().find(|people| !people.is_empty());
         // Among several people, any of them may get the note.
         !self.unpaired_people.is_empty()
@@ -100,8 +103,9 @@ impl<'a> NoteChecker<'a> {
         if !people.is_empty() {
             return people;
         }
-        let is_key =
-            |name: &str| rules.is_own_key(name) || name.to_ascii_lowercase().ends_with("id") && has_things(name);
+        let is_key = |name: &str| {
+            rules.is_own_key(name) || matches!(&*field_words(name), [thing, key] if key == "id" && has_things(thing))
+        };
         let keys = members().filter(|(name, _)| is_key(name));
         keys.filter_map(|(_, key)| self.owners.get(first_id_in(key)?)).collect()
     }

@@ -539,19 +539,32 @@ impl Table {
                 position + count(first) + 1 == cells.len() && rest.rsplit('\n').next().map(count) == Some(position)
             })
         };
+        let is_id = |id: &str| id.contains(char::is_numeric) && !id.contains(' ') && !is_dose(id);
+        let form = |text: &str| {
+            [
+                text.starts_with(char::is_uppercase),
+                text.contains(char::is_numeric),
+                text.contains(' '),
+                text.contains(char::is_alphabetic),
+            ]
+        };
+        // With a name in the first column, the cells before `position` must be like those of this row.
+        let is_like_this_row = |line: &str, position: usize| {
+            let mut pairs = line.split(self.separator).zip(cells).take(position);
+            self.id_columns
+                .first()
+                .is_some_and(|column| *column < position && self.ids_in(cells).any(is_id))
+                && cells.iter().take(position).any(|cell| cell.text.contains(' '))
+                && pairs.all(|(value, cell)| form(value) == form(&cell.text))
+        };
         // Notes have commas too, but with a space after them, and their last line has no id.
         let has_row_with_id = |(position, cell): &(usize, &Cell)| {
             let last_line = cell.text.rsplit('\n').next().unwrap_or_default();
             let mut values = last_line.split(self.separator);
             *position >= 2
                 && values.clone().all(|value| !value.starts_with(' '))
-                && values.clone().zip(0..*position).any(|(id, column)| {
-                    (column == 0 || self.id_columns.binary_search(&column).is_ok())
-                        && id.contains(char::is_numeric)
-                        && !id.contains(' ')
-                        && !is_dose(id)
-                })
-                && values.any(|value| value.starts_with(char::is_alphabetic))
+                && (values.next().is_some_and(is_id) && values.any(|value| value.starts_with(char::is_alphabetic))
+                    || is_like_this_row(last_line, *position))
         };
         let mut swallowing = cells.iter().enumerate().filter(|cell| has_rows(*cell));
         swallowing.any(|cell| matches!(self.separator, '\t' | '|') || has_row_with_id(&cell))

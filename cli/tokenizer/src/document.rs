@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::dates::Shift;
-use crate::envelopes::{Failure, has_things, is_group_of_people, is_named_thing, is_wrapper};
+use crate::envelopes::{Failure, has_things, is_group_of_people, is_word_for_drugs, is_wrapper};
 use crate::fhir::Mask;
 use crate::field_words::field_words;
 use crate::free_text::KEPT_DIGITS_MAX;
@@ -119,21 +119,31 @@ impl Document {
         };
         let is_unowned = |field: &Field| field.person.is_none() && !field.is_fhir && !field.describes_page();
         let needs_all = !self.has_records
-            || ids.len() == 1 && (!has_own_records || self.fields.iter().any(is_unowned))
+            || ids.iter().filter(|id| !id.is_empty()).count() == 1
+                && (!has_own_records || self.fields.iter().any(is_unowned))
             || !ids.is_empty()
                 && (asks_for_things || !has_own_records)
                 && self.root.has_field_outside(&is_named, false, &could_be_theirs);
-        // In a batch, the answer about one person does not decide on the others.
-        if !needs_all && self.root.has_answers() {
-            return;
-        }
+        let has_answer_without_record = self
+            .root
+            .answers()
+            .is_some_and(|answers| !answers.iter().all(Part::has_record));
         for id in ids.iter().filter(|id| is_person_id(id)) {
-            if needs_all || self.people.iter().any(|(_, other)| other == id) {
+            if needs_all || has_answer_without_record || self.people.iter().any(|(_, other)| other == id) {
                 self.people.push((keys.person_token(id), id.clone()));
             }
         }
-        let root = std::mem::replace(&mut self.root, Part::Removed);
-        self.root = Part::record(first_position..self.people.len(), root);
+        let named = first_position..self.people.len();
+        let require_keys =
+            |part: &mut Part| *part = Part::record(named.clone(), std::mem::replace(part, Part::Removed));
+        // In a batch, an answer that says whose it is does not depend on the others.
+        match self.root.answers().filter(|_| !needs_all) {
+            Some(answers) => answers
+                .iter_mut()
+                .filter(|answer| !answer.has_record())
+                .for_each(require_keys),
+            None => require_keys(&mut self.root),
+        }
     }
 
     /// Keeps the names in this document from letting their people's notes pass, because they may be somebody else's.
@@ -142,10 +152,13 @@ impl Document {
         names.for_each(|field| field.is_about_other = true);
     }
 
-    /// Keeps the names of the records from being looked for in texts, if the `subject` of their request ends with a word
+    /// Keeps the names of the records from being looked for in prompts, if the `subject` of their request ends with a word
     /// such as `medications`.
     pub fn note_subject(&mut self, subject: &str) {
-        if field_words(subject).last().is_some_and(|word| is_named_thing(word)) {
+        let words = field_words(subject);
+        if words.last().is_some_and(|word| is_word_for_drugs(word))
+            && !words.iter().any(|word| ["by", "on", "with"].contains(&&**word))
+        {
             self.fields
                 .iter_mut()
                 .for_each(|field| field.names_thing |= field.is_name_of_record);
@@ -293,13 +306,27 @@ impl Part {
         }
     }
 
-    /// Returns whether this is the response to a batch.
-    fn has_answers(&self) -> bool {
+    /// Returns the answers, if this is the response to a batch.
+    fn answers(&mut self) -> Option<&mut Vec<Self>> {
         match self {
-            Self::Array { has_answers, .. } => *has_answers,
-            Self::Object(members) => members
-                .iter()
-                .any(|(_, part)| matches!(part, Self::Array { .. }) && part.has_answers()),
+            Self::Array { items, has_answers, .. } => has_answers.then_some(items),
+            Self::Object(members) => {
+                let lists = members
+                    .iter_mut()
+                    .filter(|(_, part)| matches!(part, Self::Array { .. }));
+                lists.filter_map(|(_, list)| list.answers()).next()
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns whether anybody's record is in this part.
+    fn has_record(&self) -> bool {
+        match self {
+            Self::Record(..) => true,
+            Self::Array { items, .. } => items.iter().any(Self::has_record),
+            Self::Object(members) => members.iter().any(|(_, part)| part.has_record()),
+            Self::Required(part, _) => part.has_record(),
             _ => false,
         }
     }

@@ -190,6 +190,11 @@ pub(crate) fn is_named_thing(name: &str) -> bool {
         .any(|word| word == name || name.strip_suffix('s') == Some(word))
 }
 
+/// Returns whether `name` is a word for drugs. Unlike that of a prescription or a test, their `name` is never a patient's.
+pub(crate) fn is_word_for_drugs(name: &str) -> bool {
+    ["drug", "med", "medication", "medicine", "vaccine"].contains(&normalize(name).trim_end_matches('s'))
+}
+
 /// Returns whether an object has a list such as `items` or `visits`.
 pub(crate) fn has_list_of_records(members: &[(String, Value)]) -> bool {
     members

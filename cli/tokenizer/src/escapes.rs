@@ -9,8 +9,8 @@ use pulldown_cmark::{Event, Parser};
 const LAYERS_MAX: usize = 4;
 /// The length in bytes of the longest HTML entity that is decoded.
 const ENTITY_BYTES_MAX: usize = 12;
-/// The spaces and the dashes that editors and East Asian keyboards put between the groups of a number.
-const NON_BREAKING: [char; 6] = ['\u{a0}', '\u{202f}', '\u{2011}', '\u{2013}', '\u{3000}', '－'];
+/// The spaces and the dashes that editors put between the groups of a number.
+const NON_BREAKING: [char; 4] = ['\u{a0}', '\u{202f}', '\u{2011}', '\u{2013}'];
 
 /// The tags with which search engines mark a match, even inside a word.
 pub(crate) const HIGHLIGHTS: [&str; 4] = ["<em>", "</em>", "<mark>", "</mark>"];
@@ -52,7 +52,7 @@ impl UnescapedText {
         let has_highlight = || original.contains('<') && HIGHLIGHTS.iter().any(|tag| original.contains(tag));
         if !original.bytes().any(may_have_escape)
             && !has_highlight()
-            && (original.is_ascii() || !original.contains(NON_BREAKING) && !original.contains(is_full_width_digit))
+            && (original.is_ascii() || !original.contains(NON_BREAKING))
         {
             return None;
         }
@@ -72,8 +72,6 @@ impl UnescapedText {
                 {
                     Some((if sign.is_whitespace() { ' ' } else { '-' }, &rest[sign.len_utf8()..]))
                 }
-                sign if is_full_width_digit(sign) => char::from_digit(u32::from(sign) - u32::from('０'), 10)
-                    .map(|digit| (digit, &rest[sign.len_utf8()..])),
                 // A run of backslashes is decoded as a whole, so it is examined only once.
                 '\\' if !original[..offset as usize].ends_with('\\') => take_backslash_escape(rest),
                 '%' => take_encoded_bytes(rest, |text| text.strip_prefix('%')),
@@ -93,10 +91,6 @@ impl UnescapedText {
     pub(crate) fn original(&self, range: Range<usize>) -> Option<Range<usize>> {
         Some(*self.offsets.get(range.start)? as usize..*self.offsets.get(range.end)? as usize)
     }
-}
-
-fn is_full_width_digit(sign: char) -> bool {
-    ('０'..='９').contains(&sign)
 }
 
 /// Skips the code with which a terminal changes the colour, or clears the rest of the line.

@@ -17,7 +17,7 @@ use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, has_word_of_name, is
 use crate::person_ids::is_person_id;
 use crate::recent::Recent;
 use crate::rules::Kind;
-use crate::text::{Finding, FoldedText, Replacement, fold, words};
+use crate::text::{Finding, FoldedText, Replacement, fold, is_unspaced, words};
 use crate::units::without_dose;
 use crate::value_classes::ValueClass;
 use crate::value_forms::{find_with_other_separators, other_forms};
@@ -280,6 +280,14 @@ impl KnownValues {
                 false => find(value, *class, &mut others),
             }
         }
+        let parts = known
+            .names()
+            .filter(|_| !text.is_ascii())
+            .flat_map(|name| name.split([' ', ',', '^']));
+        let unspaced_names: Vec<&str> = parts
+            .filter(|part| part.contains(is_unspaced))
+            .take(NAME_WORDS_MAX)
+            .collect();
         for (class, value) in &known.values {
             let is_name = |word: &&str| {
                 let is_amount = word.len() < VALUE_CHARS_MIN && word.bytes().all(|byte| byte.is_ascii_digit());
@@ -306,10 +314,12 @@ impl KnownValues {
                 ValueClass::Name => {
                     let ranges = find_with_other_punctuation(value, &folded, text)
                         .chain(find_with_umlauts(value, text))
-                        .chain(find_single_characters(value, text));
+                        .chain(find_single_characters(value, &unspaced_names, text));
                     names.extend(ranges.map(to_finding));
                 }
-                ValueClass::Display => names.extend(find_single_characters(value, text).map(to_finding)),
+                ValueClass::Display => {
+                    names.extend(find_single_characters(value, &unspaced_names, text).map(to_finding))
+                }
                 ValueClass::Birthday => {
                     let ranges = find_birthday(value, &folded.text).filter_map(|range| folded.original(range));
                     others.extend(ranges.take(REPLACEMENTS_MAX + 1).map(to_finding));
@@ -317,19 +327,7 @@ impl KnownValues {
                 _ => {}
             }
         }
-        let characters = || {
-            known
-                .names()
-                .flat_map(|name| name.split([' ', ',', '^']))
-                .filter(|part| is_single_character(part))
-        };
-        let own_words = || {
-            known
-                .names()
-                .flat_map(words)
-                .take(NAME_WORDS_MAX)
-                .chain(characters().take(NAME_WORDS_MAX))
-        };
+        let own_words = || known.names().flat_map(words).take(NAME_WORDS_MAX);
         for first in own_words().filter(|word| folded.text.contains(word)) {
             own_words().for_each(|second| find(&[first, second].concat(), ValueClass::Name, &mut names));
         }
@@ -351,7 +349,20 @@ impl KnownValues {
         }
         // A search that has reached the limit must still exceed it.
         if names.len() <= REPLACEMENTS_MAX {
-            names.retain(|found| !is_negation(text, found.range.clone()));
+            let negations = names.iter().filter(|found| is_negation(text, found.range.clone()));
+            let negations: HashSet<usize> = negations.map(|found| found.range.start).collect();
+            // Beside the first name, the word is the surname.
+            let others = names
+                .iter()
+                .filter(|found| !negations.is_empty() && !negations.contains(&found.range.start));
+            let gaps: HashSet<usize> = others
+                .flat_map(|found| [found.range.start.wrapping_sub(1), found.range.end])
+                .collect();
+            names.retain(|Finding { range, .. }| {
+                !negations.contains(&range.start)
+                    || gaps.contains(&range.end)
+                    || gaps.contains(&range.start.wrapping_sub(1))
+            });
         }
         let word_of = |name: &Finding| fold(&text[name.range.clone()]);
         let has_two_words = || {

@@ -153,19 +153,34 @@ fn is_ideograph_or_syllable(sign: char) -> bool {
     sign >= '\u{3400}' && is_unspaced(sign)
 }
 
-/// Finds the parts of `name` that have one such character. Inside a longer word, that is ordinary text, unless a form of
-/// address or a Japanese particle stands beside it.
-pub(crate) fn find_single_characters<'a>(name: &'a str, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
-    const ADDRESSES: &str = "さん さま くん ちゃん 様 氏 君 殿 先生 女士 小姐 太太 阿姨 大爷 大妈 奶奶 爷爷 叔叔 老师 医生 患者 某 姓 씨 님 환자 선생";
-    const PARTICLES: [char; 8] = ['は', 'が', 'の', 'を', 'に', 'と', 'へ', 'も'];
+/// Finds the parts of `name` that have one such character. Inside a longer word, that is ordinary text, unless one of the
+/// person's `names`, a form of address or a particle stands beside it.
+pub(crate) fn find_single_characters<'a>(
+    name: &'a str,
+    names: &'a [&str],
+    text: &'a str,
+) -> impl Iterator<Item = Range<usize>> + 'a {
+    const ADDRESSES: &str = "さん さま くん ちゃん 様 氏 君 殿 先生 女士 小姐 太太 阿姨 大爷 大妈 奶奶 爷爷 叔叔 老师 医生 主任 患者 某 姓 씨 님 환자 선생";
+    const PREFIXES: &str = "老 小 姓 환자";
+    /// What follows the subject or the object of a sentence.
+    const PARTICLES: &str = "は が の を に と へ も から より 说 诉 自述 今日 今天";
+    const KOREAN_PARTICLES: &str = "이 가 은 는 을 를 과 와 에게";
     let parts = name.split([' ', ',', '^']).filter(|part| is_single_character(part));
     let matches = parts.flat_map(move |part| text.match_indices(part));
     let is_name = move |range: &Range<usize>| {
         let (before, after) = (&text[..range.start], &text[range.end..]);
-        let ends_word = !after.starts_with(is_unspaced) || after.starts_with(PARTICLES);
-        ADDRESSES.split(' ').any(|address| after.starts_with(address))
-            || before.ends_with(['老', '小', '姓'])
-            || ends_word && !before.ends_with(is_ideograph_or_syllable)
+        let precedes = |words: &str| words.split(' ').any(|word| after.starts_with(word));
+        let mut rests = KOREAN_PARTICLES
+            .split(' ')
+            .filter_map(|particle| after.strip_prefix(particle))
+            .chain([after]);
+        let begins_word = !before.ends_with(is_ideograph_or_syllable) || before.ends_with("患者");
+        precedes(ADDRESSES)
+            || PREFIXES.split(' ').any(|prefix| before.ends_with(prefix))
+            || names
+                .iter()
+                .any(|other| before.ends_with(other) || after.starts_with(other))
+            || begins_word && (precedes(PARTICLES) || rests.any(|rest| !rest.starts_with(is_unspaced)))
     };
     matches
         .map(|(start, part)| start..start + part.len())

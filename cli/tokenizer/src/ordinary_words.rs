@@ -155,7 +155,10 @@ pub(crate) fn is_negation(text: &str, range: Range<usize>) -> bool {
     let follows_word = before.trim_end_matches(' ').ends_with(char::is_alphabetic);
     let is_negation = match (word, next) {
         ("no", Some(_)) => true,
-        ("No", Some(next)) => !follows_word && next.starts_with(char::is_lowercase),
+        ("No", Some(next)) => {
+            !next.is_empty() && (!follows_word || !previous.starts_with(char::is_uppercase) && previous != "patient")
+        }
+        ("NO", Some(next)) => !next.is_empty(),
         (word, Some(next)) if word.eq_ignore_ascii_case("do") && next.eq_ignore_ascii_case("not") => {
             word != "Do" || !follows_word || !previous.starts_with(char::is_uppercase)
         }

@@ -10,7 +10,7 @@ use crate::field_words::field_words;
 use crate::keys::KeyVersion;
 use crate::numbers::{check_digit, digits_of};
 use crate::rules::Kind;
-use crate::text::{Finding, Replacement};
+use crate::text::{Finding, FoldedText, Replacement};
 use crate::units::{starts_with_short_unit, starts_with_unit};
 
 const UUID_BYTES: usize = 36;
@@ -63,11 +63,6 @@ pub(crate) fn find_patterns(text: &str, version: KeyVersion, are_known: impl Fn(
             r"[{letter}0-9_][{letter}0-9_.%+'-]*[@＠](?:[{letter}0-9-]+\.)+[{letter}][{letter}0-9-]*"
         ))
     });
-    static TOUCHING_LABEL: LazyLock<Regex> =
-        LazyLock::new(|| crate::compile(r"(?i-u)\b(ssn|tel|phone|fax|card)([0-9])"));
-    static ANY_NUMBER: LazyLock<Regex> = LazyLock::new(|| compile_form(&NUMBER_FORMS.map(|(form, _)| form).join("|")));
-    static NUMBERS: LazyLock<[(Regex, Check); 14]> =
-        LazyLock::new(|| NUMBER_FORMS.map(|(form, check)| (compile_form(form), check)));
 
     let finding = |range, kind| Finding::new(range, Replacement::Field(kind, None));
     // In `\n@app.route`, the letter belongs to an escape.
@@ -82,6 +77,37 @@ pub(crate) fn find_patterns(text: &str, version: KeyVersion, are_known: impl Fn(
     let mut findings: Vec<Finding> = emails
         .map(|email| finding(without_opening(text, email.range()), Kind::Id))
         .collect();
+    // East Asian keyboards type digits in full width.
+    let folded = text
+        .contains(|sign| ('０'..='９').contains(&sign))
+        .then(|| FoldedText::new(text));
+    for number in folded
+        .iter()
+        .flat_map(|folded| find_numbers(&folded.text, version, &are_known))
+    {
+        let range = folded.as_ref().and_then(|folded| folded.original(number.range));
+        findings.extend(
+            range
+                .filter(|range| !text[range.clone()].is_ascii())
+                .map(|range| finding(range, Kind::Id)),
+        );
+    }
+    findings.extend(find_numbers(text, version, are_known));
+    findings
+}
+
+/// Finds the social security, phone and card numbers among those.
+fn find_numbers(text: &str, version: KeyVersion, are_known: impl Fn(&str) -> bool) -> Vec<Finding> {
+    static TOUCHING_LABEL: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r"(?i-u)\b(ssn|tel|phone|fax|card)([0-9])"));
+    static ANY_NUMBER: LazyLock<Regex> = LazyLock::new(|| compile_form(&NUMBER_FORMS.map(|(form, _)| form).join("|")));
+    static NUMBERS: LazyLock<[(Regex, Check); 14]> =
+        LazyLock::new(|| NUMBER_FORMS.map(|(form, check)| (compile_form(form), check)));
+
+    let (finding, mut findings) = (
+        |range, kind| Finding::new(range, Replacement::Field(kind, None)),
+        Vec::new(),
+    );
     // An underscore ends a number, as in Markdown and in the names of files.
     let without_underscores = text.contains('_').then(|| text.replace('_', "*"));
     let text = without_underscores.as_deref().unwrap_or(text);

@@ -67,7 +67,9 @@ pub(crate) struct UnclaimedId<'v> {
 
 impl<'v> UnclaimedId<'v> {
     fn of((name, rule, value): Member<'v, '_>) -> Option<Self> {
-        let column = without_wrapper(name);
+        // Dynamics writes a reference as `_new_patient_value`.
+        let is_lookup = name.starts_with('_') && name.ends_with("_patient_value");
+        let column = if is_lookup { "patient" } else { without_wrapper(name) };
         // The rule for any `id` or `reference` says nothing about such a column.
         let is_general =
             |rule: &&Arc<Rule>| column != name && (rule.is_plain_person_id() || rule.kind == Kind::Reference);
@@ -373,12 +375,6 @@ impl<'v, 'r> PersonFields<'v, 'r> {
 
 /// Returns `name` without the table in `visits.patient_id`, `visit_patient_id` or `v_patient_id`, and with `pt_` written out.
 fn with_word_for_person_first(name: &str) -> Cow<'_, str> {
-    // Dynamics writes a reference as `_new_patient_value`.
-    if let Some(start) = name.strip_suffix("patient_value")
-        && (start.is_empty() || start.ends_with('_'))
-    {
-        return "patient".into();
-    }
     let name = without_key_word(
         name.rsplit_once('.')
             .map_or(name, |(_, column)| if column.len() > 3 { column } else { name }),

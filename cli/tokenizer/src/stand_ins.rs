@@ -8,13 +8,16 @@ use percent_encoding::utf8_percent_encode;
 use crate::birthdays::may_be_eastern_midnight;
 use crate::dates::{Shift, is_swapped_date};
 use crate::document::{Field, MemberName, MentionedPatients, Part};
-use crate::envelopes::{is_cursor, signals_error, with_fitting_wrapper, withheld_answer, withheld_error};
+use crate::envelopes::{
+    is_cursor, is_type_of_other_range, signals_error, with_fitting_wrapper, withheld_answer, withheld_error,
+};
 use crate::fhir::{Definition, Reference, VERSION_ELEMENTS, rewrite_query};
+use crate::field_names::is_foreign_key;
 use crate::field_words::field_words;
 use crate::free_text::KEPT_DIGITS_MAX;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, Person, PersonToken, find_tokens, is_name_token};
-use crate::name_owners::has_other_owner;
+use crate::name_owners::{has_other_owner, is_role_at_work};
 use crate::notices::NoticeKind;
 use crate::numbers::{digits_of, without_country_code};
 use crate::person_fields::is_second_id;
@@ -249,7 +252,7 @@ impl<'a> StandInWriter<'a> {
         if matches!(field.kind, Kind::OtherPerson | Kind::Reference | Kind::Canonical) {
             let stand_ins = self.stand_ins.iter_mut().skip(count_before);
             let references = stand_ins.filter(|stand_in| !matches!(stand_in.kind, StandInKind::Personal(_)));
-            references.for_each(|stand_in| stand_in.owners.clear());
+            references.for_each(|stand_in| (stand_in.owners, stand_in.record_owner) = (Vec::new(), None));
         }
         // FHIR has only one date format, so its rules cannot have the wrong one.
         if matches!(
@@ -317,12 +320,15 @@ impl<'a> StandInWriter<'a> {
         {
             text.trim().clone_into(&mut given.value);
         }
-        // Many records have the same doctor's address, in any case.
-        if let Some(given) = self
-            .stand_ins
-            .get_mut(position)
-            .filter(|given| given.value.contains('@'))
-            && has_other_owner(&field.rule.field)
+        // Many records have the same doctor's address, in any case, and the same doctor or ward.
+        let is_shared_id = || {
+            let words = field_words(&field.rule.field);
+            is_foreign_key(&field.rule.field)
+                && (is_role_at_work(&field.rule.field) || words.iter().any(|word| is_type_of_other_range(word)))
+        };
+        if let Some(given) = self.stand_ins.get_mut(position)
+            && (given.value.contains('@') && has_other_owner(&field.rule.field)
+                || matches!(field.kind, Kind::Id | Kind::IntegerId) && is_shared_id())
         {
             given.record_owner = None;
         }

@@ -176,9 +176,11 @@ fn other_forms_of_number(class: ValueClass, number: &str) -> Vec<String> {
 pub(crate) fn find_with_other_separators<'a>(value: &'a str, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
     /// Fewer letters and digits could be a dose or a result.
     const SIGNS_MIN: usize = 7;
+    const VALUE_BYTES_MAX: usize = 80;
     let signs = move || value.chars().filter(|sign| sign.is_alphanumeric());
     let has_letter = value.contains(char::is_alphabetic);
-    let is_distinctive = value.contains(char::is_numeric)
+    let is_distinctive = value.len() <= VALUE_BYTES_MAX
+        && value.contains(char::is_numeric)
         && !value.contains('@')
         && signs().count() >= if has_letter { SIGNS_MIN } else { BARE_DIGITS_MIN };
     // A list of readings has commas and spaces.
@@ -196,5 +198,6 @@ pub(crate) fn find_with_other_separators<'a>(value: &'a str, text: &'a str) -> i
     };
     let first_sign = signs().next().filter(|_| is_distinctive);
     let starts = first_sign.into_iter().flat_map(move |sign| text.match_indices(sign));
+    let starts = starts.filter(move |(start, _)| !text[..*start].ends_with(|sign: char| sign.is_ascii_alphanumeric()));
     starts.filter_map(move |(start, _)| length_at(start))
 }

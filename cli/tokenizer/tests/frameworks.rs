@@ -1,7 +1,7 @@
 //! The forms in which frameworks and services say whose record it is.
 
 use serde_json::json;
-use symbolon_tokenizer::KeyVersion;
+use symbolon_tokenizer::{KeyVersion, Outcome, json::Value};
 
 use crate::{Run, rules};
 
@@ -68,4 +68,35 @@ fn a_birthday_as_php_writes_it_makes_the_record_its_persons_own() {
     let mut run = run_with("patient_id=person; name=name; dob.date=birthday; notes=text");
     let record = json!({"patient_id": 7, "name": "Ann Quill", "dob": {"date": "1980-05-15 00:00:00.000000"}, "notes": "Quill came"});
     assert_eq!(crate::blank(run.json(&record)["notes"].as_str().unwrap()), "_ came");
+}
+
+#[test]
+fn an_amount_is_no_reference_to_a_patient() {
+    let record = r#"{"id":7,"dob":"1980-05-15","lifetime_patient_value":8,"code":"B20"}"#;
+    assert!(
+        run_with("id=person; dob=birthday; code=keep")
+            .hide(record)
+            .contains("B20")
+    );
+}
+
+#[test]
+fn only_the_answers_of_a_batch_that_may_be_an_erased_persons_are_withheld() {
+    let mut run = run_with("patient_id=person; name=name; code=keep");
+    let batch = r#"[{"data":{"code":"B20"}},{"data":{"patient_id":7,"name":"Ann","code":"E11"}}]"#;
+    let mut document = run.tokenizer.plan(Value::parse(batch).unwrap().into());
+    document.attribute_to(&["8".into(), "7".into()], false, run.tokenizer.keys());
+    let Outcome::Shown(shown) = run.tokenizer.tokenize(&document, &run.lookups, &mut Vec::new()) else {
+        panic!("the batch is left out");
+    };
+    assert!(shown.to_json().contains("E11") && !shown.to_json().contains("B20"));
+}
+
+#[test]
+fn two_stray_quotation_marks_are_told_from_a_note_with_commas() {
+    for (note, is_valid) in [("sore\nBob Ray,8,cut 5", false), ("Labs\nglucose,95,normal", true)] {
+        let table = format!("name,patient_id,code\nAnn Quill,7,\"{note}\"\n");
+        let result = run_with("patient_id=person; name=name; code=keep").stream(table.as_bytes(), None, usize::MAX);
+        assert_eq!(result.is_ok(), is_valid, "{note}");
+    }
 }

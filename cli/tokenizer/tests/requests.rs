@@ -707,7 +707,7 @@ fn a_name_of_one_character_and_an_address_in_a_query_are_echoes_too() {
     let mut run = Run::new("id=person; last_name=name; first_name=name; street=alias; note=text");
     let shown = run
         .json(&json!({"id": 1, "last_name": "王", "first_name": "伟", "street": "14 Elm Street", "note": "王伟来了"}));
-    assert_eq!(blank(shown["note"].as_str().unwrap()), "_来了");
+    assert_eq!(blank(shown["note"].as_str().unwrap()), "_ _来了");
     run.issued
         .restore_json(&json!([shown["last_name"], shown["street"]]).to_string())
         .unwrap();

@@ -58,6 +58,10 @@ fn a_known_value_is_found_with_other_punctuation() {
         );
     }
     assert!(!note_beside(json!({"phone": "13127148142"}), "call 3127148142").contains("3127148142"));
+    assert_eq!(
+        note_beside(json!({"dob": "2010-10-10"}), "Insulin 10 - 10 - 10"),
+        "Insulin 10 - 10 - 10"
+    );
     let readings = "pulse 120, 110, 100; 14 oak stumps &unknown;";
     assert_eq!(
         note_beside(json!({"card": "120110100", "street": "14 Oak St."}), readings),
@@ -89,10 +93,22 @@ fn a_surname_of_one_character_stays_inside_ordinary_words() {
             "小明",
             "高",
             "高小明有高血压，高先生血钾高于正常",
-            "_有高血压，_先生血钾高于正常",
+            "_ _有高血压，_先生血钾高于正常",
         ),
-        ("伟", "周", "周伟每周一次，老周同意", "_每周一次，老_同意"),
-        ("민수", "이", "이민수 이상 없음", "_ 이상 없음"),
+        ("伟", "周", "周伟每周一次，老周同意", "_ _每周一次，老_同意"),
+        ("민수", "이", "이민수 이상 없음", "_ _ 이상 없음"),
+        (
+            "민수",
+            "김",
+            "김은 김치를 먹음, 환자김 내원",
+            "_은 김치를 먹음, 환자_ 내원",
+        ),
+        (
+            "伟",
+            "林",
+            "患者林今日来院，林说服阿司匹林",
+            "患者_今日来院，_说服阿司匹林",
+        ),
         ("太郎", "林", "林は林檎を食べた", "_は林檎を食べた"),
     ] {
         assert_eq!(
@@ -100,6 +116,16 @@ fn a_surname_of_one_character_stays_inside_ordinary_words() {
             expected
         );
     }
+}
+
+#[test]
+fn the_surname_no_stays_where_it_is_a_negation() {
+    let negations = "NO known allergies. Pt has No pain. No HIV.";
+    let shown = note_beside(
+        json!({"last_name": "No"}),
+        &format!("{negations} ANN NO came. No Ann came."),
+    );
+    assert_eq!(shown, format!("{negations} _ _ came. _ _ came."));
 }
 
 #[test]
@@ -173,10 +199,10 @@ fn the_values_of_an_erased_person_get_tokens_that_never_turn_back() {
 }
 
 #[test]
-fn the_name_of_a_drug_stays_in_a_prompt_and_that_of_a_contact_does_not() {
+fn the_name_of_a_drug_stays_in_a_prompt_and_that_on_a_prescription_does_not() {
     let mut run = new_run(false);
     run.json(&patient(
-        json!({"medications": [{"name": "Folic Acid"}], "contacts": [{"name": "Tom Lee"}]}),
+        json!({"medications": [{"name": "Folic Acid"}], "prescriptions": [{"name": "Tom Lee"}]}),
     ));
     assert_eq!(blank(&run.prompt("Folic acid for Tom Lee")), "Folic acid for _");
 }

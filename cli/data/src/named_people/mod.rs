@@ -35,6 +35,8 @@ pub(crate) const PEOPLE_MAX: usize = 1_000;
 /// a named person.
 pub(crate) const OTHER_PEOPLE: &str = "";
 
+/// The members whose conditions hold for only a part of the response.
+const PARTIAL_QUERIES: [&str; 4] = ["aggs", "aggregations", "anyOf", "facet"];
 /// The members that have the requests of a batch.
 const BATCH_NAMES: [&str; 4] = ["requests", "batch", "batchRequests", "compositeRequest"];
 
@@ -333,33 +335,46 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
                                 walk(inner, [parent, field], rules, &mut named);
                             }
                         }
-                        _ => walk(value, names, rules, &mut named),
+                        _ => walk_member(member, value, names, rules, &mut named),
                     }
                     let is_widened = has_widening_setting || is_widening(member) || is_end_of_range(member);
-                    add_all(named, is_widened || has_separate_conditions(member, value), ids);
+                    add_all(
+                        named,
+                        is_widened || PARTIAL_QUERIES.contains(&member.trim_start_matches('$')),
+                        ids,
+                    );
                 }
             }
             _ => {}
         }
     }
-    let mut named = Vec::new();
-    walk(json, [subject, ""], rules, &mut named);
-    add_all(named, has_separate_conditions("", json), ids);
+    fn walk_member(member: &str, value: &Value, names: [&str; 2], rules: &Rules, ids: &mut Vec<String>) {
+        let Some(items) = separate_conditions(member, value) else {
+            return walk(value, names, rules, ids);
+        };
+        let (mut named, mut selects_others) = (Vec::new(), false);
+        for item in items {
+            let mut own = Vec::new();
+            walk(item, names, rules, &mut own);
+            selects_others |= own.is_empty() && matches!(item, Value::Object(_));
+            add_all(own, false, &mut named);
+        }
+        add_all(named, selects_others, ids);
+    }
+    walk_member("", json, [subject, ""], rules, ids);
 }
 
-/// Returns whether a condition inside the member `name` may hold for only a part of the response. A list of objects is a
-/// batch or a choice, unless its name says that all of them apply.
-fn has_separate_conditions(name: &str, value: &Value) -> bool {
-    const CONJUNCTIONS: &str = "all allof and conditions criteria filter filters must parameter pipeline";
-    let name = name.trim_start_matches(['$', '_']).to_ascii_lowercase();
-    let Value::Array(items) = value else {
-        return ["aggs", "aggregations", "anyof", "facet"].contains(&&*name);
-    };
+/// Returns the items of the member `name`, if each may hold for only a part of the response. A list is a batch or a
+/// choice, unless its name says that all items apply, or they are the stages of a pipeline.
+fn separate_conditions<'v>(name: &str, value: &'v Value) -> Option<&'v [Value]> {
+    const CONJUNCTIONS: &str =
+        "all allof and clauses conditions constraints criteria filter filters must parameter pipeline predicates";
+    let Value::Array(items) = value else { return None };
+    let name = name.trim_start_matches(['$', '_']);
     let is_stage =
         |item: &Value| matches!(item, Value::Object(members) if members.iter().all(|(name, _)| name.starts_with('$')));
-    items.iter().filter(|item| matches!(item, Value::Object(_))).count() > 1
-        && !CONJUNCTIONS.split(' ').any(|word| word == name)
-        && !(name.is_empty() && items.iter().all(is_stage))
+    let is_conjunction = CONJUNCTIONS.split(' ').any(|word| word.eq_ignore_ascii_case(name));
+    (!is_conjunction && !items.iter().all(is_stage)).then_some(items)
 }
 
 /// Returns whether a member such as `ExclusiveStartKey` or `page_token` says where a page begins or ends.
@@ -461,6 +476,7 @@ mod tests {
             (r#"[{"patient_id":7},{"ward":3}]"#, "7 "),
             (r#"{"aggs":{"own":{"filter":{"term":{"patient_id":7}}}}}"#, "7 "),
             (r#"{"filterGroups":[{"filters":[{"patient_id":7},{"ward":3}]}]}"#, "7"),
+            (r#"{"records":[{"patient_id":7,"a":1},{"patient_id":7,"a":2}]}"#, "7"),
             (r#"[{"$match":{"patient_id":7}},{"$limit":3}]"#, "7"),
             (r#"{"patient_id":7,"columns":[{"name":"a"},{"name":"b"}]}"#, "7"),
             (r#"{"sql":"SELECT Status FROM Case WHERE patient_id = 7"}"#, "7"),

@@ -17,8 +17,8 @@ const CONTAINERS: &str = "billing care chart charts clinical current cycle cycle
     histories history imaging inpatient laboratory nursing outpatient radiology surgical \
     latest medical past pregnancies pregnancy relationships timeline upcoming";
 /// The words with which a path leads from one person to others.
-const COMPARING_WORDS: &str = "cohort comparable duplicate duplicates linked matches matching nearby peer peers related roommate \
-    same shared sibling siblings similar twin";
+const COMPARING_WORDS: &str = "cohort comparable duplicate duplicates matches nearby peer peers roommate \
+    sibling siblings similar twin";
 /// The other words that follow `/patients/` in a path without being an id.
 const OPERATIONS: [&str; 14] = [
     "active", "recent", "all", "bulk", "count", "export", "find", "list", "me", "new", "query", "search", "stats",

@@ -12,6 +12,9 @@ use super::sql_columns::column_name;
 use super::sql_parser::{last_part, with_statements};
 use super::sql_rows::has_things;
 
+/// The words of which the name of a person's own key consists.
+const KEY_WORDS: &str = "chart code external guid id key legacy no nr num number oid patient pid pk record rowid uuid";
+
 /// A column in a condition, in lower case.
 struct Operand {
     /// The name or the alias of its table.
@@ -83,7 +86,10 @@ pub(super) fn joins_through_other_person(sql: &str, rules: &Rules) -> bool {
         return false;
     };
     let names_person = |column: &str| rules.cover_people(column) || rules.name_person(column);
-    let is_key = |column: &str| rules.is_own_key(column) || names_person(column);
+    let is_key = |column: &str| {
+        let is_word_for_key = |word: &String| KEY_WORDS.split(' ').any(|other| other == word);
+        rules.is_own_key(column) || names_person(column) || field_words(column).iter().all(is_word_for_key)
+    };
     let is_crossed = |person: &Operand, other: &Operand| {
         let table = joins.table_of(other);
         let is_relative = || field_words(&other.column).iter().any(|word| is_word_for_relative(word));
