@@ -204,6 +204,27 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
             "another's note",
         ),
         (visit_path.as_str(), r#"{"note":"Sister of NAME"}"#, "another's note"),
+        ("patients/8/notes", r#"{"body":"Sister of NAME"}"#, "another's note"),
+        (
+            "notes",
+            r#"{"patient_id":["7","8"],"note":["","NAME"]}"#,
+            "another's note",
+        ),
+        (
+            "notes",
+            r#"{"columns":["visit_id","note"],"rows":[["VISIT","NAME"]]}"#,
+            "another's note",
+        ),
+        (
+            "visits?patient_id=neq.7",
+            r#"{"note":"Exposed to NAME"}"#,
+            "another's note",
+        ),
+        (
+            "query",
+            r#"{"sql":"UPDATE v SET note = ? WHERE patient_id = 7 OR ward = 3","params":["NAME"]}"#,
+            "another's note",
+        ),
         (
             visit_path.as_str(),
             &json!({"id": after(&own_visit, r#""visit_id":""#), "note": "NAME"}).to_string(),
@@ -278,6 +299,11 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
         (
             "tasks",
             &json!({"doctor_id": after(&visits, r#""doctor_id":""#), "note": "Call NAME"}).to_string(),
+        ),
+        ("patients/7/notes", r#"{"body":"Called NAME"}"#),
+        (
+            "query",
+            r#"{"sql":"UPDATE p SET name = ? WHERE patient_id = 8 OR ward = 3","params":["NAME"]}"#,
         ),
         ("visits", r#"{"insurance":{"status":"NAME"}}"#),
         (

@@ -14,7 +14,7 @@ use crate::named_people::{
 };
 use crate::update_expressions::updated_attributes;
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
-use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
+use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes, has_wide_condition, widens_selection};
 
 /// The fields that have what a search looks for.
 const SEARCH_FIELDS: [&str; 4] = ["q", "query", "search", "filter"];
@@ -62,6 +62,8 @@ pub(crate) struct FieldChecker<'a> {
     record_people: BTreeSet<PersonToken>,
     /// Whether the current value is in a document inside SQL, whose strings are no statements.
     is_in_stored_document: bool,
+    /// Whether the current value stands beside a statement, which says to which field it goes.
+    is_parameter: bool,
     /// Whether the request only looks for records.
     is_search: bool,
     found: &'a mut UnsafeFields,
@@ -83,6 +85,7 @@ impl<'a> FieldChecker<'a> {
             record_people: BTreeSet::new(),
             personal_stand_in: restored.iter().find(is_personal).map(RestoredValue::stand_in),
             is_in_stored_document: false,
+            is_parameter: false,
             is_search: false,
             found,
         }
@@ -186,9 +189,12 @@ impl<'a> FieldChecker<'a> {
                 {
                     self.check_bound_values(statement, &Value::Array(values.to_vec()));
                 }
+                let was_parameter = self.is_parameter;
+                self.is_parameter |= items.first().and_then(Value::as_text).is_some_and(resembles_storing);
                 items
                     .iter()
                     .for_each(|item| self.check_member(field, item, is_embedded));
+                self.is_parameter = was_parameter;
             }
             Value::Object(members) => {
                 let targets: Vec<&str> = self.targets_among(members).take(TARGETS_MAX).collect();
@@ -200,12 +206,18 @@ impl<'a> FieldChecker<'a> {
                 let attributes = updated_attributes(value);
                 self.found.has_unparsed_write |= attributes.is_none() && !self.restored.is_empty();
                 for (attribute, value) in attributes.into_iter().flatten() {
-                    if self.is_kept(attribute) || self.has_note(attribute) {
+                    if !self.is_replaced(attribute) || self.has_note(attribute) {
                         self.check_kept(attribute, &value.to_json());
                     }
                 }
                 let is_wrapper = members.iter().filter(|(name, _)| !name.starts_with("__")).count() == 1;
                 let is_in_kept_field = !self.tokenizer.rules().writes_fhir() && self.is_kept(field);
+                let was_parameter = self.is_parameter;
+                self.is_parameter |= members.iter().any(|(name, text)| {
+                    may_have_statement(name) && text.as_text().is_some_and(|text| assignments(text).is_some())
+                        || name == "UpdateExpression"
+                });
+                self.found.notes.may_reach_others |= !self.restored.is_empty() && members.iter().any(widens_selection);
                 let is_patch = members.iter().any(|(name, _)| name == "path");
                 for (name, value) in members {
                     let name = Some(last_name_in(name))
@@ -245,6 +257,7 @@ impl<'a> FieldChecker<'a> {
                     };
                     self.check_member(inner_field, value, is_embedded);
                 }
+                self.is_parameter = was_parameter;
                 if let Some(people) = outer_people {
                     self.record_people = people;
                 }
@@ -288,7 +301,9 @@ impl<'a> FieldChecker<'a> {
         if self.restored.is_empty() || self.is_in_stored_document {
             return;
         }
-        let bound = bound_values(statement, request, |field| self.is_kept(field) || self.has_note(field));
+        let bound = bound_values(statement, request, |field| {
+            !self.is_replaced(field) || self.has_note(field)
+        });
         for (field, value) in &bound {
             match value.member("value").unwrap_or(value) {
                 Value::Scalar(text) => self.check_kept(field, text.as_str()),
@@ -330,6 +345,8 @@ impl<'a> FieldChecker<'a> {
             && resembles_storing(text)
             && (may_have_statement(field) || has_syntax_of_storing(text) && !self.has_note(field));
         let pairs = assignments(text).filter(|_| stored.is_none());
+        self.found.notes.may_reach_others |=
+            has_values && (stored.is_some() || pairs.is_some()) && has_wide_condition(text);
         if has_values && stored.is_none() {
             self.check_script(field, text, pairs.is_some());
         }
@@ -401,6 +418,30 @@ impl<'a> FieldChecker<'a> {
         !may_have_statement(field) && self.tokenizer.rules().have_note_in(field)
     }
 
+    /// Returns whether a later run may show `text` as a note. A write can call a field otherwise than a response does, so any
+    /// field without a rule counts if it has a name or a sentence.
+    fn may_become_note(&self, field: &str, text: &str) -> bool {
+        /// The elements of FHIR that lose any name.
+        const REPLACED_ELEMENTS: [&str; 8] = [
+            "display",
+            "family",
+            "given",
+            "line",
+            "name",
+            "prefix",
+            "reference",
+            "suffix",
+        ];
+        let rules = self.tokenizer.rules();
+        let is_replaced = rules.have_rule_for(field) || rules.writes_fhir() && REPLACED_ELEMENTS.contains(&field);
+        let only_selects = self.is_search || may_have_statement(field) || SEARCH_FIELDS.contains(&field);
+        // The parts of a statement and of a document are checked on their own.
+        let has_parts =
+            || text.trim_start().starts_with(['{', '[']) && Value::parse(text).is_ok() || resembles_storing(text);
+        let has_words = || text.contains(' ') || find_tokens(text).any(|range| is_name_token(&text[range]));
+        self.has_note(field) || !is_replaced && !only_selects && !self.is_parameter && has_words() && !has_parts()
+    }
+
     fn is_replaced(&self, field: &str) -> bool {
         self.tokenizer.rules().have_rule_for(field) && !self.is_kept(field)
     }
@@ -415,7 +456,7 @@ impl<'a> FieldChecker<'a> {
         if self.restored.is_empty() {
             return;
         }
-        if self.has_stand_in(text) && self.has_note(field) {
+        if self.has_stand_in(text) && self.may_become_note(field, text) {
             self.notes.check(text, &self.record_people, &mut self.found.notes);
         }
         if self.found.kept_field.is_none() && self.is_kept(field) && self.has_stand_in(text) {

@@ -1,7 +1,9 @@
 //! Keeps one person's values out of the notes of another. A later run looks only for those of a note's own person.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::LazyLock;
 
+use regex::Regex;
 use symbolon_tokenizer::field_names::is_word_for_patient;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
@@ -9,7 +11,7 @@ use symbolon_tokenizer::{
     with_plain_hyphens, with_usual_prefixes,
 };
 
-use crate::named_people::{PEOPLE_MAX, has_things};
+use crate::named_people::{PEOPLE_MAX, compile, has_things, is_widening};
 
 /// For each stand-in of a request that the run has shown in the records of only one person, that person.
 #[derive(Default)]
@@ -36,6 +38,8 @@ pub(crate) struct WrittenNotes {
     stand_ins: BTreeSet<String>,
     /// Whether a record says whose it is, and its note has somebody else's value.
     has_mismatch: bool,
+    /// Whether a condition may select other records than those of the people whom it names.
+    pub(crate) may_reach_others: bool,
 }
 
 impl WrittenNotes {
@@ -66,7 +70,8 @@ impl WrittenNotes {
         let selected = candidates.into_iter().find(|people| !people.is_empty());
         // Among several people, any of them may get the note.
         !self.unpaired_people.is_empty()
-            && selected.is_some_and(|people| people.len() > 1 || !self.unpaired_people.is_subset(&people))
+            && (self.may_reach_others
+                || selected.is_some_and(|people| people.len() > 1 || !self.unpaired_people.is_subset(&people)))
     }
 }
 
@@ -98,7 +103,7 @@ impl<'a> NoteChecker<'a> {
             is_reference || rules.name_person(name) && !rules.is_own_key(name)
         };
         let members = || members.iter().filter(|_| !self.values.is_empty());
-        let ids = members().filter(has_person).filter_map(|(_, value)| first_id_in(value));
+        let ids = members().filter(has_person).filter_map(|(_, value)| only_id_in(value));
         let people: BTreeSet<PersonToken> = ids.map(|id| self.person_with_id(id)).collect();
         if !people.is_empty() {
             return people;
@@ -107,7 +112,7 @@ impl<'a> NoteChecker<'a> {
             rules.is_own_key(name) || matches!(&*field_words(name), [thing, key] if key == "id" && has_things(thing))
         };
         let keys = members().filter(|(name, _)| is_key(name));
-        keys.filter_map(|(_, key)| self.owners.get(first_id_in(key)?)).collect()
+        keys.filter_map(|(_, key)| self.owners.get(only_id_in(key)?)).collect()
     }
 
     fn person_with_id(&self, id: &str) -> PersonToken {
@@ -143,14 +148,30 @@ impl<'a> NoteChecker<'a> {
     }
 }
 
-/// Returns the id in a value such as `7`, `[7, 8]`, `{"id": 7}` or `{"reference": "Patient/7"}`.
-fn first_id_in(value: &Value) -> Option<&str> {
+/// Returns the id in a value such as `7`, `[7]`, `{"id": 7}` or `{"reference": "Patient/7"}`.
+fn only_id_in(value: &Value) -> Option<&str> {
     match value {
         Value::Scalar(id) => {
             Some(id_in_link(id.canonical()).unwrap_or(id.canonical())).filter(|id| !["", "0", "-1"].contains(id))
         }
-        Value::Array(items) => first_id_in(items.first()?),
+        Value::Array(items) => only_id_in(items.first().filter(|_| items.len() == 1)?),
         value if let Some(reference) = value.member("reference") => id_in_link(reference.as_text()?),
-        value => first_id_in(value.member("id").or(value.member("data"))?),
+        value => only_id_in(value.member("id").or(value.member("data"))?),
     }
+}
+
+/// Returns whether a member or a parameter is a condition such as `"$ne": …`, `id__gt=…` or `id=neq.…`.
+pub(crate) fn widens_selection((name, value): &(String, Value)) -> bool {
+    let mut words = name.split("__").flat_map(|part| part.split(['[', ']', ':', '.']));
+    let operator = value.as_text().and_then(|text| text.split_once('.'));
+    words.any(|word| is_widening(word) && word != "none")
+        || operator.is_some_and(|(word, rest)| is_widening(word) && !rest.starts_with(' '))
+}
+
+/// Returns whether the condition of a statement that writes has an alternative, a negation or a subquery.
+pub(crate) fn has_wide_condition(statement: &str) -> bool {
+    static STRING: LazyLock<Regex> = LazyLock::new(|| compile(r#"'(?:[^']|'')*'|"[^"]*""#));
+    static CONDITION: LazyLock<Regex> =
+        LazyLock::new(|| compile(r"(?is-u)\bwhere\b(?u:.*)(?:<>|!=|id\s*[<>]|\b_?(?:or|not|neq|nin|select)\b)"));
+    CONDITION.is_match(&STRING.replace_all(statement, " "))
 }

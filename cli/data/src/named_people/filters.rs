@@ -169,6 +169,6 @@ fn selects_others(filter: &str, is_person: impl Fn(&str) -> bool) -> bool {
     false
 }
 
-pub(super) fn is_widening(word: &str) -> bool {
+pub(crate) fn is_widening(word: &str) -> bool {
     WIDENING_WORDS.contains(&&*word.trim_start_matches(['$', '_']).to_lowercase())
 }

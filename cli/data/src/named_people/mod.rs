@@ -18,7 +18,8 @@ use symbolon_tokenizer::json::{Scalar, Value};
 use symbolon_tokenizer::{Evidence, Rules, field_words, id_in_link};
 
 use crate::rule_set::without_patient_type;
-use filters::{id_in_unknown_syntax, in_filter, is_syntax, is_widening};
+pub(crate) use filters::is_widening;
+use filters::{id_in_unknown_syntax, in_filter, is_syntax};
 pub(crate) use mutations::ASSIGNING_OPERATORS;
 use paths::{FILLER_WORDS, without_extension, without_lookup_words};
 pub(crate) use paths::{evidence_for_owner, in_path, subject_of};
