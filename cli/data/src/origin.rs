@@ -172,7 +172,7 @@ impl Origin {
             _ if self.row_ids == Some(RowIds::Mixed) && (keys.version() == KeyVersion::Two || keys.stores_people()) => {
                 Some((String::new(), Evidence::MixedRows))
             }
-            _ if self.row_ids == Some(RowIds::Unclear)
+            _ if matches!(self.row_ids, Some(RowIds::Unclear | RowIds::UnclearBesideOtherNames))
                 && (keys.version() == KeyVersion::Two || keys.stores_people()) =>
             {
                 Some((String::new(), Evidence::OtherTable))

@@ -48,6 +48,8 @@ pub struct Document {
     pub(crate) people: Vec<(PersonToken, String)>,
     /// Whether any of the people is more than the target of a link.
     pub(crate) has_records: bool,
+    /// Whether each member answers a query of its own, which may be about another person.
+    pub(crate) has_separate_queries: bool,
     /// The values that have a rule.
     pub(crate) fields: Vec<Field>,
     pub(crate) shared_records: Vec<[PersonToken; 2]>,
@@ -119,6 +121,7 @@ impl Document {
         };
         let is_unowned = |field: &Field| field.person.is_none() && !field.is_fhir && !field.describes_page();
         let needs_all = !self.has_records
+            || self.has_separate_queries && self.fields.iter().any(is_unowned)
             || ids.iter().filter(|id| !id.is_empty()).count() == 1
                 && (!has_own_records || self.fields.iter().any(is_unowned))
             || !ids.is_empty()

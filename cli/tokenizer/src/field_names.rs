@@ -12,7 +12,7 @@ const PEOPLE: &str =
 /// Those of these words that often mean something else, such as the clerk who entered a row, or a ticket's title.
 pub(crate) const DOUBTFUL_PEOPLE: [&str; 3] = ["user", "contact", "subject"];
 /// The words for the people who appear inside another person's record.
-const RELATED_PEOPLE: &str = "spouse partner child children parent mother father guardian dependent dependant relative doctor physician nurse manager owner author";
+const RELATED_PEOPLE: &str = "spouse partner child children parent mother father guardian dependent dependant relative sibling brother sister twin familymember householdmember relatedpatient doctor physician nurse manager owner author";
 /// Those of these words whose people have ids of their own.
 const STAFF: [&str; 7] = [
     "doctor",

@@ -26,7 +26,9 @@ impl<'a> Planner<'a> {
             true => self.rules.name_person("mrn"),
             false => !has_own_ids(word.trim_end_matches("id")) && self.rules.cover_people(&word),
         };
-        let is_map = place.name.is_empty() && self.is_request(Evidence::ListOfPeople)
+        let is_whole_answer = place.name.is_empty()
+            || (is_wrapper(place.name) || place.name == "result") && !place.is_item && self.path.depth() == 1;
+        let is_map = is_whole_answer && self.is_request(Evidence::ListOfPeople)
             || word_for_keys(place.name).is_some_and(has_people);
         // pandas numbers its rows from zero.
         let is_numbered = || {

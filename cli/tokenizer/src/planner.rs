@@ -12,7 +12,8 @@ use crate::envelopes::{
 };
 use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
 use crate::field_names::{
-    embedded_subject, has_only_staff, is_word_for_attendees, is_word_for_person, looks_like_field_name,
+    embedded_subject, has_only_staff, is_word_for_attendees, is_word_for_person, is_word_for_relative,
+    looks_like_field_name,
 };
 use crate::implied_owners::{Evidence, ImpliedOwner, people_in_framework};
 use crate::json::{Value, is_identifier};
@@ -174,6 +175,9 @@ impl<'a> Planner<'a> {
             root,
             layout,
             people: self.people,
+            has_separate_queries: self
+                .requested_people
+                .is_some_and(|request| request.evidence == Evidence::SeparateQueries),
             has_records: !self.appearances.is_empty(),
             fields: self.fields,
             shared_records: self.shared_records,
@@ -509,13 +513,13 @@ impl<'a> Planner<'a> {
             fhir.has_local_code = has_local_code;
             let may_be_link = !place.is_fhir && rule.map_or(value.is_object(), |rule| rule.kind == Kind::Link);
             let is_key = is_own_key(&name, rule, self.keys.version());
-            // The visits of a patient's doctor can be anybody's.
-            let has_things_of_staff = place.person.is_some()
+            // The visits of a patient's doctor can be anybody's, and those of a relative are not the patient's.
+            let has_things_of_other = place.person.is_some()
                 && !place.is_fhir
                 && (value.is_array() || value.is_object())
                 && self.keys.version() == KeyVersion::Two
                 && rule.is_none()
-                && has_only_staff(place.name)
+                && (has_only_staff(place.name) || owners.people.is_empty() && is_word_for_relative(place.name))
                 && has_things(&name);
             let is_time_of_response = may_have_own_time
                 && rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Earlier))
@@ -529,7 +533,7 @@ impl<'a> Planner<'a> {
                     .first()
                     .copied()
                     .or(place.person)
-                    .filter(|_| !has_things_of_staff && !is_time_of_response),
+                    .filter(|_| !has_things_of_other && !is_time_of_response),
                 neighbour,
                 is_fhir: place.is_fhir,
                 fhir,
@@ -590,7 +594,7 @@ impl<'a> Planner<'a> {
                 };
                 ImpliedOwner { id, evidence }
             });
-            let owner = has_things_of_staff.then(ImpliedOwner::unknown).or(owner);
+            let owner = has_things_of_other.then(ImpliedOwner::unknown).or(owner);
             let earlier_owner = owner.map(|owner| self.outer_owner.replace(owner));
             self.path.push(&name);
             let start = (self.fields.len(), self.appearances.len());

@@ -1,7 +1,7 @@
 //! The forms in which frameworks and services say whose record it is.
 
 use serde_json::json;
-use symbolon_tokenizer::{KeyVersion, Outcome, json::Value};
+use symbolon_tokenizer::{Evidence, ImpliedOwner, KeyVersion, Outcome, json::Value};
 
 use crate::{Run, rules};
 
@@ -98,5 +98,50 @@ fn two_stray_quotation_marks_are_told_from_a_note_with_commas() {
         let table = format!("name,patient_id,code\nAnn Quill,7,\"{note}\"\n");
         let result = run_with("patient_id=person; name=name; code=keep").stream(table.as_bytes(), None, usize::MAX);
         assert_eq!(result.is_ok(), is_valid, "{note}");
+    }
+}
+
+/// Returns what `run` shows of the `response` to a request with this `evidence` that has `named` some people.
+fn shown_of(run: &mut Run, response: &str, evidence: Evidence, named: &[String]) -> String {
+    let request = ImpliedOwner {
+        id: String::new(),
+        evidence,
+    };
+    let mut document = run
+        .tokenizer
+        .plan_response(Value::parse(response).unwrap().into(), Some(&request), false);
+    document.attribute_to(named, false, run.tokenizer.keys());
+    match run.tokenizer.tokenize(&document, &run.lookups, &mut Vec::new()) {
+        Outcome::Shown(shown) => shown.to_json(),
+        Outcome::LeftOut => String::new(),
+    }
+}
+
+#[test]
+fn a_wrapper_an_alias_or_a_relative_does_not_show_an_erased_person() {
+    let mut run = run_with("id=person; dob=birthday; code=keep");
+    let map = shown_of(
+        &mut run,
+        r#"{"results":{"7":{"code":"E11"},"8":{"code":"B20"}}}"#,
+        Evidence::ListOfPeople,
+        &[],
+    );
+    assert!(map.contains("E11") && !map.contains("B20"), "{map}");
+    let aliases = r#"{"data":{"a":{"id":"7","dob":"1980-05-15"},"b":{"code":"B20"}}}"#;
+    for (second, is_shown) in [("77", true), ("8", false)] {
+        let shown = shown_of(
+            &mut run,
+            aliases,
+            Evidence::SeparateQueries,
+            &["7".into(), second.into()],
+        );
+        assert_eq!(shown.contains("B20"), is_shown);
+    }
+    for relative in [
+        r#""mother":{"visits":[{"id":108,"code":"B20"}]}"#,
+        r#""siblings":[{"id":8,"code":"B20"}]"#,
+    ] {
+        let shown = run.hide(&format!(r#"{{"id":7,"dob":"1980-05-15","code":"E11",{relative}}}"#));
+        assert!(shown.contains("E11") && !shown.contains("B20"), "{shown}");
     }
 }

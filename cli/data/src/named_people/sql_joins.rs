@@ -76,7 +76,7 @@ impl Visitor for Joins {
     }
 }
 
-/// Returns whether `sql` joins the people with another table through the id of a relative or the like.
+/// Returns whether `sql` joins two tables through the id of a relative or the like.
 pub(super) fn joins_through_other_person(sql: &str, rules: &Rules) -> bool {
     let Some(joins) = with_statements(sql, |statements| {
         let mut joins = Joins::default();
@@ -92,16 +92,20 @@ pub(super) fn joins_through_other_person(sql: &str, rules: &Rules) -> bool {
     };
     let is_crossed = |person: &Operand, other: &Operand| {
         let table = joins.table_of(other);
-        let is_relative = || field_words(&other.column).iter().any(|word| is_word_for_relative(word));
-        rules.cover_people(joins.table_of(person))
-            && !rules.cover_people(table)
-            && match is_key(&person.column) {
-                true => has_things(table) && is_relative() && !names_person(&other.column),
-                false => {
-                    names_person(&other.column) && !rules.is_own_key(&other.column) && person.column != other.column
-                }
-            }
+        let has_owner = names_person(&other.column) && !rules.is_own_key(&other.column) && !rules.cover_people(table);
+        match (rules.cover_people(joins.table_of(person)), is_key(&person.column)) {
+            (true, true) => has_things(table) && has_relative(&other.column),
+            (true, false) => has_owner && person.column != other.column,
+            // A table such as `births` links two people.
+            (false, _) => has_owner && has_relative(&person.column),
+        }
     };
     let mut equalities = joins.equalities.iter();
     equalities.any(|[left, right]| is_crossed(left, right) || is_crossed(right, left))
+}
+
+fn has_relative(column: &str) -> bool {
+    let is_relative =
+        |word: &String| is_word_for_relative(word) || ["baby", "contact", "donor", "related"].contains(&&**word);
+    field_words(column).iter().any(is_relative)
 }

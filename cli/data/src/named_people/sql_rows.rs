@@ -23,6 +23,8 @@ pub(crate) enum RowIds {
     Table(String),
     /// The ids are computed, come from several tables, or stand beside the personal values of another table.
     Unclear,
+    /// The same, beside names from another table than the people's.
+    UnclearBesideOtherNames,
     /// A row has the columns of two people.
     Mixed,
 }
@@ -68,10 +70,15 @@ impl RowIds {
         match result_columns(sql, &has_column) {
             Some(_) if joins_people_twice(sql, rules) => Some(Self::Mixed),
             Some(columns) if mix_things(&columns, rules) => Some(Self::Mixed),
-            Some(columns) if join_people_with_others(&columns, rules) && joins_through_other_person(sql, rules) => {
+            Some(columns) if are_from_several_tables(&columns) && joins_through_other_person(sql, rules) => {
                 Some(Self::Mixed)
             }
-            Some(columns) => Self::of_columns(&columns, rules),
+            Some(columns) => match Self::of_columns(&columns, rules)? {
+                Self::Unclear if columns.iter().any(|column| has_other_name(column, rules)) => {
+                    Some(Self::UnclearBesideOtherNames)
+                }
+                ids => Some(ids),
+            },
             None if !is_named => None,
             // This is GraphQL, or a search in plain words.
             None if sql.trim_end().ends_with('}')
@@ -141,7 +148,8 @@ impl RowIds {
                     .last()
                     .is_some_and(|word| is_word_for_person(word) && !is_word_for_patient(word))
         };
-        *self == Self::PeopleBesideOtherNames || matches!(self, Self::Table(table) if has_other_people(table))
+        matches!(self, Self::PeopleBesideOtherNames | Self::UnclearBesideOtherNames)
+            || matches!(self, Self::Table(table) if has_other_people(table))
     }
 
     /// Returns what all `parts` have in common. The ids of visits and of results are alike in being no people's.
@@ -155,6 +163,8 @@ impl RowIds {
             parts.pop_first()
         } else if parts.contains(&Self::Mixed) {
             Some(Self::Mixed)
+        } else if parts.iter().any(Self::have_other_names) {
+            Some(Self::UnclearBesideOtherNames)
         } else {
             Some(Self::Unclear)
         }
@@ -183,11 +193,9 @@ fn joins_people_twice(sql: &str, rules: &Rules) -> bool {
     })
 }
 
-/// Returns whether some `columns` are from the table of the people, and some from another.
-fn join_people_with_others(columns: &[Column], rules: &Rules) -> bool {
+fn are_from_several_tables(columns: &[Column]) -> bool {
     let sources = columns.iter().flat_map(|column| &column.sources);
-    let kinds: BTreeSet<bool> = sources.map(|source| rules.cover_people(&source.table)).collect();
-    kinds.len() == 2
+    sources.map(|source| &source.table).collect::<BTreeSet<_>>().len() > 1
 }
 
 /// Returns whether a row has the `columns` of two people, because their table is joined with itself.
@@ -331,6 +339,10 @@ mod tests {
         assert!(is_mixed("select id as patient_id, code from visits"));
         for (statement, expected) in [
             (
+                "select b.child_id as patient_id, v.code from births b join visits v on v.patient_id = b.mother_id",
+                true,
+            ),
+            (
                 "select p.id, v.code from patients p join visits v on v.patient_id = p.mother_id",
                 true,
             ),
@@ -373,6 +385,8 @@ mod tests {
                 .unwrap()
                 .have_other_names()
         );
+        let join = "select v.patient_id, p.dob, d.name from visits v join patients p on true join doctors d on true";
+        assert_eq!(row_ids(join), Some(RowIds::UnclearBesideOtherNames));
         assert_eq!(ids("d.name"), Some(RowIds::PeopleBesideOtherNames));
         assert_eq!(ids("p.name, d.name as doctor_name"), Some(RowIds::People));
     }
