@@ -10,13 +10,14 @@ use crate::keys::{Person, PersonToken};
 use crate::known_person::{KnownPerson, NAME_WORDS_MAX, VALUE_CHARS_MIN, is_code_or_date, is_initial};
 use crate::name_matches::{
     continued_names, find_single_characters, find_with_other_punctuation, find_with_umlauts, is_single_character,
-    joins_two_names, split_at_fields, without_middle_names, without_overlaps,
+    joins_two_names, last_word_of_preview, split_at_fields, without_middle_names, without_overlaps,
 };
 use crate::numbers::find_regrouped;
 use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, has_word_of_name, is_negation, without_credentials};
 use crate::person_ids::is_person_id;
 use crate::recent::Recent;
 use crate::rules::Kind;
+use crate::spread_names::neighbouring_values;
 use crate::text::{Finding, FoldedText, Replacement, fold, is_unspaced, words};
 use crate::units::without_dose;
 use crate::value_classes::ValueClass;
@@ -331,6 +332,11 @@ impl KnownValues {
         for first in own_words().filter(|word| folded.text.contains(word)) {
             own_words().for_each(|second| find(&[first, second].concat(), ValueClass::Name, &mut names));
         }
+        let cut_name = last_word_of_preview(text).filter(|range| {
+            let start = fold(&text[range.clone()]);
+            kind == Kind::Text && own_words().any(|word| word.starts_with(&start))
+        });
+        names.extend(cut_name.map(|range| Finding::new(range, known.replacement(ValueClass::Name))));
         if kind == Kind::Text && folded.text.contains(|sign: char| sign.is_ascii_digit()) {
             let values = known
                 .values
@@ -519,6 +525,7 @@ impl KnownValues {
                 person.take_if(|person| self.has_other_middle_name(person.token(), &text[range.clone()]));
             }
         }
+        longer_names.extend(self.find_spread_names(text, &findings));
         findings.extend(longer_names);
         findings
     }
@@ -596,11 +603,27 @@ impl KnownValues {
     fn find_with_middle_names(&self, text: &str, findings: &[Finding]) -> Vec<Finding> {
         let to_finding = |(range, name): (Range<usize>, String)| {
             let replacement = self.searcher.as_ref()?.get(&fold(&name))?;
-            let next = findings.get(findings.partition_point(|finding| finding.range.end <= range.start));
-            let is_free = next.is_none_or(|next| next.range.start >= range.end);
-            is_free.then(|| Finding::new(range, replacement.clone()))
+            is_outside(findings, &range).then(|| Finding::new(range, replacement.clone()))
         };
         let names = without_middle_names(text).filter_map(to_finding);
         names.take(REPLACEMENTS_MAX + 1).collect()
     }
+
+    /// Finds the full names whose parts are in two fields of a listing, outside the sorted `findings`.
+    fn find_spread_names(&self, text: &str, findings: &[Finding]) -> Vec<Finding> {
+        let to_findings = |parts: [Range<usize>; 2]| {
+            let name = parts.clone().map(|part| fold(&text[part])).join(" ");
+            let replacement = self.searcher.as_ref()?.get(&name)?;
+            let is_new = parts.iter().all(|part| is_outside(findings, part));
+            is_new.then(|| parts.map(|part| Finding::new(part, replacement.clone())))
+        };
+        let names = neighbouring_values(text).filter_map(to_findings).flatten();
+        names.take(REPLACEMENTS_MAX + 1).collect()
+    }
+}
+
+/// Returns whether none of the sorted `findings` overlaps `range`.
+fn is_outside(findings: &[Finding], range: &Range<usize>) -> bool {
+    let next = findings.get(findings.partition_point(|finding| finding.range.end <= range.start));
+    next.is_none_or(|next| next.range.start >= range.end)
 }

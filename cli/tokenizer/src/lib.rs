@@ -54,6 +54,7 @@ mod reveal;
 mod rows;
 mod rules;
 mod scalars;
+mod spread_names;
 mod stand_ins;
 mod text;
 mod time_of_day;

@@ -188,6 +188,16 @@ pub(crate) fn find_single_characters<'a>(
         .take(REPLACEMENTS_MAX + 1)
 }
 
+/// Returns the last word of `text`, if that may be the beginning of a name at which a preview was cut off.
+pub(crate) fn last_word_of_preview(text: &str) -> Option<Range<usize>> {
+    const LETTERS_MIN: usize = 5;
+    let without_dots = text.strip_suffix("...").or(text.strip_suffix('…'));
+    let start = without_dots.unwrap_or(text);
+    let word = start.rsplit(|sign: char| !sign.is_alphabetic()).next()?;
+    let is_long = word.chars().count() + usize::from(without_dots.is_some()) >= LETTERS_MIN;
+    (is_long && word.starts_with(char::is_uppercase)).then(|| start.len() - word.len()..start.len())
+}
+
 /// Returns findings that cover all `matches`, and do not overlap. A name whose words are closer together wins, and another
 /// one keeps only the words that remain.
 pub(crate) fn without_overlaps(text: &str, mut matches: Vec<Finding>) -> Vec<Finding> {

@@ -129,6 +129,17 @@ fn the_surname_no_stays_where_it_is_a_negation() {
 }
 
 #[test]
+fn a_preview_loses_the_name_at_which_it_was_cut_off() {
+    for (note, expected) in [
+        ("Sent to Mrs Lindqv…", "Sent to Mrs _…"),
+        ("Sent to Lindqvis", "Sent to _"),
+        ("Sent to Lin", "Sent to Lin"),
+    ] {
+        assert_eq!(note_beside(json!({"last_name": "Lindqvist"}), note), expected);
+    }
+}
+
+#[test]
 fn a_prompt_loses_a_full_name_in_forms_and_tables() {
     let mut run = new_run(false);
     run.json(&patient(
@@ -142,6 +153,10 @@ fn a_prompt_loses_a_full_name_in_forms_and_tables() {
         "- textbox \"First name\" [ref=e3]: Ann\n- textbox \"Last name\" [ref=e4]: Quill",
         r#"[{"field":"first_name","value":"Ann"},{"field":"last_name","value":"Quill"}]"#,
         r#"<input name="first_name" value="Ann"><input type="text" name="last_name" value="Quill">"#,
+        "| First name | Ann |\n| Last name | Quill |",
+        "p.yml:3:first_name: Ann\np.yml:4:middle_name: null\np.yml:5:last_name: Quill",
+        "WHERE first_name = 'Ann' AND last_name = 'Quill'",
+        r#"<td>Ann</td><td class="b"><a href="/patient/change/">Quill</a></td>"#,
         r"Ann & Quill & E11.9 \\",
     ] {
         assert_eq!(blank(&run.prompt(text)), text.replace("Ann", "_").replace("Quill", "_"));

@@ -1,0 +1,39 @@
+//! Finds the words that may be a first name and a surname in two fields of a listing, whatever its syntax is.
+
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+/// The words that stand between two such fields.
+const LABEL_WORDS: &str = "and cell family field first firstname fname forename given givenname familyname key label last lastname \
+                           lname middle middlename name nan nil none null patient str string surname text undefined value";
+/// The length beyond which two words are not from neighbouring fields.
+const GAP_BYTES_MAX: usize = 400;
+
+/// Returns each two words of `text` between which are only labels, tags, line numbers and punctuation, with at least one tag
+/// or one label of a name.
+pub(crate) fn neighbouring_values(text: &str) -> impl Iterator<Item = [Range<usize>; 2]> {
+    // A tag, the file's name before a line of grep, or a word.
+    static PART: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(
+            r"</?[a-zA-Z][^<>]{0,300}>|(?m:^)[!-9;-~]{1,200}[:-][0-9]{1,7}[:-]|\p{L}[\p{L}\p{M}]*(?:['’-]\p{Lu}[\p{L}\p{M}]*)*",
+        )
+    });
+    let may_have_fields = ["name", "Name", "NAME", "</"].iter().any(|part| text.contains(part));
+    let (mut previous, mut has_boundary) = (None::<Range<usize>>, false);
+    PART.find_iter(if may_have_fields { text } else { "" })
+        .filter_map(move |part| {
+            let word = part.as_str();
+            let is_label = LABEL_WORDS.split(' ').any(|label| label.eq_ignore_ascii_case(word));
+            if is_label || word.starts_with('<') || word.ends_with([':', '-']) {
+                has_boundary |= word.starts_with('<') || word.to_ascii_lowercase().ends_with("name");
+                return None;
+            }
+            let is_capitalized = !word.starts_with(char::is_lowercase);
+            let earlier = std::mem::replace(&mut previous, is_capitalized.then(|| part.range()));
+            let is_pair = std::mem::take(&mut has_boundary) && is_capitalized;
+            let earlier = earlier.filter(|earlier| is_pair && part.start() - earlier.end <= GAP_BYTES_MAX)?;
+            Some([earlier, part.range()])
+        })
+}
