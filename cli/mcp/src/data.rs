@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 
 use super::definitions::tokenize_definitions;
 use super::error_text::{ERROR_CHARS_MAX, without_values};
+use super::integer_arguments::IntegerArguments;
 use super::message::{Invalid, encode_line};
 use super::rules::matches_pattern;
 use super::sql::{has_only_query, has_write, only_queries_differ};
@@ -45,6 +46,7 @@ pub(super) struct ToolDataFilter {
     pending: Mutex<HashMap<String, Treatment>>,
     /// What the arguments of the pending calls have had, by the same ids.
     calls: Mutex<HashMap<String, Call>>,
+    integer_arguments: Mutex<IntegerArguments>,
 }
 
 /// A call of a tool whose arguments may have had stand-ins.
@@ -108,6 +110,7 @@ impl ToolDataFilter {
             runtime: Handle::current(),
             pending: Mutex::default(),
             calls: Mutex::default(),
+            integer_arguments: Mutex::default(),
         }
     }
 
@@ -183,6 +186,7 @@ impl ToolDataFilter {
         if written_arguments.is_none() {
             return Ok(line.to_vec());
         }
+        let restored = self.integer_arguments.lock().with_numbers(tool, restored);
         let start = arguments.as_ptr().addr() - text.as_ptr().addr();
         Ok([&text[..start], &restored, &text[start + arguments.len()..]]
             .concat()
@@ -291,6 +295,7 @@ impl ToolDataFilter {
             }
             Some(Treatment::Describe) => {
                 self.remove_output_schemas(&mut message);
+                self.accept_tokens_for_integers(&mut message);
                 if let Some(error) = message.get_mut("error") {
                     self.hide_echoes(error);
                 }
@@ -312,6 +317,21 @@ impl ToolDataFilter {
                 let content: Vec<Value> = texts.iter().map(|text| json!({"type": "text", "text": text})).collect();
                 let result = json!({"resultType": "complete", "isError": is_error, "content": content});
                 encode_line(&json!({"jsonrpc": "2.0", "id": id, "result": result}))
+            }
+        }
+    }
+
+    /// Lets the tools in a server's list take tokens where they ask for integers.
+    fn accept_tokens_for_integers(&self, message: &mut Value) {
+        let tools = message.pointer_mut("/result/tools").and_then(Value::as_array_mut);
+        for tool in tools.into_iter().flatten() {
+            if !tool
+                .get("name")
+                .and_then(Value::as_str)
+                .is_some_and(|name| self.is_plain(name))
+            {
+                let have_tokens = |name: &str| self.session.with_rules(|rules| rules.give_tokens_to(name));
+                self.integer_arguments.lock().accept_tokens(tool, have_tokens);
             }
         }
     }

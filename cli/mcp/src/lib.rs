@@ -10,6 +10,7 @@ mod definitions;
 mod error_text;
 mod import;
 mod import_plan;
+mod integer_arguments;
 mod json;
 mod keys;
 mod mediator;

@@ -532,8 +532,9 @@ impl Rules {
 
     /// Returns whether the values in a member of this name become tokens.
     pub fn give_tokens_to(&self, name: &str) -> bool {
-        self.for_column(name).map_or_else(
-            || self.cover_people(name),
+        let singular = name.strip_suffix('s').unwrap_or(name);
+        self.for_column(name).or(self.for_column(singular)).map_or_else(
+            || self.cover_people(name) || self.cover_people(singular),
             |rule| {
                 matches!(
                     rule.kind,
