@@ -204,6 +204,11 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
             "another's note",
         ),
         (visit_path.as_str(), r#"{"note":"Sister of NAME"}"#, "another's note"),
+        (
+            "query",
+            r#"{"sql":"UPDATE v SET note = note || ? WHERE patient_id = 8","params":["NAME"]}"#,
+            "another's note",
+        ),
         ("patients/8/notes", r#"{"body":"Sister of NAME"}"#, "another's note"),
         (
             "notes",

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use symbolon_tokenizer::field_names::has_only_staff;
+use symbolon_tokenizer::field_names::{has_only_staff, is_word_for_relative};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
     ContinuedRequest, Document, Evidence, ImpliedOwner, IssuedStandIns, KeyVersion, Lookups, OpenRequest, PersonToken,
@@ -125,7 +125,10 @@ impl Origin {
             .as_ref()
             .is_some_and(|owner| owner.evidence == Evidence::UnknownOwner)
             || ids.iter().any(|id| id == OTHER_PEOPLE) && evidence_for_owner(subject, true).is_some();
-        if self.row_ids.as_ref().is_some_and(RowIds::have_other_names) {
+        if self.row_ids.as_ref().is_some_and(RowIds::have_other_names)
+            || tokenizer.keys().version() == KeyVersion::Two
+                && asks_for_relatives(subject, !ids.is_empty(), tokenizer.rules())
+        {
             document.distrust_names();
         }
         document.note_subject(subject);
@@ -261,6 +264,14 @@ fn is_summary(subject: &str) -> bool {
         .any(|word| ["stats", "count", "counts", "summary"].contains(&word.as_str()))
 }
 
+/// Returns whether a path or a tool returns guardians or the like, whose records can have their patient's id beside their
+/// own name. Unless the request `names_people`, children are more likely the patients.
+fn asks_for_relatives(subject: &str, names_people: bool, rules: &Rules) -> bool {
+    field_words(subject).last().is_some_and(|word| {
+        is_word_for_relative(word) && !rules.cover_people(word) && (names_people || !word.starts_with("child"))
+    })
+}
+
 /// Returns whether `path` is like `/patients/doctors`. `/patients/same-doctor` returns patients.
 fn ends_with_staff(path: &str) -> bool {
     let segment = path.rsplit('/').next().unwrap_or_default();
@@ -283,6 +294,21 @@ fn without_last_id(path: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_path_can_ask_for_relatives() {
+        for (path, names_people, expected) in [
+            ("/dependents", false, true),
+            ("/patients/children", true, true),
+            ("/children", false, false),
+        ] {
+            assert_eq!(
+                asks_for_relatives(path, names_people, &Rules::default()),
+                expected,
+                "{path}"
+            );
+        }
+    }
 
     #[test]
     fn a_path_can_ask_for_one_doctor_or_for_those_of_a_patient() {

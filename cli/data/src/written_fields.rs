@@ -217,7 +217,7 @@ impl<'a> FieldChecker<'a> {
                     may_have_statement(name) && text.as_text().is_some_and(|text| assignments(text).is_some())
                         || name == "UpdateExpression"
                 });
-                self.found.notes.may_reach_others |= !self.restored.is_empty() && members.iter().any(widens_selection);
+                self.found.notes.may_reach_others |= members.iter().any(widens_selection);
                 let is_patch = members.iter().any(|(name, _)| name == "path");
                 for (name, value) in members {
                     let name = Some(last_name_in(name))
@@ -317,9 +317,18 @@ impl<'a> FieldChecker<'a> {
         };
         let stored = stored_values(statement).into_iter().flatten();
         let bound_fields: BTreeSet<&str> = bound.iter().map(|(field, _)| *field).collect();
+        let mut checked_notes = BTreeSet::new();
         for column in stored.filter_map(|value| value.column.filter(|_| value.has_placeholder)) {
             if !bound_fields.contains(&*column) && self.is_kept(&column) {
                 self.check_kept(&column, name);
+            }
+            if !bound_fields.contains(&*column) && self.has_note(&column) && checked_notes.insert(column.clone()) {
+                let names = self
+                    .restored
+                    .iter()
+                    .map(RestoredValue::stand_in)
+                    .filter(|token| is_name_token(token));
+                self.check_kept(&column, &names.collect::<Vec<_>>().join(" "));
             }
         }
     }

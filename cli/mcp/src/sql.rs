@@ -17,8 +17,14 @@ fn is_query(text: &str) -> bool {
     }
     let lines = text.lines().filter(|line| !line.trim_start().starts_with("--"));
     let text = lines.collect::<Vec<_>>().join("\n").to_ascii_lowercase();
-    // A string of one word, such as 'update', is a value.
-    let text = text.replace("'update'", "''").replace("'delete'", "''");
+    // The words in a string are values, unless an escape or a comment may hide where it ends.
+    let code = text.split('\'').step_by(2).collect::<Vec<_>>().join("''");
+    let has_plain_strings = !text.contains(['\\', '"', '#']) && !text.contains("--") && !text.contains("/*");
+    let text = if has_plain_strings {
+        code
+    } else {
+        text.replace("'update'", "''").replace("'delete'", "''")
+    };
     let after_comment = text
         .trim_start()
         .strip_prefix("/*")
@@ -65,15 +71,17 @@ pub(super) fn has_write(arguments: &str) -> bool {
     parse(arguments).is_some_and(|arguments| arguments.values().any(is_in))
 }
 
-/// Returns whether all stand-ins in a tool's `arguments` are in a query.
+/// Returns whether all stand-ins in a tool's `arguments` are in a query, or among its parameters.
 pub(super) fn only_queries_differ(arguments: &str, restored: &str) -> bool {
-    let Some((arguments, restored)) = parse(arguments).zip(parse(restored)) else {
+    let Some((arguments, restored)) = parse(arguments).filter(|_| !has_write(arguments)).zip(parse(restored)) else {
         return false;
     };
     let mut differing = arguments
         .iter()
         .filter(|(name, value)| restored.get(*name) != Some(value));
-    differing.all(|(_, value)| value.as_str().is_some_and(is_query))
+    let has_query = || arguments.values().any(|value| value.as_str().is_some_and(is_query));
+    let has_parameters = |name: &str| ["params", "parameters", "args", "bindings"].contains(&name) && has_query();
+    differing.all(|(name, value)| value.as_str().is_some_and(is_query) || has_parameters(name))
 }
 
 #[cfg(test)]
@@ -92,12 +100,21 @@ mod tests {
     }
 
     #[test]
+    fn a_stand_in_may_be_a_parameter_of_a_query() {
+        for (sql, expected) in [("SELECT * FROM p WHERE id = ?", true), ("UPDATE p SET a = ?", false)] {
+            let arguments = |id: &str| format!(r#"{{"sql":"{sql}","params":["{id}"]}}"#);
+            assert_eq!(only_queries_differ(&arguments("TKN-a"), &arguments("7")), expected);
+        }
+    }
+
+    #[test]
     fn a_query_may_follow_a_comment_and_must_not_contain_a_write() {
         for text in [
             "-- update nothing\nSELECT 1",
             "/* a */ (select last_update from p)",
             "WITH a AS (SELECT 1) TABLE a",
             "SELECT * FROM log WHERE action = 'delete'",
+            "SELECT * FROM visits WHERE notes LIKE '%went into labour%'",
         ] {
             assert!(is_query(text), "{text}");
         }

@@ -9,8 +9,8 @@ use crate::envelopes::{
     is_wrapper, stated_type, type_among,
 };
 use crate::field_names::{
-    has_only_staff, is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_person, kind_of_people,
-    names_own_birthday, personal_kind, precedes_person, stem_of,
+    has_only_staff, is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_person, is_word_for_relative,
+    kind_of_people, names_own_birthday, personal_kind, precedes_person, stem_of,
 };
 use crate::field_words::{ends_with_word, field_words, has_id_abbreviation};
 use crate::implied_owners::{Evidence, ImpliedOwner};
@@ -305,9 +305,17 @@ impl<'a> Planner<'a> {
             && !fields.named_ids.is_empty()
             && !fields.has_birthday
             && self.keys.version() == KeyVersion::Two;
+        // A guardian's record has the `patient_id` of their ward, but a name of its own.
+        let is_of_relative = self.keys.version() == KeyVersion::Two
+            && is_word_for_relative(place.name)
+            && place
+                .person
+                .and_then(|person| self.people.get(person))
+                .is_some_and(|(_, id)| fields.named_ids.iter().any(|(other, _)| other == id));
         let owners = self.find_owners(fields, is_owned, implied_owner)?;
         Some(Owners {
             is_thing: owners.is_thing || is_thing,
+            has_doubtful_names: owners.has_doubtful_names || is_of_relative,
             ..owners
         })
     }

@@ -439,7 +439,13 @@ impl Rules {
     pub fn cover_people(&self, name: &str) -> bool {
         const STAFF: [&str; 4] = ["user", "employee", "emp", "contact"];
         let is_other = |kind: &str| STAFF.contains(&kind) && self.cover_only_patients();
-        precedes_person(name) && !kind_of_people(name).is_some_and(is_other)
+        // With the rule `resident_id=person`, residents are the people.
+        let has_person_field =
+            || name.starts_with(char::is_alphabetic) && self.name_person(&format!("{}_id", name.trim_end_matches('s')));
+        match precedes_person(name) {
+            true => !kind_of_people(name).is_some_and(is_other),
+            false => !name.contains('.') && has_person_field(),
+        }
     }
 
     /// Returns whether the person fields other than `id` are all those of patients, and there is one.

@@ -145,3 +145,11 @@ fn a_wrapper_an_alias_or_a_relative_does_not_show_an_erased_person() {
         assert!(shown.contains("E11") && !shown.contains("B20"), "{shown}");
     }
 }
+
+#[test]
+fn a_guardians_name_does_not_let_the_patients_note_pass() {
+    let mut run = run_with("id=person; patient_id=person; last_name=name; dob=birthday; note=text");
+    let guardian = json!({"patient_id": 7, "last_name": "Berg", "dob": "1950-01-02"});
+    let shown = run.json(&json!({"id": 7, "dob": "1990-11-21", "guardians": [guardian], "note": "Delgado came"}));
+    assert!(shown["note"].is_null(), "{shown}");
+}

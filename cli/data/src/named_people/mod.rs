@@ -679,6 +679,12 @@ mod tests {
             &mut ids,
         );
         assert_eq!(ids, ["7"]);
+        in_path(
+            "/residents/8/visits",
+            &Rules::parse("fields.resident_id = 'person'").unwrap(),
+            &mut ids,
+        );
+        assert_eq!(ids, ["7", "8"]);
     }
 
     #[test]
