@@ -201,7 +201,7 @@ async fn no_record_is_shown_before_t_nodes_have_logged_its_person() {
     for expected in [
         "billing-bot",
         "stand-ins",
-        "policy data-research-people (applied by op-1)",
+        "policy data-research-people (applied by operator/op-1)",
         "suspended",
     ] {
         assert!(seen.contains(expected), "{seen}");

@@ -38,6 +38,22 @@ async fn no_proposal_or_stand_in_makes_an_erasure_reach_the_wrong_person() {
         "E11",
     );
 
+    write("people.csv", "id,name,dob,diagnosis\n7,Ada,1980-05-15,E11\n");
+    write("grades.csv", "student_id,status\n7,pass\n");
+    world.expect_output(
+        0,
+        "symbolon data add beds people.csv grades.csv --yes",
+        "student_id will not join",
+    );
+    let add_beds = "symbolon data add beds beds.csv --rule bed=keep --replace --yes";
+    write("beds.csv", "id,name,diagnosis,bed\n7,Ada,E11,3\n");
+    world.expect_output(2, add_beds, "are people");
+    world.expect_output(
+        0,
+        "symbolon delete data/visits/rules --all; symbolon data add visits visit.json --yes",
+        "people who were erased are shown again",
+    );
+
     write("us.csv", "id,day\n1,03/04/2026\n2,25/04/2026\n");
     world.expect_output(
         2,

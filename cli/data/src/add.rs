@@ -115,7 +115,7 @@ pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), 
     };
     // The clients of earlier releases would reject these settings.
     if keys.key_version == KeyVersion::Two && add.rules.is_none() && !sample.is_fhir {
-        add_record_forms(&sample, &mut rules, rule_set, existing.is_none());
+        add_record_forms(&sample, &mut rules, rule_set, existing.is_none())?;
     }
     let earlier_rules = existing
         .as_ref()
@@ -337,7 +337,7 @@ fn choose_rules(add: &Add, sample: &mut Sample, existing: Option<&[u8]>) -> Resu
         add.rule.iter().chain(from_file).try_for_each(check_rule_for_fhir)?;
     }
     for rule in &add.rule {
-        let earlier = rules.set(rule.clone());
+        let earlier = rules.add(rule.clone());
         if earlier.is_none() && existing.is_some() && add.samples.is_empty() && !rules.is_fhir {
             say(&printable(&format!(
                 "note: {} had no rule before; check its spelling",

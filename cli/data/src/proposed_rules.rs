@@ -5,9 +5,9 @@ use std::io::IsTerminal as _;
 use symbolon_cli_common::confirmation::read_answer;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, say};
-use symbolon_tokenizer::field_names::{is_word_for_patient, may_have_other_ids, precedes_person};
+use symbolon_tokenizer::field_names::{is_word_for_patient, may_have_other_ids, precedes_person, refers_to_subject};
 use symbolon_tokenizer::proposal::{Guess, PersonQuestion, Sample, SampleField};
-use symbolon_tokenizer::{Rule, Rules, is_general_key};
+use symbolon_tokenizer::{FieldList, Rule, Rules, is_general_key};
 
 use crate::RuleSet;
 
@@ -100,6 +100,11 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rul
                 "warning: {name} does not say whose record it is, so erasing that patient leaves the record; if it should, add --rule '{name}=person'"
             )));
         }
+        if kind.starts_with("id") && refers_to_subject(&name) {
+            say(&printable(&format!(
+                "note: {name} will not join with the people's own ids; if it says whose record it is, add --rule '{name}=person'"
+            )));
+        }
         let earlier_person = earlier_rules
             .iter()
             .filter(|rule| rule.names_person())
@@ -158,23 +163,53 @@ pub(crate) fn unclear_owner(other_id: &str) -> Error {
 }
 
 /// Lists the fields beside each `id` of the `sample` in the `rules`, if those take any `id` for a person's.
-pub(crate) fn add_record_forms(sample: &Sample, rules: &mut Rules, rule_set: &RuleSet, is_new: bool) {
+pub(crate) fn add_record_forms(
+    sample: &Sample,
+    rules: &mut Rules,
+    rule_set: &RuleSet,
+    is_new: bool,
+) -> Result<(), Error> {
     if !rules.iter().any(Rule::is_plain_person_id) {
-        return;
+        return Ok(());
     }
     let keys = rules
         .iter()
         .filter(|rule| rule.is_plain_person_id() && is_general_key(&rule.field));
     let general_key = keys.map(|rule| rule.field.clone()).min();
+    let earlier_count = rules.record_forms.others.len();
     let assumed = rules.record_forms.learn(&sample.forms, general_key.as_deref(), is_new);
-    if !assumed.names().is_empty() {
-        say(&printable(&format!(
-            "note: from an API or a tool, the id beside {} counts as a thing's. If it is a person's, add the fields of \
-             that record to person_record: symbolon edit {}",
-            assumed.names().join(" or "),
-            rule_set.path("rules")
+    let (assumed, own_fields) = (assumed.names(), rules.record_forms.person.names());
+    let path = rule_set.path("rules");
+    // Until now, the records of such a file were taken for people, and their copies may be in use.
+    let resembles_people = |fields: &Vec<&str>| {
+        fields.iter().any(|field| field.eq_ignore_ascii_case("name"))
+            && fields.iter().filter(|field| own_fields.contains(field)).count() > 1
+            && fields.iter().any(|field| assumed.contains(field))
+    };
+    let mut new_forms = rules
+        .record_forms
+        .others
+        .iter()
+        .skip(earlier_count)
+        .map(FieldList::names);
+    if let Some(fields) = new_forms.find(resembles_people).filter(|_| !is_new) {
+        return Err(usage(printable(&format!(
+            "it is unclear whether the records with {} are people",
+            fields.join(", ")
+        )))
+        .because("they have a name and other fields of the people, but no birthday")
+        .next(format!(
+            "symbolon edit {path}; add those fields to person_record, or as a list to other_records, and try again"
         )));
     }
+    if !assumed.is_empty() {
+        say(&printable(&format!(
+            "note: from an API or a tool, or with a name, the id beside {} counts as a thing's. If it is a person's, add the \
+             fields of that record to person_record: symbolon edit {path}",
+            assumed.join(" or "),
+        )));
+    }
+    Ok(())
 }
 
 /// Returns whether the new person field `name` has the ids of the others. It asks if their names suggest otherwise, because

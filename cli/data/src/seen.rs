@@ -259,9 +259,9 @@ impl PersonHistory {
                 timestamp_json(time_ms)
             }
         };
-        // This leaves `billing/bot` of `spiffe://acme/agent/billing/bot`.
+        // This leaves `agent/billing/bot` of `spiffe://acme/agent/billing/bot`.
         let name = |name: &str| {
-            name.splitn(5, '/')
+            name.splitn(4, '/')
                 .last()
                 .filter(|_| is_table)
                 .unwrap_or(name)
@@ -330,10 +330,10 @@ impl PersonHistory {
                 // A policy without `@id` is named after its file and its position there.
                 let file_name = id.rsplit_once('#').map(|(name, _)| name);
                 policies.iter().any(|file| {
-                    let mut code = file.text.lines().filter(|line| !line.trim_start().starts_with("//"));
-                    code.any(|line| {
-                        line.contains(&format!("\"{id}\"")) || Some(&*file.name) == file_name && line.contains("permit")
-                    })
+                    let lines = file.text.lines().filter(|line| !line.trim_start().starts_with("//"));
+                    let code: String = lines.flat_map(str::split_whitespace).collect();
+                    code.contains(&format!("@id(\"{}\")", id.replace(' ', "")))
+                        || Some(&*file.name) == file_name && code.contains("permit")
                 })
             }
             (Reason::Policy(_), None) => true,

@@ -38,6 +38,9 @@ const DOUBTFUL_DATES: [(i32, u8, u8); 8] = [
     (2155, 12, 31),
 ];
 
+/// The format of the milliseconds in MongoDB's `$date`. Unlike with `unix-ms`, a small number cannot be seconds.
+pub(crate) const MONGODB_FORMAT: &str = "$date";
+
 /// The years into which research databases such as MIMIC move real dates.
 const RESEARCH_YEARS: Range<i32> = 2101..2222;
 
@@ -125,7 +128,8 @@ impl Shift {
                 return Err(NoticeKind::WrongForm);
             }
             // `20260301` would be a time in August 1970. A real birthday then is at midnight in some time zone.
-            if (19_000_101..21_000_101).contains(&ticks)
+            if format != Some(MONGODB_FORMAT)
+                && (19_000_101..21_000_101).contains(&ticks)
                 && is_date(text, Some("YYYYMMDD"))
                 && (keeps_time || ticks % (15 * 60) != 0)
             {
@@ -311,13 +315,13 @@ pub(crate) fn is_valid_format(format: &str) -> bool {
         count(|part| matches!(part, Part::Day)),
         count(|part| matches!(part, Part::Separator(sign) if sign.is_ascii_alphanumeric())),
     ];
-    counts == [1, 1, 1, 0] || ticks_per_day(format).is_some()
+    counts == [1, 1, 1, 0] || format != MONGODB_FORMAT && ticks_per_day(format).is_some()
 }
 
 pub(crate) fn ticks_per_day(format: &str) -> Option<i64> {
     match format {
         "unix" => Some(86_400),
-        "unix-ms" => Some(86_400_000),
+        "unix-ms" | MONGODB_FORMAT => Some(86_400_000),
         _ => None,
     }
 }

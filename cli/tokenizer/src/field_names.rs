@@ -46,7 +46,7 @@ const KINDS_BY_NAME: [(&str, &str); 8] = [
         "name",
         "name first last middle maiden given family surname nickname firstname lastname middlename maidenname \
          givenname familyname fullname patientname customername displayname vorname nachname forename fname lname mname \
-         namefirst namelast namemiddle firstnm lastnm middlenm",
+         forenames firstnames givennames middlenames namefirst namelast namemiddle firstnm lastnm middlenm",
     ),
     (
         "id",
@@ -291,6 +291,11 @@ pub(crate) fn embedded_subject(name: &str) -> Option<(String, bool)> {
 pub(crate) fn is_role_of_subject(name: &str) -> bool {
     const ROLES: &str = "applicant beneficiary claimant insured owner participant resident student subject";
     ROLES.split(' ').any(|role| role.eq_ignore_ascii_case(name))
+}
+
+/// Returns whether a field is like `student_id` or `resident_id`.
+pub fn refers_to_subject(name: &str) -> bool {
+    normalize(name).strip_suffix("id").is_some_and(is_role_of_subject)
 }
 
 /// Returns whether a list of this name has the people whom the object around it is about.

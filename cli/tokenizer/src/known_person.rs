@@ -78,7 +78,11 @@ impl KnownPerson {
         });
         for (_, value) in values.take(NUMBERS_MAX) {
             let digits = digits_of(value);
-            let national = without_country_code(&digits).filter(|_| value.starts_with('+'));
+            // A country code can also follow `00`, or stand alone before ten or more digits.
+            let international = digits.trim_start_matches('0');
+            let has_code =
+                value.starts_with('+') || value.starts_with("00") || (11..=13).contains(&international.len());
+            let national = without_country_code(international).filter(|_| has_code);
             let forms = national.chain([&*digits]).map(|digits| digits.trim_start_matches('0'));
             numbers.extend(
                 forms

@@ -38,6 +38,7 @@ mod notices;
 mod numbers;
 mod ordinary_words;
 mod owners;
+mod partial_dates;
 mod patterns;
 mod person_fields;
 mod person_ids;

@@ -210,7 +210,13 @@ pub(crate) fn find_regrouped(text: &str, known: &[String]) -> Vec<Range<usize>> 
             }
             digits += &text[group.clone()];
             end = group.end;
-            if known.iter().any(|number| number == digits.trim_start_matches('0')) {
+            // Only the text may have a country code.
+            let significant_digits = digits.trim_start_matches('0');
+            let has_code = significant_digits.len() >= 11 && first_group.len() > 3;
+            let mut forms = without_country_code(significant_digits)
+                .filter(|_| has_code)
+                .chain([significant_digits]);
+            if forms.any(|form| known.iter().any(|number| number == form)) {
                 return Some(start..end);
             }
         }

@@ -179,3 +179,10 @@ pub(crate) fn has_word_of_name(name: &str) -> bool {
         name.contains('@') && !name.contains(' ') || name.starts_with(['#', '=', '<']) || name.starts_with("[object ");
     !is_other_value && (name == "na" || name.contains(is_unspaced) || !words(name).all(is_marker))
 }
+
+/// Returns whether `value` says yes or no.
+pub(crate) fn is_answer(value: &str) -> bool {
+    ["yes", "no", "y", "n", "true", "false", "0", "1"]
+        .iter()
+        .any(|answer| answer.eq_ignore_ascii_case(value))
+}

@@ -9,15 +9,16 @@ use crate::envelopes::{
     is_wrapper, stated_type, type_among,
 };
 use crate::field_names::{
-    has_only_staff, is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_person, is_word_for_relative,
-    kind_of_people, names_own_birthday, personal_kind, precedes_person, stem_of,
+    has_fixed_format, has_only_staff, is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_person,
+    is_word_for_relative, kind_of_people, names_own_birthday, personal_kind, precedes_person, stem_of,
 };
 use crate::field_words::{ends_with_word, field_words, has_id_abbreviation};
 use crate::implied_owners::{Evidence, ImpliedOwner};
-use crate::json::{Value, is_identifier};
+use crate::json::{Value, is_identifier, is_number};
 use crate::keys::KeyVersion;
 use crate::name_owners::{has_other_owner, is_role_at_work};
 use crate::notices::NoticeKind;
+use crate::ordinary_words::is_answer;
 use crate::person_fields::{PersonFields, is_name_of_type, is_named_id};
 use crate::person_ids::{has_thousands, id_in_link, ids_in_cell, is_person_id};
 use crate::planner::{Place, Planner, type_name};
@@ -581,9 +582,15 @@ impl<'a> Planner<'a> {
                         (scalar.canonical().contains(char::is_numeric) && names_own_birthday(name))
                             .then_some(Kind::Date(Shift::Birthday))
                     })
-                    .filter(|_| !matches!(scalar.canonical(), "" | "NA"));
+                    .filter(|kind| fits_kind(name, scalar.canonical(), *kind));
                 let class = kind.map(|kind| match kind {
                     Kind::Name => ValueClass::Display,
+                    // Other digits would pass for a real result.
+                    Kind::Number
+                        if self.keys.version() == KeyVersion::Two && !has_fixed_format(&normalize(stem_of(name))) =>
+                    {
+                        ValueClass::Alias
+                    }
                     Kind::Number => ValueClass::Number,
                     Kind::Date(_) => ValueClass::Birthday,
                     _ => ValueClass::of_alias(name),
@@ -612,11 +619,39 @@ impl<'a> Planner<'a> {
     }
 }
 
+/// Returns whether the `value` of a removed field is what its `name` suggests, and no answer, result or substance.
+fn fits_kind(name: &str, value: &str, kind: Kind) -> bool {
+    match kind {
+        _ if matches!(value, "" | "NA") => false,
+        // No is a surname too.
+        Kind::Name => !is_answer(value) || ends_with_word(name, "name"),
+        Kind::Number => {
+            has_fixed_format(&normalize(name))
+                || !(value.contains('.') && is_number(value) || normalize(name) == "casnumber")
+        }
+        _ => true,
+    }
+}
+
 /// Returns the kind of a removed field such as `Previous Surname` or `Town`, for which no rule is proposed.
 fn kind_by_ending(name: &str) -> Option<Kind> {
-    const PARTS: [&str; 10] = [
-        "sur", "first", "middle", "last", "family", "maiden", "birth", "legal", "full", "billing",
+    const PARTS: [&str; 14] = [
+        "fore",
+        "given",
+        "nick",
+        "christian",
+        "sur",
+        "first",
+        "middle",
+        "last",
+        "family",
+        "maiden",
+        "birth",
+        "legal",
+        "full",
+        "billing",
     ];
+    let name = name.trim_end_matches("(s)").trim_end_matches(['s', 'S']);
     let stem = ends_with_word(name, "name").then(|| &name[..name.len() - "name".len()]);
     let stem = stem.unwrap_or_default().trim_end_matches([' ', '_', '-']);
     // The words in `drug_full_name` must stay in notes.

@@ -62,10 +62,11 @@ pub(crate) fn is_person_id(text: &str) -> bool {
 
 /// Returns whether `id` is what databases write for an unknown person. The sets of earlier releases take it for a real id.
 pub(crate) fn is_placeholder_id(id: &str) -> bool {
-    const MARKERS: [&str; 7] = ["-1", "false", "[null]", "<null>", "(blank)", "(empty)", "#nv"];
+    const MARKERS: [&str; 8] = ["-1", "ditto", "false", "[null]", "<null>", "(blank)", "(empty)", "#nv"];
     MARKERS.iter().any(|marker| marker.eq_ignore_ascii_case(id))
         || id.starts_with("###")
-        || id.len() >= 3 && id.bytes().all(|byte| b"-:".contains(&byte))
+        // A ditto mark is one of these.
+        || !id.contains(char::is_alphanumeric) && is_person_id(id)
         || is_filled_with(id, '0')
         || is_filled_with(id, '9')
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::dates::{Shift, is_present_time};
+use crate::dates::{MONGODB_FORMAT, Shift, is_present_time};
 use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, is_field_of_page};
 use crate::envelopes::{
     Failure, are_alike, are_answers, has_list_of_records, has_opaque_records, has_subjects, has_things, is_container,
@@ -291,7 +291,7 @@ impl<'a> Planner<'a> {
                 let plan = |(name, value): (String, Value)| {
                     // MongoDB writes the dates before 1970 as milliseconds.
                     let is_time = name == "$date" && value.member("$numberLong").is_some();
-                    let time_rule = is_time.then(|| Arc::new(rule.with_date_format("unix-ms")));
+                    let time_rule = is_time.then(|| Arc::new(rule.with_date_format(MONGODB_FORMAT)));
                     let place = Place {
                         is_object_id: name == "$oid",
                         rule: time_rule.as_ref().or(place.rule),

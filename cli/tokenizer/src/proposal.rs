@@ -18,6 +18,7 @@ use crate::flattened_columns::is_id_of_role;
 use crate::json::{Scalar, Value, is_identifier};
 use crate::known_person::is_code_or_date;
 use crate::numbers::digits_of;
+use crate::ordinary_words::is_answer;
 use crate::person_fields::{is_named_id, is_renamed_id, key_of_reference, single_id, without_key_word};
 use crate::planner::type_name;
 use crate::reader::Record;
@@ -103,10 +104,6 @@ pub enum Guess {
 fn is_email_address(text: &str) -> bool {
     let parts = text.split_once('@').filter(|_| !text.contains(' '));
     parts.is_some_and(|(user, domain)| !user.is_empty() && domain.contains('.') && !domain.starts_with("odata"))
-}
-
-fn is_answer(value: &str) -> bool {
-    ["yes", "no", "y", "n", "true", "false", "0", "1"].contains(&&*value.to_lowercase())
 }
 
 /// Returns whether a field of this name may have the id of another record's person, as `visit_id` and `Patient__c` may.

@@ -1,6 +1,6 @@
 //! The rules that say what becomes of each field.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -208,6 +208,8 @@ pub struct Rules {
     /// The fields by which a person's `id` is told from others in a response.
     pub record_forms: RecordForms,
     by_name: HashMap<String, Arc<Rule>>,
+    /// The kept fields that differ from one with a rule only in signs or in case, as `NEUT#` does from `NEUT%`.
+    kept_namesakes: BTreeSet<String>,
     longest_name: usize,
 }
 
@@ -287,7 +289,7 @@ impl Rules {
                     );
                 }
                 FieldEntry::Kind(spelling) => {
-                    let earlier = rules.set(Rule::new(&field, &spelling)?);
+                    let earlier = rules.add(Rule::new(&field, &spelling)?);
                     if let Some(earlier) = earlier.filter(|earlier| earlier.spelling != spelling.trim()) {
                         return Err(format!(
                             "'{}' and '{field}' are the same field, with different kinds",
@@ -333,7 +335,12 @@ impl Rules {
         if !self.writes.is_empty() {
             text.insert_str(0, &format!("writes = {}\n", toml::Value::from(self.writes.clone())));
         }
-        let mut rules: Vec<&Rule> = self.iter().collect();
+        let namesakes: Vec<Rule> = self
+            .kept_namesakes
+            .iter()
+            .map(|field| Rule::built_in(field, "keep", Kind::Keep))
+            .collect();
+        let mut rules: Vec<&Rule> = self.iter().chain(&namesakes).collect();
         rules.sort_by_key(|rule| &rule.field);
         for rule in rules {
             // Writing to a string cannot fail.
@@ -347,10 +354,23 @@ impl Rules {
         text
     }
 
+    /// Adds a rule like [`Self::set`], unless both it and the one that it would replace keep their fields. Then both apply.
+    pub fn add(&mut self, rule: Rule) -> Option<Arc<Rule>> {
+        let earlier = self.by_name.get(&normalize(&rule.field));
+        if earlier
+            .is_some_and(|earlier| earlier.field != rule.field && earlier.kind == Kind::Keep && rule.kind == Kind::Keep)
+        {
+            self.kept_namesakes.insert(rule.field);
+            return None;
+        }
+        self.set(rule)
+    }
+
     /// Adds a rule, and returns the one that it replaces.
     pub fn set(&mut self, rule: Rule) -> Option<Arc<Rule>> {
         let name = normalize(&rule.field);
         self.longest_name = self.longest_name.max(name.len());
+        self.kept_namesakes.retain(|other| normalize(other) != name);
         let is_key = is_named_id(&rule.field) || is_general_key(&rule.field);
         let earlier = self.by_name.insert(name, Arc::new(rule));
         if is_key {
@@ -617,7 +637,10 @@ impl Rules {
     pub(crate) fn for_columns(&self, names: &[String], version: KeyVersion) -> Vec<Option<Arc<Rule>>> {
         let exact_names: HashSet<&str> = names.iter().map(|name| name.trim()).collect();
         let is_for_other_column = |rule: &Rule, name: &str| {
-            name.trim() != rule.field && exact_names.contains(&*rule.field) && normalize(name) == normalize(&rule.field)
+            !self.kept_namesakes.contains(name.trim())
+                && name.trim() != rule.field
+                && exact_names.contains(&*rule.field)
+                && normalize(name) == normalize(&rule.field)
         };
         let rule_for = |name: &String| {
             self.for_column(name).filter(|rule| {

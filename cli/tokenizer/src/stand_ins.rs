@@ -27,14 +27,12 @@ use crate::rules::{Kind, PersonForm};
 use crate::tokenizer::{JsonType, Lookups, StandIn, StandInKind, Tokenizer};
 use crate::value_classes::name_checksum;
 
-/// The words in the names of the dates at which something begins.
-const BEGINNINGS: [&str; 6] = ["start", "onset", "begin", "admi", "from", "since"];
 /// The most digits that a version can have without being a time.
 const COUNTER_DIGITS_MAX: usize = 7;
 /// The most people that one record can be about.
 const OWNERS_MAX: usize = 16;
 /// The number of fields before and after a date among which those of its record are looked for.
-const NEIGHBOURS: usize = 100;
+pub(crate) const NEIGHBOURS: usize = 100;
 
 /// The error for a record whose person's key is not available. The nearest enclosing array or map loses its item.
 pub(crate) struct MissingKey;
@@ -246,7 +244,7 @@ impl<'a> StandInWriter<'a> {
             None if self.has_host_of_neighbour(position) => Ok(Scalar::Text(
                 self.identifier(field.value.canonical(), StandInKind::Token),
             )),
-            None => self.stand_in(field),
+            None => self.stand_in(field).map(|shown| self.not_after_ending(position, shown)),
         };
         // Many records refer to the same doctor or ward.
         if matches!(field.kind, Kind::OtherPerson | Kind::Reference | Kind::Canonical) {
@@ -367,35 +365,7 @@ impl<'a> StandInWriter<'a> {
         self.tokenizer.notices.add_removed(field);
     }
 
-    /// If the field at `position` is the year or the month in which something began, returns the record's first date in
-    /// that period, and for another event the first ending. It moves with that date, so that it does not follow the end.
-    fn first_date_within(&self, position: usize) -> Option<&'a Field> {
-        let is_event = |field: &&Field| field.kind == Kind::Date(Shift::Earlier) && field.rule.date_format.is_none();
-        let field = self.fields.get(position).filter(is_event)?;
-        let period = Some(field.value.canonical()).filter(|text| matches!(text.len(), 4 | 7))?;
-        let name = field.rule.field.to_ascii_lowercase();
-        let is_beginning = BEGINNINGS.iter().any(|word| name.contains(word));
-        if self.tokenizer.keys.version() == KeyVersion::One || !is_beginning && is_ending(field) {
-            return None;
-        }
-        let neighbours = self
-            .fields
-            .iter()
-            .skip(position.saturating_sub(NEIGHBOURS))
-            .take(2 * NEIGHBOURS);
-        let is_within = |other: &&Field| {
-            let rest = other.value.canonical().strip_prefix(period);
-            other.person == field.person
-                && rest.is_some_and(|rest| rest.starts_with('-'))
-                && (is_beginning || is_ending(other))
-        };
-        neighbours
-            .filter(is_event)
-            .filter(is_within)
-            .min_by_key(|other| other.value.canonical())
-    }
-
-    fn stand_in(&mut self, field: &Field) -> Result<Scalar, NoticeKind> {
+    pub(crate) fn stand_in(&mut self, field: &Field) -> Result<Scalar, NoticeKind> {
         let person = field.person.and_then(|person| self.people.get(person)?.as_ref());
         let (original, value) = (field.value.as_str(), field.value.canonical());
         let version = self.tokenizer.keys.version();
@@ -719,6 +689,13 @@ impl<'a> StandInWriter<'a> {
         }
     }
 
+    /// Does the same for a conditional reference. The sets of earlier releases keep the token that it has had.
+    fn patient_in_query(&mut self, id: &str) -> String {
+        let shown = (self.tokenizer.keys.version() == KeyVersion::Two).then(|| self.patient_id(id, None));
+        let shown = shown.flatten().unwrap_or_else(|| self.person_token(id, None));
+        utf8_percent_encode(&shown, RESERVED).to_string()
+    }
+
     /// Returns whether `text` has no known value, no pattern, and no word of the name of its record's `person`.
     fn is_harmless_label(&mut self, text: &str, person: Option<&Arc<Person>>) -> bool {
         self.error_text(text, person).is_ok_and(|shown| shown == text)
@@ -736,8 +713,8 @@ impl<'a> StandInWriter<'a> {
             None if is_new_set && resource_type == "Practitioner" && ["name", "family", "given"].contains(&name) => {
                 self.alias(value, None)
             }
-            Some(id) => format!("Patient/{}", self.person_token(id, None)),
-            None if name == "patient" || (resource_type, name) == ("Patient", "_id") => self.person_token(value, None),
+            Some(id) => format!("Patient/{}", self.patient_in_query(id)),
+            None if name == "patient" || (resource_type, name) == ("Patient", "_id") => self.patient_in_query(value),
             None => match value.split_once('/') {
                 Some((type_name, id)) if Definition::of_resource(type_name).is_some() => {
                     format!("{type_name}/{}", self.identifier(id, StandInKind::Token))
@@ -746,15 +723,6 @@ impl<'a> StandInWriter<'a> {
             },
         })
     }
-}
-
-/// Returns whether `field` has the date at which something ends.
-fn is_ending(field: &Field) -> bool {
-    const ENDINGS: &str = "end stop death deceased died dod abate discharge terminat until exit left leav resol closed";
-    let words = field_words(&field.rule.field);
-    words
-        .iter()
-        .any(|word| ENDINGS.split(' ').any(|start| word.starts_with(start)))
 }
 
 /// Returns whether `field` has a hospital's own code that could be a record number.

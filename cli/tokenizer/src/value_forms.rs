@@ -160,6 +160,7 @@ fn other_forms_of_number(class: ValueClass, number: &str) -> Vec<String> {
             let national = match number.strip_prefix('+') {
                 Some(rest) if rest.starts_with('1') => digits.get(1..).map(str::to_owned),
                 // Longer ones are found in any grouping anyway.
+                Some(rest) if rest == digits => digits.get(2..).filter(|_| digits.len() == 10).map(str::to_owned),
                 Some(rest) => rest
                     .split_once([' ', '-'])
                     .map(|(_, national)| national.to_owned())
@@ -182,9 +183,9 @@ pub(crate) fn find_with_other_separators<'a>(value: &'a str, text: &'a str) -> i
     let is_distinctive = value.len() <= VALUE_BYTES_MAX
         && value.contains(char::is_numeric)
         && !value.contains('@')
-        && signs().count() >= if has_letter { SIGNS_MIN } else { BARE_DIGITS_MIN };
-    // A list of readings has commas and spaces.
-    let separators = if has_letter { " ,.-/#" } else { ".-/" };
+        && signs().count() >= SIGNS_MIN;
+    // A list of readings has commas.
+    let separators = if has_letter { " ,.-/#" } else { " .-/" };
     let length_at = move |start: usize| {
         let mut rest = &text[start..];
         for sign in signs() {

@@ -1,7 +1,7 @@
 //! The forms in which frameworks and services say whose record it is.
 
 use serde_json::json;
-use symbolon_tokenizer::{Evidence, ImpliedOwner, KeyVersion, Outcome, json::Value};
+use symbolon_tokenizer::{Evidence, ImpliedOwner, KeyVersion, Outcome, Rules, json::Value};
 
 use crate::{Run, rules};
 
@@ -152,4 +152,48 @@ fn a_guardians_name_does_not_let_the_patients_note_pass() {
     let guardian = json!({"patient_id": 7, "last_name": "Berg", "dob": "1950-01-02"});
     let shown = run.json(&json!({"id": 7, "dob": "1990-11-21", "guardians": [guardian], "note": "Delgado came"}));
     assert!(shown["note"].is_null(), "{shown}");
+}
+
+#[test]
+fn a_ditto_mark_or_a_contained_patient_identifies_nobody() {
+    let mut run = run_with("patient_id=person; code=keep");
+    run.release("〃");
+    assert!(!run.hide("patient_id,code\n7,E11\n〃,B20\n").contains("B20"));
+    let mut run = Run::with_keys(Rules::default().with_fhir().unwrap(), true, KeyVersion::Two);
+    run.release("pat-1");
+    let patient = json!({"resourceType": "Patient", "id": "pat-1"});
+    let condition = json!({"resourceType": "Condition", "contained": [patient], "subject": {"reference": "#pat-1"}});
+    assert_eq!(run.hide(&condition.to_string()), "");
+}
+
+#[test]
+fn a_conditional_reference_has_the_same_stand_in_as_its_patient() {
+    let mut run = Run::with_keys(
+        rules("Patient.id=person integer").with_fhir().unwrap(),
+        false,
+        KeyVersion::Two,
+    );
+    let patient = run.json(&json!({"resourceType": "Patient", "id": "1234567"}));
+    let condition = run.json(&json!({"resourceType": "Condition", "subject": {"reference": "Patient?_id=1234567"}}));
+    assert_eq!(
+        condition["subject"]["reference"],
+        format!("Patient?_id={}", patient["id"].as_str().unwrap())
+    );
+}
+
+#[test]
+fn mongodb_has_birthdays_around_1970_too() {
+    let shown =
+        run_with("id=person; dob=birthday").json(&json!({"id": 7, "dob": {"$date": {"$numberLong": "6351231000"}}}));
+    assert!(shown["dob"].is_object(), "{shown}");
+}
+
+#[test]
+fn two_columns_that_differ_only_in_a_sign_can_both_be_kept() {
+    let rules = Rules::parse("[fields]\nid = 'person'\n'NEUT%' = 'keep'\n'NEUT#' = 'keep'").unwrap();
+    let mut run = Run::with_keys(Rules::parse(&rules.to_toml()).unwrap(), false, KeyVersion::Two);
+    assert!(
+        run.hide("id,NEUT%,NEUT#,NEUT?\n7,55.5,4.1,x\n")
+            .ends_with(",55.5,4.1,\n")
+    );
 }

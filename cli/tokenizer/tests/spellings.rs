@@ -37,6 +37,11 @@ fn a_known_value_is_found_with_other_punctuation() {
         ("card", "1EG4-TE5-MK73", "1eg4 te5 mk73"),
         ("card", "12345678909", "123.456.789-09"),
         ("phone", "+45 20123456", "20123456"),
+        ("phone", "+4520123456", "20123456"),
+        ("card", "123-45-67", "1234567"),
+        ("card", "87654321", "87 65 43 21"),
+        ("Forename(s)", "Delyth", "Delyth"),
+        ("child_given_name", "Delyth", "Delyth"),
         ("street", "12 Elm Street Apt 4", "12 Elm Street, Apt. 4"),
         ("street", "14 Oak St.", "14 Oak St"),
         (
@@ -57,7 +62,17 @@ fn a_known_value_is_found_with_other_punctuation() {
             "{written}"
         );
     }
-    assert!(!note_beside(json!({"phone": "13127148142"}), "call 3127148142").contains("3127148142"));
+    for (phone, written) in [
+        ("1-617-555-0142", "6175550142"),
+        ("6175550143", "16175550143"),
+        ("0049 171 2345678", "01712345678"),
+        ("447700900123", "07700900123"),
+    ] {
+        assert!(
+            !note_beside(json!({"phone": phone}), written).contains(written),
+            "{phone}"
+        );
+    }
     assert_eq!(
         note_beside(json!({"dob": "2010-10-10"}), "Insulin 10 - 10 - 10"),
         "Insulin 10 - 10 - 10"
@@ -253,4 +268,25 @@ fn a_unix_time_is_no_date_with_eight_digits_and_may_be_midnight_further_east() {
             .iter()
             .any(|notice| notice.kind == NoticeKind::EasternMidnight)
     );
+}
+
+#[test]
+fn a_removed_answer_or_result_stays_in_its_note() {
+    let note = "Consent: yes. Copy number 12.345. Allergic to CAS 15687-27-1";
+    assert_eq!(
+        note_beside(
+            json!({"given": "Yes", "copy_number": "12.345", "cas_number": "15687-27-1"}),
+            note
+        ),
+        note
+    );
+}
+
+#[test]
+fn a_month_of_beginning_does_not_follow_an_end_on_the_next_day() {
+    let mut run = Run::with_keys(rules("id=person; start=date; end=date"), false, KeyVersion::Two);
+    for id in 0..200 {
+        let shown = run.json(&json!({"id": id, "start": "2026-02", "end": "2026-03-01"}));
+        assert!(shown["start"].as_str() < shown["end"].as_str(), "{shown}");
+    }
 }

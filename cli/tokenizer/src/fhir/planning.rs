@@ -612,14 +612,9 @@ fn is_subset(resource: &Value) -> bool {
     matches!(tags, Some(Value::Array(tags)) if tags.iter().any(|tag| text_of(tag, "code") == Some("SUBSETTED")))
 }
 
-/// Returns whether a resource contains a patient with an id such as `1` or `patient`, which means nothing outside it.
+/// Returns whether `resource` contains a patient. Their id holds only inside it.
 fn has_local_patient(resource: &Value) -> bool {
-    let is_local = |id: &str| {
-        id.len() < 5
-            || !id.contains(char::is_numeric)
-            || id.to_ascii_lowercase().starts_with("patient") && id.len() < 10
-    };
-    matches!(resource.member("contained"), Some(Value::Array(contained)) if contained.iter().filter_map(patient_id).any(is_local))
+    matches!(resource.member("contained"), Some(Value::Array(contained)) if contained.iter().any(|other| patient_id(other).is_some()))
 }
 
 fn patient_id(resource: &Value) -> Option<&str> {
