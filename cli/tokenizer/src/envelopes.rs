@@ -81,6 +81,14 @@ pub(crate) fn is_wrapped_value(value: &Value) -> bool {
     matches!(value, Value::Object(members) if matches!(&**members, [(name, _)] if is_type_wrapper(name)))
 }
 
+/// Returns whether `value` is a single value, even in such an object, or a list of those.
+pub(crate) fn has_only_scalars(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().all(|item| !item.is_array() && has_only_scalars(item)),
+        value => !value.is_object() || is_wrapped_value(value),
+    }
+}
+
 /// Returns what is inside any such objects.
 pub(crate) fn unwrapped(value: &Value) -> &Value {
     match value {

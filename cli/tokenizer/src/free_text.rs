@@ -56,7 +56,18 @@ impl StandInWriter<'_> {
                 && (!needs_full_name || known_values.has_full_name(person.token()))
                 && (!needs_surname || known_values.has_surname(person.token()))
         };
-        let has_name = person.is_some_and(is_named) && second_person.is_none_or(is_named);
+        let patients = self
+            .mentioned_patients
+            .and_then(|patients| patients.get(&field.resource));
+        let patients = patients.map_or(&[][..], |patients| patients);
+        // An erasure must not uncover a mother's name in her child's notes.
+        let searched_patients = patients.iter().take(SEARCHED_PATIENTS_MAX);
+        let searched_patients: Vec<_> = searched_patients
+            .map(|patient| self.tokenizer.token_for_values(*patient))
+            .collect();
+        let has_all_patients =
+            !known_values.has_forgotten() || searched_patients.iter().all(|patient| known_values.has_name(*patient));
+        let has_name = person.is_some_and(is_named) && second_person.is_none_or(is_named) && has_all_patients;
         let may_be_forgotten = person.is_some() && known_values.has_forgotten();
         // In a stream of notes, the people may never have had a name.
         let is_large_document = self.fields.len() >= LARGE_DOCUMENT_FIELDS.start;
@@ -90,10 +101,6 @@ impl StandInWriter<'_> {
         } else {
             person.is_none() && (!field.is_public || field.kind == Kind::Label)
         };
-        let patients = self
-            .mentioned_patients
-            .and_then(|patients| patients.get(&field.resource));
-        let patients = patients.map_or(&[][..], |patients| patients);
         // A published code is shown even among more patients than can be looked for.
         if patients.len() > SEARCHED_PATIENTS_MAX && kind != Kind::Term {
             return Err(NoticeKind::TooLong);
@@ -115,7 +122,15 @@ impl StandInWriter<'_> {
             // A code's name can have a word in common with the patient's, as Bell's palsy does.
             let own_values = person.map(|person| known_values.find_for_person(person.token(), text, kind));
             let mut findings = own_values.unwrap_or_default();
-            let others = patients.iter().copied().take(SEARCHED_PATIENTS_MAX);
+            // A person who was erased during the run has values under both tokens.
+            let earlier_tokens = patients
+                .iter()
+                .zip(&searched_patients)
+                .filter(|(own, searched)| own != searched);
+            let others = searched_patients
+                .iter()
+                .chain(earlier_tokens.map(|(own, _)| own))
+                .copied();
             for other in others.chain(second_person.map(|second| second.token())) {
                 findings.extend(known_values.find_for_person(other, text, kind));
             }

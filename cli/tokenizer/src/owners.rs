@@ -9,8 +9,9 @@ use crate::envelopes::{
     is_wrapper, stated_type, type_among,
 };
 use crate::field_names::{
-    has_fixed_format, has_only_staff, is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_person,
-    is_word_for_relative, kind_of_people, names_own_birthday, personal_kind, precedes_person, stem_of,
+    has_fixed_format, has_only_staff, is_foreign_key, is_label_of_item, is_plain_name, is_subject_of_record,
+    is_word_for_person, is_word_for_relative, kind_of_parent, kind_of_people, names_own_birthday, personal_kind,
+    precedes_person, stem_of,
 };
 use crate::field_words::{ends_with_word, field_words, has_id_abbreviation};
 use crate::implied_owners::{Evidence, ImpliedOwner};
@@ -578,6 +579,7 @@ impl<'a> Planner<'a> {
                 let kind = personal_kind(names)
                     .or_else(|| personal_kind(names.map(stem_of)))
                     .or_else(|| kind_by_ending(name))
+                    .or_else(|| kind_of_parent(names[1]).filter(|_| is_label_of_item(&normalize(name))))
                     .or_else(|| {
                         (scalar.canonical().contains(char::is_numeric) && names_own_birthday(name))
                             .then_some(Kind::Date(Shift::Birthday))

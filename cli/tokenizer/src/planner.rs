@@ -6,9 +6,9 @@ use std::sync::Arc;
 use crate::dates::{MONGODB_FORMAT, Shift, is_present_time};
 use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, is_field_of_page};
 use crate::envelopes::{
-    Failure, are_alike, are_answers, has_list_of_records, has_opaque_records, has_subjects, has_things, is_container,
-    is_error_member, is_field_of_outcome, is_group_of_people, is_list_wrapper, is_no_error, is_page_link,
-    is_type_wrapper, is_word_for_drugs, is_wrapped_value, is_wrapper, reports_failure, signals_error,
+    Failure, are_alike, are_answers, has_list_of_records, has_only_scalars, has_opaque_records, has_subjects,
+    has_things, is_container, is_error_member, is_field_of_outcome, is_group_of_people, is_list_wrapper, is_no_error,
+    is_page_link, is_type_wrapper, is_word_for_drugs, is_wrapper, reports_failure, signals_error,
 };
 use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
 use crate::field_names::{
@@ -526,7 +526,12 @@ impl<'a> Planner<'a> {
                 && value.as_text().is_some_and(is_present_time);
             let is_own_name = has_other_name && name == "name" && self.keys.version() == KeyVersion::Two;
             let member_place = Place {
-                name: &name,
+                // A notice names the field, and not MongoDB's wrapper around its value.
+                name: if rule.is_none() && name.starts_with('$') && is_type_wrapper(&name) {
+                    place.name
+                } else {
+                    &name
+                },
                 rule,
                 person: owners
                     .people
@@ -570,10 +575,7 @@ impl<'a> Planner<'a> {
                 parts.push(self.plan_keyed_record(&name, value, key_rule, member_place));
                 continue;
             }
-            if rule.map_or(
-                !value.is_object() && !value.is_array() || is_wrapped_value(&value),
-                |rule| rule.kind == Kind::Remove,
-            ) {
+            if rule.map_or(has_only_scalars(&value), |rule| rule.kind == Kind::Remove) {
                 let parent = if owners.people.is_empty() { place.name } else { "" };
                 self.note_removed_value(&value, [&name, parent], member_place.person);
             }

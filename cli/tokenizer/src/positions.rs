@@ -48,7 +48,7 @@ impl<'a> StandInWriter<'a> {
                     .filter(|(_, item)| is_lost(item))
                     .map(|(position, _)| position)
                     .collect();
-                if items.len() > 1 && !has_answers && !lost.is_empty() {
+                if !has_answers && !lost.is_empty() {
                     self.shortened_lists.entry(items.len()).or_default().extend(lost);
                 }
                 for item in items.iter().filter(|item| item.is_withheld(self.people)) {
@@ -102,7 +102,12 @@ impl<'a> StandInWriter<'a> {
         let Part::Array { items, is_fhir, .. } = part else {
             return false;
         };
-        !is_fhir && self.shortened_lists.contains_key(&items.len()) && items.iter().all(|item| self.is_plain_item(item))
+        // Many lists have one object by chance.
+        let may_pair = items.len() > 1 || matches!(**items, [Part::Field(_)]);
+        !is_fhir
+            && may_pair
+            && self.shortened_lists.contains_key(&items.len())
+            && items.iter().all(|item| self.is_plain_item(item))
     }
 
     /// Returns what remains of such a list, which may have this `name`: nothing, or if lists keep their positions, all but

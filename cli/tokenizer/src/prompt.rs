@@ -248,6 +248,8 @@ impl Walker<'_, '_> {
                 name if PROTOCOL_MEMBERS.contains(&name) => continue,
                 "variables" => Context::Variables,
                 "content" | "parts" => Context::Content,
+                // A record in place of its JSON has no text that could be searched as a whole.
+                "output" if ["function_call_output", "custom_tool_call_output"].contains(&&*kind) => Context::Content,
                 "tools" | "annotations" | "citations" | "outcome" | "metadata" => Context::Setting,
                 _ => Context::Message,
             };

@@ -681,6 +681,8 @@ impl SampleField {
             None if self.is_wrapped_birthday() => {
                 return guess_date("birthday", &self.name, &self.values).unwrap_or(Guess::Unknown);
             }
+            // A `birth_day` can stand beside a `birth_month`.
+            Some("birthday") if self.mostly(|value| value.len() <= 2) => return Guess::Unknown,
             Some("birthday") => {
                 return guess_date("birthday", &self.name, &self.values).unwrap_or(Guess::Kind("birthday".to_owned()));
             }
@@ -711,7 +713,14 @@ impl SampleField {
             Some("keep") if self.mostly(|value| value.contains('@')) => "id",
             // A column `paid` can have the day. Beside moved dates, it would reveal the shift.
             Some("keep")
-                if self.mostly(|value| value.len() >= "1/1/2026".len() && value.contains(['-', '/', '.']))
+                if matches!(&*name, "paid" | "done" | "active")
+                    && self.mostly(|value| value.len() >= "20260301".len())
+                    && let Some(guess) = guess_date("date", "date", &self.values) =>
+            {
+                return guess;
+            }
+            Some("keep")
+                if self.mostly(|value| value.len() >= "1/1/2026".len() && value.contains(['-', '/', '.', ' ']))
                     && let Some(guess) = guess_date("date", &self.name, &self.values) =>
             {
                 return guess;

@@ -325,6 +325,10 @@ impl IssuedStandIns {
     /// Turns back the stand-ins in one argument, such as a query parameter or an SQL statement.
     pub fn restore(&mut self, argument: &str) -> Result<String, Error> {
         let argument = &*with_plain_hyphens(argument);
+        // A mail program breaks a line after a hyphen.
+        if argument.contains("TKN-\n") || argument.contains("TKN-\r\n") {
+            return Err(Error::UnknownToken("the token that a line break divides".to_owned()));
+        }
         let is_address = argument.starts_with(['/', 'h']) && !argument.contains(' ');
         let last_token = argument.rsplit(['/', '=']).next().filter(|_| is_address);
         let last_token = last_token.filter(|token| self.is_whole_link(argument, token));

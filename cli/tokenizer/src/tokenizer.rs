@@ -360,7 +360,7 @@ impl Tokenizer {
         // A note can precede the name, so all values are remembered first.
         if self.serves_prompts || self.rules.have_free_text() || self.rules.have_kind(Kind::Link) {
             self.remember_values(document, &people, lookups.is_error);
-            self.remember_removed_values(&document.removed_values, &people);
+            self.remember_removed_values(document, &people);
         }
         let mut writer = StandInWriter {
             fields: &document.fields,
@@ -478,7 +478,7 @@ impl Tokenizer {
                 }
             }
             let id = first.person.and_then(|person| document.people.get(person));
-            let token_without_key = || Some(self.keys.person_token(&format!("\0\0{}", id?.1)));
+            let token_without_key = || Some(withheld_token(&self.keys, id?.0));
             if let Some(person) = person.filter(|_| self.has_seen_denial)
                 && let Some(token) = token_without_key()
             {
@@ -509,14 +509,32 @@ impl Tokenizer {
         }
     }
 
-    fn remember_removed_values(&mut self, values: &[(usize, ValueClass, String)], people: &[Option<Arc<Person>>]) {
-        for values in values.chunk_by(|first, second| first.0 == second.0) {
-            let Some(person) = values.first().and_then(|(person, ..)| people.get(*person)?.as_ref()) else {
-                continue;
-            };
+    fn remember_removed_values(&mut self, document: &Document, people: &[Option<Arc<Person>>]) {
+        for values in document.removed_values.chunk_by(|first, second| first.0 == second.0) {
+            let owner = values
+                .first()
+                .and_then(|(person, ..)| people.get(*person).zip(document.people.get(*person)));
+            let Some((person, (token, _))) = owner else { continue };
             let values = values.iter().map(|(_, class, value)| (*class, value.as_str()));
-            self.known_values.remember(person.token(), Some(person), values, false);
+            let token = if person.is_some() {
+                *token
+            } else {
+                withheld_token(&self.keys, *token)
+            };
+            self.known_values.remember(token, person.as_ref(), values, false);
+            if person.is_none() {
+                self.has_seen_denial = true;
+                self.known_values.withhold(token);
+            }
         }
+    }
+
+    /// Returns the token under which the values of `person` are remembered.
+    pub(crate) fn token_for_values(&self, person: PersonToken) -> PersonToken {
+        let withheld = self.has_seen_denial.then(|| withheld_token(&self.keys, person));
+        withheld
+            .filter(|token| self.known_values.has_name(*token))
+            .unwrap_or(person)
     }
 
     /// Returns the class under which the value of `field` is looked for in text, if it is.
@@ -575,4 +593,9 @@ fn searched_part(field: &Field) -> &str {
         .split_once(" with ")
         .filter(|_| field.is_display() && field.referenced_patient.is_some());
     parts.map_or(value, |(name, _)| name)
+}
+
+/// Returns the token under which the values of `person` are remembered while their key is not released.
+fn withheld_token(keys: &Keys, person: PersonToken) -> PersonToken {
+    keys.person_token(&format!("\0\0{person}"))
 }

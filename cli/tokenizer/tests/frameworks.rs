@@ -197,3 +197,43 @@ fn two_columns_that_differ_only_in_a_sign_can_both_be_kept() {
             .ends_with(",55.5,4.1,\n")
     );
 }
+
+#[test]
+fn an_erasure_does_not_uncover_a_mothers_values_in_her_childs_note() {
+    let mut run = Run::with_keys(Rules::default().with_fhir().unwrap(), true, KeyVersion::Two);
+    run.release("2");
+    for (id, family, city) in [("1", "Quimby", "Hameln"), ("2", "Ng", "Bath")] {
+        run.hide(
+            &json!({"resourceType": "Patient", "id": id, "name": [{"family": family}], "address": [{"city": city}]})
+                .to_string(),
+        );
+    }
+    let shown = run.json(
+        &json!({"resourceType": "Observation", "subject": {"reference": "Patient/2"},
+        "performer": [{"reference": "Patient/1"}], "note": [{"text": "Mrs Quimby from Hameln"}]}),
+    );
+    assert_eq!(crate::blank(shown["note"][0]["text"].as_str().unwrap()), "Mrs _ from _");
+}
+
+#[test]
+fn a_paired_value_is_removed_on_a_page_with_one_record() {
+    let page = r#"{"results":[{"id":8,"dob":"1980-05-15"}],"code":["B20"],"total":1}"#;
+    assert_eq!(
+        run_with("id=person; dob=birthday; code=keep; total=keep")
+            .hide(page)
+            .trim(),
+        r#"{"results":[],"total":1}"#
+    );
+}
+
+#[test]
+fn a_removed_list_of_mongodb_is_named_by_its_field() {
+    let mut run = run_with("id=person");
+    run.hide(r#"{"id":7,"accounts":[{"$numberInt":"371138"}]}"#);
+    assert!(
+        run.tokenizer
+            .take_notices()
+            .iter()
+            .any(|notice| notice.field == "accounts")
+    );
+}

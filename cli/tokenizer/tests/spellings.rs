@@ -290,3 +290,33 @@ fn a_month_of_beginning_does_not_follow_an_end_on_the_next_day() {
         assert!(shown["start"].as_str() < shown["end"].as_str(), "{shown}");
     }
 }
+
+#[test]
+fn a_note_loses_the_values_in_a_removed_list_or_group() {
+    let removed = json!({"addresses": ["12 Elm Street"], "phones": {"home": "555-0142"}, "given_names": ["Delyth"]});
+    assert_eq!(note_beside(removed, "Delyth at 12 Elm Street"), "_ at _");
+    assert!(!note_beside(json!({"phones": {"home": "555-0142"}}), "555-0142").contains("555-0142"));
+}
+
+#[test]
+fn a_token_is_refused_if_a_line_ends_inside_it() {
+    let mut run = new_run(false);
+    let record = run.json(&patient(json!({})));
+    let wrapped = record["last_name"].as_str().unwrap().replace('-', "-\n");
+    assert!(run.issued.restore(&format!("Mrs {wrapped}")).is_err());
+}
+
+#[test]
+fn the_output_of_a_function_must_be_text() {
+    for (output, is_text) in [
+        (json!("Ann"), true),
+        (json!([{"type": "input_text", "text": "Ann"}]), true),
+        (json!({"first_name": "Ann"}), false),
+    ] {
+        let request = json!({"input": [{"type": "function_call_output", "output": output}]}).to_string();
+        assert_eq!(
+            prompt::rewrite(&request, &mut |text| Ok(text.to_owned())).is_ok(),
+            is_text
+        );
+    }
+}
