@@ -337,8 +337,9 @@ fn choose_rules(add: &Add, sample: &mut Sample, existing: Option<&[u8]>) -> Resu
         add.rule.iter().chain(from_file).try_for_each(check_rule_for_fhir)?;
     }
     for rule in &add.rule {
+        let had_rule = rules.iter().any(|other| other.field.eq_ignore_ascii_case(&rule.field));
         let earlier = rules.add(rule.clone());
-        if earlier.is_none() && existing.is_some() && add.samples.is_empty() && !rules.is_fhir {
+        if earlier.is_none() && !had_rule && existing.is_some() && add.samples.is_empty() && !rules.is_fhir {
             say(&printable(&format!(
                 "note: {} had no rule before; check its spelling",
                 rule.field

@@ -7,7 +7,7 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, say};
 use symbolon_tokenizer::field_names::{is_word_for_patient, may_have_other_ids, precedes_person, refers_to_subject};
 use symbolon_tokenizer::proposal::{Guess, PersonQuestion, Sample, SampleField};
-use symbolon_tokenizer::{FieldList, Rule, Rules, is_general_key};
+use symbolon_tokenizer::{FieldList, Rule, Rules, field_words, is_general_key};
 
 use crate::RuleSet;
 
@@ -180,10 +180,18 @@ pub(crate) fn add_record_forms(
     let assumed = rules.record_forms.learn(&sample.forms, general_key.as_deref(), is_new);
     let (assumed, own_fields) = (assumed.names(), rules.record_forms.person.names());
     let path = rule_set.path("rules");
+    let is_common = |field: &str| {
+        const WORDS: &str = "active category code created description modified name note notes status type updated";
+        field_words(field)
+            .iter()
+            .any(|word| WORDS.split(' ').any(|common| common == word))
+    };
     // Until now, the records of such a file were taken for people, and their copies may be in use.
     let resembles_people = |fields: &Vec<&str>| {
         fields.iter().any(|field| field.eq_ignore_ascii_case("name"))
-            && fields.iter().filter(|field| own_fields.contains(field)).count() > 1
+            && fields
+                .iter()
+                .any(|field| own_fields.contains(field) && !is_common(field))
             && fields.iter().any(|field| assumed.contains(field))
     };
     let mut new_forms = rules

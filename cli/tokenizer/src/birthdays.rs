@@ -23,7 +23,7 @@ static DATE: LazyLock<Regex> = LazyLock::new(|| {
         r"\d\d?(?:st|nd|rd|th|\.)?",
     );
     crate::compile(&format!(
-        r"(?-u)\d{{1,4}}(?:[-/_]|\. ?)\d\d?(?:[-/_]|\. ?)\d{{1,4}}|\d\d? [-/] \d\d? [-/] \d{{4}}|\d{{4}} [-/] \d\d? [-/] \d\d?|\d{{8}}|\d{{6}}|\d{{4}}[ /-]{month}[ /-]\d\d?|{day}[ /_-]?(?:of )?{month},?[ /_-]?'?\d{{2,4}}|{month} \d\d? {TIME} \d{{4}}|{month}[ /_-]*(?:the )?{day}[, /_-]+(?:\d{{4}}|'?\d\d)|\d{{4}} \d\d \d\d|\d\d? \d\d? \d{{4}}|\d{{4}}(?u:[年년]) ?\d\d?(?u:[月월]) ?\d\d?(?u:[日일]?)"
+        r"(?-u)\d{{1,4}}(?:[-/_]|\. ?| [-/] )\d\d?(?:[-/_]|\. ?| [-/] )\d{{1,4}}|\d{{8}}|\d{{6}}|\d{{4}}[ /-]{month}[ /-]\d\d?|{day}[ /_-]?(?:of )?{month},?[ /_-]?'?\d{{2,4}}|{month} \d\d? {TIME} \d{{4}}|{month}[ /_-]*(?:the )?{day}[, /_-]+(?:\d{{4}}|'?\d\d)|\d{{4}} \d\d \d\d|\d\d? \d\d? \d{{4}}|\d{{4}}(?u:[年년]) ?\d\d?(?u:[月월]) ?\d\d?(?u:[日일]?)"
     ))
 });
 
@@ -149,7 +149,9 @@ pub(crate) fn find_birthday<'a>(birthday: &'a str, text: &'a str) -> impl Iterat
                 }
                 false => is_wanted(date.as_str()),
             };
-            if is_whole && is_birthday() {
+            // `10 - 10 - 10` is a dose for each meal.
+            let is_dosage = matches!(*date.as_str().split(" - ").collect::<Vec<_>>(), [first, second, third] if first == second && second == third);
+            if is_whole && !is_dosage && is_birthday() {
                 position = date.end() + following_digits;
                 return Some(date.start()..position);
             }

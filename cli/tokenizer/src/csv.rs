@@ -540,22 +540,23 @@ impl Table {
             })
         };
         let is_id = |id: &str| id.contains(char::is_numeric) && !id.contains(' ') && !is_dose(id);
-        let form = |text: &str| {
-            [
-                text.starts_with(char::is_uppercase),
-                text.contains(char::is_numeric),
-                text.contains(' '),
-                text.contains(char::is_alphabetic),
-            ]
-        };
+        let form = |text: &str| (text.contains(char::is_numeric), text.contains(char::is_alphabetic));
         // With a name in the first column, the cells before `position` must be like those of this row.
         let is_like_this_row = |line: &str, position: usize| {
-            let mut pairs = line.split(self.separator).zip(cells).take(position);
-            self.id_columns
-                .first()
-                .is_some_and(|column| *column < position && self.ids_in(cells).any(is_id))
-                && cells.iter().take(position).any(|cell| cell.text.contains(' '))
-                && pairs.all(|(value, cell)| form(value) == form(&cell.text))
+            let pairs = || {
+                line.split(self.separator)
+                    .zip(cells)
+                    .take(position)
+                    .filter(|(value, cell)| !value.is_empty() && !cell.text.is_empty())
+            };
+            let has_id = pairs().count() > 1
+                && line
+                    .split(self.separator)
+                    .zip(0..position)
+                    .any(|(id, column)| self.id_columns.binary_search(&column).is_ok() && is_id(id));
+            has_id
+                && pairs().all(|(value, cell)| form(value) == form(&cell.text))
+                && pairs().any(|(value, _)| value.contains(|sign: char| sign.is_alphabetic() && !sign.is_lowercase()))
         };
         // Notes have commas too, but with a space after them, and their last line has no id.
         let has_row_with_id = |(position, cell): &(usize, &Cell)| {

@@ -155,7 +155,7 @@ impl Document {
         names.for_each(|field| field.is_about_other = true);
     }
 
-    /// Keeps the names of the records from being looked for in prompts, if the `subject` of their request ends with a word
+    /// Keeps the names of the records from being looked for in texts, if the `subject` of their request ends with a word
     /// such as `medications`.
     pub fn note_subject(&mut self, subject: &str) {
         let words = field_words(subject);

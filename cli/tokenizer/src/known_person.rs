@@ -165,7 +165,7 @@ impl KnownPerson {
             }
             // It may be another person's stand-in.
             ValueClass::Birthday => false,
-            ValueClass::NamePart(_) | ValueClass::Drug => false,
+            ValueClass::NamePart(_) => false,
             // A postal code alone is more often an amount or the code of a procedure.
             ValueClass::Town if value.bytes().all(|byte| byte.is_ascii_digit()) => value.len() > POSTAL_DIGITS_MAX,
             ValueClass::Town => !value.chars().all(|sign| sign.is_ascii_alphabetic()),

@@ -200,6 +200,10 @@ impl KnownValues {
             .filter_map(move |people| people.get(&person))
     }
 
+    pub(crate) fn has_values(&self, person: PersonToken) -> bool {
+        self.people.get(&person).is_some()
+    }
+
     /// Returns whether a name of `person` is known.
     pub(crate) fn has_name(&self, person: PersonToken) -> bool {
         self.people.get(&person).is_some_and(|known| {
@@ -364,11 +368,12 @@ impl KnownValues {
             let gaps: HashSet<usize> = others
                 .flat_map(|found| [found.range.start.wrapping_sub(1), found.range.end])
                 .collect();
-            names.retain(|Finding { range, .. }| {
-                !negations.contains(&range.start)
-                    || gaps.contains(&range.end)
-                    || gaps.contains(&range.start.wrapping_sub(1))
-            });
+            let is_beside_name = |range: &Range<usize>| {
+                let mut sides = [range.start.wrapping_sub(1), range.end].into_iter();
+                text[range.clone()].starts_with(char::is_uppercase)
+                    && sides.any(|gap| gaps.contains(&gap) && text.as_bytes().get(gap) == Some(&b' '))
+            };
+            names.retain(|found| !negations.contains(&found.range.start) || is_beside_name(&found.range));
         }
         let word_of = |name: &Finding| fold(&text[name.range.clone()]);
         let has_two_words = || {

@@ -190,7 +190,8 @@ pub(crate) fn find_single_characters<'a>(
 
 /// Returns the last word of `text`, if that may be the beginning of a name at which a preview was cut off.
 pub(crate) fn last_word_of_preview(text: &str) -> Option<Range<usize>> {
-    const LETTERS_MIN: usize = 5;
+    /// With dots after it, one letter less suffices.
+    const LETTERS_MIN: usize = 6;
     let without_dots = text.strip_suffix("...").or(text.strip_suffix('…'));
     let start = without_dots.unwrap_or(text);
     let word = start.rsplit(|sign: char| !sign.is_alphabetic()).next()?;

@@ -579,7 +579,14 @@ impl<'a> Planner<'a> {
                 let kind = personal_kind(names)
                     .or_else(|| personal_kind(names.map(stem_of)))
                     .or_else(|| kind_by_ending(name))
-                    .or_else(|| kind_of_parent(names[1]).filter(|_| is_label_of_item(&normalize(name))))
+                    .or_else(|| {
+                        kind_of_parent(names[1]).filter(|_| {
+                            is_label_of_item(&normalize(name))
+                                && scalar
+                                    .canonical()
+                                    .contains(|sign: char| sign.is_numeric() || sign == '@')
+                        })
+                    })
                     .or_else(|| {
                         (scalar.canonical().contains(char::is_numeric) && names_own_birthday(name))
                             .then_some(Kind::Date(Shift::Birthday))

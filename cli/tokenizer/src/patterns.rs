@@ -77,9 +77,9 @@ pub(crate) fn find_patterns(text: &str, version: KeyVersion, are_known: impl Fn(
     let mut findings: Vec<Finding> = emails
         .map(|email| finding(without_opening(text, email.range()), Kind::Id))
         .collect();
-    // East Asian keyboards type digits in full width.
+    // East Asian keyboards type digits, hyphens and spaces in full width.
     let folded = text
-        .contains(|sign| ('０'..='９').contains(&sign))
+        .contains(|sign| matches!(sign, '０'..='９' | '－' | '\u{3000}'))
         .then(|| FoldedText::new(text));
     for number in folded
         .iter()

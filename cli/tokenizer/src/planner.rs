@@ -7,8 +7,9 @@ use crate::dates::{MONGODB_FORMAT, Shift, is_present_time};
 use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, is_field_of_page};
 use crate::envelopes::{
     Failure, are_alike, are_answers, has_list_of_records, has_only_scalars, has_opaque_records, has_subjects,
-    has_things, is_container, is_error_member, is_field_of_outcome, is_group_of_people, is_list_wrapper, is_no_error,
-    is_page_link, is_type_wrapper, is_word_for_drugs, is_wrapper, reports_failure, signals_error,
+    has_things, is_container, is_error_member, is_field_of_outcome, is_group_of_people, is_list_wrapper,
+    is_named_thing, is_no_error, is_page_link, is_type_wrapper, is_word_for_drugs, is_wrapper, reports_failure,
+    signals_error,
 };
 use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
 use crate::field_names::{
@@ -117,7 +118,7 @@ pub(crate) struct Place<'a> {
     pub(crate) is_guarded: bool,
     /// Whether a name here is that of a thing or of another person, outside FHIR.
     pub(crate) has_other_name: bool,
-    /// Whether a name here is that of a drug.
+    /// Whether a name here is that of a drug, or of a test or the like in a person's own record.
     pub(crate) names_thing: bool,
     /// Whether a name here is that of a record which is no person.
     pub(crate) is_name_of_record: bool,
@@ -562,7 +563,9 @@ impl<'a> Planner<'a> {
                     || place.is_in_own_record && place.name.starts_with("identifier"),
                 is_guarded: owners.is_envelope && (is_key || name == "name"),
                 has_other_name,
-                names_thing: is_own_name && is_word_for_drugs(place.name),
+                names_thing: is_own_name
+                    && (is_word_for_drugs(place.name)
+                        || place.is_in_own_record && owners.people.is_empty() && is_named_thing(place.name)),
                 is_name_of_record: is_own_name && owners.is_thing && place.person.is_none(),
                 has_certain_person: owners.is_certain || place.has_certain_person,
                 is_object_id: false,

@@ -717,7 +717,12 @@ impl SampleField {
                     && self.mostly(|value| value.len() >= "20260301".len())
                     && let Some(guess) = guess_date("date", "date", &self.values) =>
             {
-                return guess;
+                // A bare number can be an amount too.
+                return if self.has_only_integers() {
+                    Guess::Unknown
+                } else {
+                    guess
+                };
             }
             Some("keep")
                 if self.mostly(|value| value.len() >= "1/1/2026".len() && value.contains(['-', '/', '.', ' ']))

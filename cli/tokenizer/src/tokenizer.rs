@@ -533,7 +533,7 @@ impl Tokenizer {
     pub(crate) fn token_for_values(&self, person: PersonToken) -> PersonToken {
         let withheld = self.has_seen_denial.then(|| withheld_token(&self.keys, person));
         withheld
-            .filter(|token| self.known_values.has_name(*token))
+            .filter(|token| self.known_values.has_values(*token))
             .unwrap_or(person)
     }
 
@@ -551,7 +551,7 @@ impl Tokenizer {
         Some(match field.kind {
             // R writes NA for a missing value, but Na is a surname too.
             Kind::Name if value == "NA" && field.rule.name_part != Some(NamePart::Family) => return None,
-            Kind::Name if field.names_thing && !field.is_fhir => ValueClass::Drug,
+            Kind::Name if field.names_thing && !field.is_fhir => return None,
             Kind::Name if field.is_about_other && field.person.is_some() => ValueClass::Display,
             // Beside the German `Vorname`, `Name` has the surname.
             Kind::Name

@@ -15,8 +15,6 @@ pub(crate) enum ValueClass {
     Display,
     /// A `Display` such as "Low blood pressure", whose words form no full names.
     Phrase,
-    /// The name of a drug. Outside its record, it describes nobody.
-    Drug,
     Alias,
     /// A town, a postal code or a line of a FHIR address, which can be an ordinary word, as Normal and Mobile are.
     Town,
@@ -35,7 +33,7 @@ pub(crate) fn name_checksum(field: &str) -> u16 {
 
 impl ValueClass {
     pub(crate) fn is_name(self) -> bool {
-        matches!(self, Self::Name | Self::Display | Self::Phrase | Self::Drug)
+        matches!(self, Self::Name | Self::Display | Self::Phrase)
     }
 
     /// Returns the class for such a value in a field of this name. There are few, so that a person's values stay few too.

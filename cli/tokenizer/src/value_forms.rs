@@ -199,6 +199,8 @@ pub(crate) fn find_with_other_separators<'a>(value: &'a str, text: &'a str) -> i
     };
     let first_sign = signs().next().filter(|_| is_distinctive);
     let starts = first_sign.into_iter().flat_map(move |sign| text.match_indices(sign));
-    let starts = starts.filter(move |(start, _)| !text[..*start].ends_with(|sign: char| sign.is_ascii_alphanumeric()));
+    let starts = starts.filter(move |(start, _)| {
+        !text[..*start].ends_with(|sign: char| sign.is_ascii_digit() || has_letter && sign.is_ascii_alphabetic())
+    });
     starts.filter_map(move |(start, _)| length_at(start))
 }

@@ -289,6 +289,6 @@ fn the_wrapper_of_a_connection_is_no_part_of_the_rule_for_an_id() {
 fn a_flag_with_a_date_is_not_kept_and_a_day_of_the_month_is_no_birthday() {
     assert_eq!(
         propose("patient_id,birth_day,paid,done,active\n1,15,1772355700,\"Mar 1, 2026\",20260301\n"),
-        "patient_id=person; birth_day=?; paid=date unix; done=date; active=date YYYYMMDD"
+        "patient_id=person; birth_day=?; paid=?; done=date; active=?"
     );
 }

@@ -53,6 +53,7 @@ fn a_known_value_is_found_with_other_punctuation() {
         ("dob", "1980-05-15", "15th May '80"),
         ("dob", "1980-05-15", "15 / 05 / 1980"),
         ("dob", "1980-05-15", "May the 15th, 1980"),
+        ("dob", "1980-05-15", "15 - 05 - 80"),
         ("dob", "1980-05-15", "May15,1980"),
         ("dob", "1980-05-15", "May 15 00:00:00 CEST 1980"),
     ] {
@@ -92,6 +93,7 @@ fn an_unknown_number_is_found_in_the_typography_of_other_countries() {
         ("ｖｉｃｔｉｍ@example.com", "example"),
         ("Tel. +49 30 / 123 45 67", "123 45 67"),
         ("phone (312) 714 - 8142", "714 - 8142"),
+        ("ssn 123－45－6789", "6789"),
         ("SSN123-45-6789", "123-45-6789"),
         ("tel (11) 91234-5678", "91234-5678"),
     ] {
@@ -229,10 +231,10 @@ fn the_values_of_an_erased_person_get_tokens_that_never_turn_back() {
 }
 
 #[test]
-fn the_name_of_a_drug_stays_in_a_prompt_and_that_on_a_prescription_does_not() {
+fn the_name_of_a_drug_stays_in_a_prompt_and_that_of_a_contact_does_not() {
     let mut run = new_run(false);
     run.json(&patient(
-        json!({"medications": [{"name": "Folic Acid"}], "prescriptions": [{"name": "Tom Lee"}]}),
+        json!({"medications": [{"name": "Folic Acid"}], "contacts": [{"name": "Tom Lee"}]}),
     ));
     assert_eq!(blank(&run.prompt("Folic acid for Tom Lee")), "Folic acid for _");
 }
@@ -272,6 +274,15 @@ fn a_unix_time_is_no_date_with_eight_digits_and_may_be_midnight_further_east() {
 
 #[test]
 fn a_removed_answer_or_result_stays_in_its_note() {
+    let members = json!({"tests": [{"name": "HIV negative"}], "address": {"home": "Owned"}, "last_name": "Blackwell"});
+    assert_eq!(
+        note_beside(members, "Strep negative, home owned, stool: Black"),
+        "Strep negative, home owned, stool: Black"
+    );
+    assert_eq!(
+        note_beside(json!({"last_name": "No"}), "Ann no longer smokes"),
+        "_ no longer smokes"
+    );
     let note = "Consent: yes. Copy number 12.345. Allergic to CAS 15687-27-1";
     assert_eq!(
         note_beside(
