@@ -209,6 +209,11 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
             r#"{"sql":"UPDATE v SET note = note || ? WHERE patient_id = 8","params":["NAME"]}"#,
             "another's note",
         ),
+        (
+            "patients/7/labs",
+            r#"{"lab_result_id":"VISIT","note":"NAME"}"#,
+            "another's note",
+        ),
         ("patients/8/notes", r#"{"body":"Sister of NAME"}"#, "another's note"),
         (
             "notes",
@@ -305,7 +310,22 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
             "tasks",
             &json!({"doctor_id": after(&visits, r#""doctor_id":""#), "note": "Call NAME"}).to_string(),
         ),
-        ("patients/7/notes", r#"{"body":"Called NAME"}"#),
+        (
+            "patients/7/notes",
+            r#"{"body":"Called NAME","author":"le.nguyen","like":true}"#,
+        ),
+        (
+            "patients/query",
+            r#"{"where":{"name":{"equals":"NAME"},"age":{"gte":18}}}"#,
+        ),
+        (
+            "query",
+            r#"{"sql":"SELECT * FROM v WHERE patient_id = 8 AND note LIKE ?","params":["NAME"]}"#,
+        ),
+        (
+            "query",
+            r#"{"sql":"UPDATE v SET note = ? WHERE patient_id = 7 AND paid > 0","params":["NAME"]}"#,
+        ),
         (
             "query",
             r#"{"sql":"UPDATE p SET name = ? WHERE patient_id = 8 OR ward = 3","params":["NAME"]}"#,

@@ -9,12 +9,14 @@ use symbolon_tokenizer::{
 
 use crate::fhir_patches::patched_resources;
 use crate::named_people::{
-    ASSIGNING_OPERATORS, PEOPLE_MAX, StoredValue, assignments, bound_values, has_syntax_of_storing, may_have_statement,
-    resembles_storing, stored_values,
+    ASSIGNING_OPERATORS, PEOPLE_MAX, StoredValue, assignments, bound_values, has_syntax_of_storing, is_graphql_request,
+    may_have_statement, resembles_storing, stored_values,
 };
 use crate::update_expressions::updated_attributes;
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
-use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes, has_wide_condition, widens_selection};
+use crate::written_notes::{
+    NoteChecker, RecordOwners, WrittenNotes, has_conditions, has_wide_condition, widens_selection,
+};
 
 /// The fields that have what a search looks for.
 const SEARCH_FIELDS: [&str; 4] = ["q", "query", "search", "filter"];
@@ -62,8 +64,10 @@ pub(crate) struct FieldChecker<'a> {
     record_people: BTreeSet<PersonToken>,
     /// Whether the current value is in a document inside SQL, whose strings are no statements.
     is_in_stored_document: bool,
-    /// Whether the current value stands beside a statement, which says to which field it goes.
+    /// Whether the current value is in a condition, or stands beside a statement that says where it goes.
     is_parameter: bool,
+    /// Whether all names of the request count as being in a note, because a placeholder may have any of them.
+    has_checked_all_names: bool,
     /// Whether the request only looks for records.
     is_search: bool,
     found: &'a mut UnsafeFields,
@@ -86,6 +90,7 @@ impl<'a> FieldChecker<'a> {
             personal_stand_in: restored.iter().find(is_personal).map(RestoredValue::stand_in),
             is_in_stored_document: false,
             is_parameter: false,
+            has_checked_all_names: false,
             is_search: false,
             found,
         }
@@ -214,10 +219,10 @@ impl<'a> FieldChecker<'a> {
                 let is_in_kept_field = !self.tokenizer.rules().writes_fhir() && self.is_kept(field);
                 let was_parameter = self.is_parameter;
                 self.is_parameter |= members.iter().any(|(name, text)| {
-                    may_have_statement(name) && text.as_text().is_some_and(|text| assignments(text).is_some())
-                        || name == "UpdateExpression"
+                    may_have_statement(name) && text.as_text().is_some_and(is_statement) || name == "UpdateExpression"
                 });
-                self.found.notes.may_reach_others |= members.iter().any(widens_selection);
+                self.found.notes.may_reach_others |=
+                    members.iter().any(|member| widens_selection(member, self.is_parameter));
                 let is_patch = members.iter().any(|(name, _)| name == "path");
                 for (name, value) in members {
                     let name = Some(last_name_in(name))
@@ -255,7 +260,10 @@ impl<'a> FieldChecker<'a> {
                         }
                         name => name,
                     };
+                    let is_parameter = self.is_parameter;
+                    self.is_parameter |= has_conditions(name);
                     self.check_member(inner_field, value, is_embedded);
+                    self.is_parameter = is_parameter;
                 }
                 self.is_parameter = was_parameter;
                 if let Some(people) = outer_people {
@@ -317,18 +325,20 @@ impl<'a> FieldChecker<'a> {
         };
         let stored = stored_values(statement).into_iter().flatten();
         let bound_fields: BTreeSet<&str> = bound.iter().map(|(field, _)| *field).collect();
-        let mut checked_notes = BTreeSet::new();
         for column in stored.filter_map(|value| value.column.filter(|_| value.has_placeholder)) {
             if !bound_fields.contains(&*column) && self.is_kept(&column) {
                 self.check_kept(&column, name);
             }
-            if !bound_fields.contains(&*column) && self.has_note(&column) && checked_notes.insert(column.clone()) {
-                let names = self
+            if !bound_fields.contains(&*column) && !self.has_checked_all_names && self.has_note(&column) {
+                self.has_checked_all_names = true;
+                for name in self
                     .restored
                     .iter()
                     .map(RestoredValue::stand_in)
-                    .filter(|token| is_name_token(token));
-                self.check_kept(&column, &names.collect::<Vec<_>>().join(" "));
+                    .filter(|token| is_name_token(token))
+                {
+                    self.notes.check(name, &BTreeSet::new(), &mut self.found.notes);
+                }
             }
         }
     }
@@ -472,6 +482,15 @@ impl<'a> FieldChecker<'a> {
             self.found.kept_field = Some(field.to_owned());
         }
     }
+}
+
+/// Returns whether `text` is a write that names its fields, or a query in SQL or GraphQL.
+fn is_statement(text: &str) -> bool {
+    let is_select = text
+        .trim_start()
+        .get(.."select ".len())
+        .is_some_and(|start| start.eq_ignore_ascii_case("select "));
+    is_select || assignments(text).is_some() || is_graphql_request("query", text)
 }
 
 fn has_name_token(value: &Value) -> bool {

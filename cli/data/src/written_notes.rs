@@ -7,7 +7,7 @@ use regex::Regex;
 use symbolon_tokenizer::field_names::is_word_for_patient;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    PersonToken, RestoredValue, Tokenizer, field_words, find_tokens, id_in_link, in_original_case, is_name_token,
+    PersonToken, RestoredValue, Tokenizer, find_tokens, id_in_link, in_original_case, is_name_token,
     with_plain_hyphens, with_usual_prefixes,
 };
 
@@ -103,16 +103,17 @@ impl<'a> NoteChecker<'a> {
             is_reference || rules.name_person(name) && !rules.is_own_key(name)
         };
         let members = || members.iter().filter(|_| !self.values.is_empty());
-        let ids = members().filter(has_person).filter_map(|(_, value)| only_id_in(value));
+        let ids = members().filter(has_person).flat_map(|(_, value)| ids_in(value));
         let people: BTreeSet<PersonToken> = ids.map(|id| self.person_with_id(id)).collect();
         if !people.is_empty() {
             return people;
         }
-        let is_key = |name: &str| {
-            rules.is_own_key(name) || matches!(&*field_words(name), [thing, key] if key == "id" && has_things(thing))
-        };
-        let keys = members().filter(|(name, _)| is_key(name));
-        keys.filter_map(|(_, key)| self.owners.get(only_id_in(key)?)).collect()
+        let is_key =
+            |name: &str| rules.is_own_key(name) || name.to_ascii_lowercase().ends_with("id") && has_things(name);
+        let keys = members()
+            .filter(|(name, _)| is_key(name))
+            .flat_map(|(_, key)| ids_in(key));
+        keys.filter_map(|key| self.owners.get(key)).collect()
     }
 
     fn person_with_id(&self, id: &str) -> PersonToken {
@@ -143,35 +144,62 @@ impl<'a> NoteChecker<'a> {
             notes.people.insert(person);
             notes.stand_ins.insert(stand_in);
             notes.unpaired_people.extend(record_people.is_empty().then_some(person));
-            notes.has_mismatch |= !record_people.is_empty() && !record_people.contains(&person);
+            notes.has_mismatch |= record_people.iter().any(|owner| *owner != person);
         }
     }
 }
 
-/// Returns the id in a value such as `7`, `[7]`, `{"id": 7}` or `{"reference": "Patient/7"}`.
-fn only_id_in(value: &Value) -> Option<&str> {
-    match value {
-        Value::Scalar(id) => {
-            Some(id_in_link(id.canonical()).unwrap_or(id.canonical())).filter(|id| !["", "0", "-1"].contains(id))
+/// Returns the ids in a value such as `7`, `[7, 8]`, `{"id": 7}` or `{"reference": "Patient/7"}`.
+fn ids_in(value: &Value) -> Vec<&str> {
+    let id = match value {
+        Value::Scalar(id) => Some(id_in_link(id.canonical()).unwrap_or(id.canonical())),
+        Value::Array(items) => return items.iter().flat_map(ids_in).collect(),
+        value if let Some(reference) = value.member("reference") => reference.as_text().and_then(id_in_link),
+        value => {
+            return value
+                .member("id")
+                .or(value.member("data"))
+                .map(ids_in)
+                .unwrap_or_default();
         }
-        Value::Array(items) => only_id_in(items.first().filter(|_| items.len() == 1)?),
-        value if let Some(reference) = value.member("reference") => id_in_link(reference.as_text()?),
-        value => only_id_in(value.member("id").or(value.member("data"))?),
-    }
+    };
+    id.into_iter().filter(|id| !["", "0", "-1"].contains(id)).collect()
 }
 
-/// Returns whether a member or a parameter is a condition such as `"$ne": …`, `id__gt=…` or `id=neq.…`.
-pub(crate) fn widens_selection((name, value): &(String, Value)) -> bool {
+/// Returns whether a member of this name has the conditions that select records.
+pub(crate) fn has_conditions(name: &str) -> bool {
+    [
+        "where",
+        "filter",
+        "filters",
+        "selector",
+        "query",
+        "criteria",
+        "conditions",
+    ]
+    .contains(&name.trim_start_matches('$'))
+}
+
+/// Returns whether a member or a parameter is a condition such as `"$ne": …`, `id__gt=…` or `id=neq.7`. A plain word such as
+/// `not` counts only if it `is_in_condition`.
+pub(crate) fn widens_selection((name, value): &(String, Value), is_in_condition: bool) -> bool {
+    let text = value.as_text().unwrap_or_default();
+    let is_operator = is_in_condition || !name.chars().all(char::is_alphabetic) || text.starts_with('(');
     let mut words = name.split("__").flat_map(|part| part.split(['[', ']', ':', '.']));
-    let operator = value.as_text().and_then(|text| text.split_once('.'));
-    words.any(|word| is_widening(word) && word != "none")
-        || operator.is_some_and(|(word, rest)| is_widening(word) && !rest.starts_with(' '))
+    let has_operand = |rest: &str| {
+        rest.starts_with(char::is_numeric) || ["TKN-", "(", "eq.", "in."].iter().any(|start| rest.starts_with(start))
+    };
+    is_operator && words.any(is_widening)
+        || text
+            .split_once('.')
+            .is_some_and(|(word, rest)| is_widening(word) && has_operand(rest))
 }
 
 /// Returns whether the condition of a statement that writes has an alternative, a negation or a subquery.
 pub(crate) fn has_wide_condition(statement: &str) -> bool {
-    static STRING: LazyLock<Regex> = LazyLock::new(|| compile(r#"'(?:[^']|'')*'|"[^"]*""#));
-    static CONDITION: LazyLock<Regex> =
-        LazyLock::new(|| compile(r"(?is-u)\bwhere\b(?u:.*)(?:<>|!=|id\s*[<>]|\b_?(?:or|not|neq|nin|select)\b)"));
-    CONDITION.is_match(&STRING.replace_all(statement, " "))
+    static STRING_OR_COMMENT: LazyLock<Regex> = LazyLock::new(|| compile(r#"'(?:[^']|'')*'|"[^"]*"|-- [^\n]*"#));
+    static CONDITION: LazyLock<Regex> = LazyLock::new(|| {
+        compile(r"(?i-u)\bwhere\b(?u:[^;]*)(?:<>|!=|(?:\b|_)id\s*[<>]|\b_?(?:or|not|neq|nin|select)\b)")
+    });
+    CONDITION.is_match(&STRING_OR_COMMENT.replace_all(statement, " "))
 }

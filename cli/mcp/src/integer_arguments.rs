@@ -49,8 +49,19 @@ impl IntegerArguments {
 /// Adds strings to the type of a `schema`, of its items or of its alternatives. Returns whether one had integers.
 fn accept_strings(schema: &mut Value) -> bool {
     match schema {
-        Value::Array(alternatives) => alternatives.iter_mut().any(accept_strings),
+        Value::Array(alternatives) => {
+            alternatives
+                .iter_mut()
+                .map(accept_strings)
+                .filter(|has_integers| *has_integers)
+                .count()
+                > 0
+        }
         Value::Object(members) => match members.get_mut("type") {
+            Some(Value::Array(names)) if names.iter().any(|name| name == "integer") => {
+                names.push("string".into());
+                true
+            }
             Some(name) if name == "integer" || name == "number" => {
                 *name = json!([name.take(), "string"]);
                 true

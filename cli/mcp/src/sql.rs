@@ -19,7 +19,10 @@ fn is_query(text: &str) -> bool {
     let text = lines.collect::<Vec<_>>().join("\n").to_ascii_lowercase();
     // The words in a string are values, unless an escape or a comment may hide where it ends.
     let code = text.split('\'').step_by(2).collect::<Vec<_>>().join("''");
-    let has_plain_strings = !text.contains(['\\', '"', '#']) && !text.contains("--") && !text.contains("/*");
+    let has_plain_strings = text.matches('\'').count().is_multiple_of(2)
+        && !text.contains(['\\', '"', '#', '[', '`', '$'])
+        && !text.contains("--")
+        && !text.contains("/*");
     let text = if has_plain_strings {
         code
     } else {
@@ -79,7 +82,11 @@ pub(super) fn only_queries_differ(arguments: &str, restored: &str) -> bool {
     let mut differing = arguments
         .iter()
         .filter(|(name, value)| restored.get(*name) != Some(value));
-    let has_query = || arguments.values().any(|value| value.as_str().is_some_and(is_query));
+    let has_query = || {
+        let mut texts = arguments.values().filter_map(Value::as_str).peekable();
+        texts.peek().is_some()
+            && texts.all(|text| is_query(text) && !text.trim_end_matches([';', ' ', '\n']).contains(';'))
+    };
     let has_parameters = |name: &str| ["params", "parameters", "args", "bindings"].contains(&name) && has_query();
     differing.all(|(name, value)| value.as_str().is_some_and(is_query) || has_parameters(name))
 }
@@ -101,7 +108,11 @@ mod tests {
 
     #[test]
     fn a_stand_in_may_be_a_parameter_of_a_query() {
-        for (sql, expected) in [("SELECT * FROM p WHERE id = ?", true), ("UPDATE p SET a = ?", false)] {
+        for (sql, expected) in [
+            ("SELECT * FROM p WHERE id = ?", true),
+            ("UPDATE p SET a = ?", false),
+            ("SELECT 1; CALL f(?)", false),
+        ] {
             let arguments = |id: &str| format!(r#"{{"sql":"{sql}","params":["{id}"]}}"#);
             assert_eq!(only_queries_differ(&arguments("TKN-a"), &arguments("7")), expected);
         }
@@ -121,6 +132,7 @@ mod tests {
         for text in [
             "SELECT 1; UPDATE p SET a = 1",
             "WITH a AS (INSERT INTO p VALUES (1)) SELECT 1",
+            "SELECT [patient's name], 'a' INTO copy FROM p",
             "selected",
             "Select Ann from the list",
             "Select a slot for Ann where possible",

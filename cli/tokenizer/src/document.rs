@@ -130,7 +130,7 @@ impl Document {
         let has_answer_without_record = self
             .root
             .answers()
-            .is_some_and(|answers| !answers.iter().all(Part::has_record));
+            .is_some_and(|answers| answers.iter().any(Part::has_values_without_record));
         for id in ids.iter().filter(|id| is_person_id(id)) {
             if needs_all || has_answer_without_record || self.people.iter().any(|(_, other)| other == id) {
                 self.people.push((keys.person_token(id), id.clone()));
@@ -143,7 +143,7 @@ impl Document {
         match self.root.answers().filter(|_| !needs_all) {
             Some(answers) => answers
                 .iter_mut()
-                .filter(|answer| !answer.has_record())
+                .filter(|answer| answer.has_values_without_record())
                 .for_each(require_keys),
             None => require_keys(&mut self.root),
         }
@@ -323,15 +323,19 @@ impl Part {
         }
     }
 
-    /// Returns whether anybody's record is in this part.
-    fn has_record(&self) -> bool {
-        match self {
-            Self::Record(..) => true,
-            Self::Array { items, .. } => items.iter().any(Self::has_record),
-            Self::Object(members) => members.iter().any(|(_, part)| part.has_record()),
-            Self::Required(part, _) => part.has_record(),
-            _ => false,
-        }
+    fn has_values_without_record(&self) -> bool {
+        self.has_part(|part| matches!(part, Self::Field(_))) && !self.has_part(|part| matches!(part, Self::Record(..)))
+    }
+
+    /// Returns whether this part `is_wanted`, or one inside it that is in no record.
+    fn has_part(&self, is_wanted: fn(&Self) -> bool) -> bool {
+        is_wanted(self)
+            || match self {
+                Self::Array { items, .. } => items.iter().any(|item| item.has_part(is_wanted)),
+                Self::Object(members) => members.iter().any(|(_, part)| part.has_part(is_wanted)),
+                Self::Required(part, _) => part.has_part(is_wanted),
+                _ => false,
+            }
     }
 
     /// Adds the first person of each outermost record, and returns whether all those records are in arrays.

@@ -341,7 +341,10 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
                     let is_widened = has_widening_setting || is_widening(member) || is_end_of_range(member);
                     add_all(
                         named,
-                        is_widened || PARTIAL_QUERIES.contains(&member.trim_start_matches('$')),
+                        is_widened
+                            || PARTIAL_QUERIES
+                                .iter()
+                                .any(|name| name.eq_ignore_ascii_case(member.trim_start_matches('$'))),
                         ids,
                     );
                 }
@@ -369,13 +372,13 @@ pub(crate) fn in_json(json: &Value, subject: &str, rules: &Rules, ids: &mut Vec<
 /// choice, unless its name says that all items apply, or they are the stages of a pipeline.
 fn separate_conditions<'v>(name: &str, value: &'v Value) -> Option<&'v [Value]> {
     const CONJUNCTIONS: &str =
-        "all allof and clauses conditions constraints criteria filter filters must parameter pipeline predicates";
+        "all allof and conditions constraints criteria filter filters must parameter pipeline stages";
     let Value::Array(items) = value else { return None };
     let name = name.trim_start_matches(['$', '_']);
     let is_stage =
         |item: &Value| matches!(item, Value::Object(members) if members.iter().all(|(name, _)| name.starts_with('$')));
     let is_conjunction = CONJUNCTIONS.split(' ').any(|word| word.eq_ignore_ascii_case(name));
-    (!is_conjunction && !items.iter().all(is_stage)).then_some(items)
+    (!(is_conjunction || name.is_empty() && items.iter().all(is_stage))).then_some(items)
 }
 
 /// Returns whether a member such as `ExclusiveStartKey` or `page_token` says where a page begins or ends.
@@ -478,6 +481,10 @@ mod tests {
             (r#"{"aggs":{"own":{"filter":{"term":{"patient_id":7}}}}}"#, "7 "),
             (r#"{"filterGroups":[{"filters":[{"patient_id":7},{"ward":3}]}]}"#, "7"),
             (r#"{"records":[{"patient_id":7,"a":1},{"patient_id":7,"a":2}]}"#, "7"),
+            (
+                r#"{"queries":[{"$filter":"patient_id eq 7"},{"$filter":"ward eq 3"}]}"#,
+                "7 ",
+            ),
             (r#"[{"$match":{"patient_id":7}},{"$limit":3}]"#, "7"),
             (r#"{"patient_id":7,"columns":[{"name":"a"},{"name":"b"}]}"#, "7"),
             (r#"{"sql":"SELECT Status FROM Case WHERE patient_id = 7"}"#, "7"),
@@ -572,6 +579,8 @@ mod tests {
             ("/patients/7/children?", "7"),
             ("/patients/7/similar-cases?", "7 "),
             ("/patients/7/householdVisits?", "7 "),
+            ("/patients/7/related/visits?", "7 "),
+            ("/patients/7/linked-documents?", "7"),
             ("/patients/7/family-history?", "7"),
             ("/patients/7/doctor-visits?", "7"),
             ("/visits?select=id,patient(id)&patient.id=eq.7", "7 "),

@@ -17,8 +17,8 @@ const CONTAINERS: &str = "billing care chart charts clinical current cycle cycle
     histories history imaging inpatient laboratory nursing outpatient radiology surgical \
     latest medical past pregnancies pregnancy relationships timeline upcoming";
 /// The words with which a path leads from one person to others.
-const COMPARING_WORDS: &str = "cohort comparable duplicate duplicates matches nearby peer peers roommate \
-    sibling siblings similar twin";
+const COMPARING_WORDS: &str = "cohort comparable duplicate duplicates linked matches matching nearby peer peers related roommate \
+    same shared sibling siblings similar twin";
 /// The other words that follow `/patients/` in a path without being an id.
 const OPERATIONS: [&str; 14] = [
     "active", "recent", "all", "bulk", "count", "export", "find", "list", "me", "new", "query", "search", "stats",
@@ -241,10 +241,15 @@ pub(crate) fn in_path(path: &str, rules: &Rules, ids: &mut Vec<String>) {
         let has_group = words.len() > 1
             && words.last().is_some_and(|word| word != "history")
             && words.iter().any(|word| is_somebody_else(word) && !is_staff(word));
-        has_group
-            || words
-                .iter()
-                .any(|word| COMPARING_WORDS.split(' ').any(|other| other == word))
+        // Nobody else's documents are linked or shared in that sense.
+        let has_papers = words
+            .last()
+            .is_some_and(|word| ["attachments", "documents", "files", "notes"].contains(&&**word));
+        let is_comparing = |word: &String| {
+            COMPARING_WORDS.split(' ').any(|other| other == word)
+                && !(has_papers && (word == "linked" || word == "shared"))
+        };
+        has_group || words.iter().any(is_comparing)
     };
     if later_pairs.any(|(_, next)| are_things(next)) || later_segments.any(|(_, next)| selects_others(next)) {
         add(OTHER_PEOPLE, ids);

@@ -90,6 +90,7 @@ pub(super) fn joins_through_other_person(sql: &str, rules: &Rules) -> bool {
         let is_word_for_key = |word: &String| KEY_WORDS.split(' ').any(|other| other == word);
         rules.is_own_key(column) || names_person(column) || field_words(column).iter().all(is_word_for_key)
     };
+    let has_relative = |column: &str| has_relative(column) && !names_person(column);
     let is_crossed = |person: &Operand, other: &Operand| {
         let table = joins.table_of(other);
         let has_owner = names_person(&other.column) && !rules.is_own_key(&other.column) && !rules.cover_people(table);
