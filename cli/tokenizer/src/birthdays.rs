@@ -105,12 +105,12 @@ pub(crate) fn possible_days(birthday: &str) -> Vec<String> {
 
 /// Returns whether `birthday` is a time in UTC that is midnight further east, where the next day has begun.
 pub(crate) fn may_be_eastern_midnight(birthday: &str, format: Option<&str>) -> bool {
+    static MIDNIGHT: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r"[T ](?:1[013-9]|2[0-3]):(?:00|15|30):00(?:\.0+)?(?:Z|\+00(?::?00)?| UTC)$"));
     if let Some((ticks_per_day, ticks)) = format.and_then(ticks_per_day).zip(birthday.parse::<i64>().ok()) {
         let (time_of_day, hour) = (ticks.rem_euclid(ticks_per_day), ticks_per_day / 24);
         return time_of_day % (hour / 4) == 0 && matches!(time_of_day / hour, 10 | 11 | 13..);
     }
-    static MIDNIGHT: LazyLock<Regex> =
-        LazyLock::new(|| crate::compile(r"[T ](?:1[013-9]|2[0-3]):(?:00|15|30):00(?:\.0+)?(?:Z|\+00(?::?00)?| UTC)$"));
     birthday.len() > "1980-05-15T00:00".len() && MIDNIGHT.is_match(birthday)
 }
 
@@ -150,7 +150,8 @@ pub(crate) fn find_birthday<'a>(birthday: &'a str, text: &'a str) -> impl Iterat
                 false => is_wanted(date.as_str()),
             };
             // `10 - 10 - 10` is a dose for each meal.
-            let is_dosage = matches!(*date.as_str().split(" - ").collect::<Vec<_>>(), [first, second, third] if first == second && second == third);
+            let parts: Vec<&str> = date.as_str().split(" - ").collect();
+            let is_dosage = matches!(*parts, [first, second, third] if first == second && second == third);
             if is_whole && !is_dosage && is_birthday() {
                 position = date.end() + following_digits;
                 return Some(date.start()..position);

@@ -103,6 +103,8 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
             ids,
         );
     }
+    let selections = form_urlencoded::parse(form.as_bytes()).filter(|(name, _)| name == "select");
+    let selections: Vec<_> = selections.map(|(_, columns)| columns).collect();
     for (name, values) in parameters().filter(|(_, value)| only_table(value).is_none()) {
         let values = without_aliases(&values, &aliases);
         let parts = name.split("__").flat_map(|part| part.split(['[', ']', ':', '.']));
@@ -127,7 +129,8 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
             [] => in_filter(&values, path, rules, &mut named),
             _ => {}
         }
-        add_all(named, is_widened || filters_only_embedded_record(&name, form), ids);
+        let is_widened = is_widened || !named.is_empty() && filters_only_embedded_record(&name, &selections);
+        add_all(named, is_widened, ids);
     }
     if !ids.is_empty() && parameters().any(|(name, value)| is_widening_setting(&name, &value)) {
         add(OTHER_PEOPLE, ids);
@@ -144,7 +147,7 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
 
 /// Returns whether a parameter such as `patient.id` only empties a member of the other people's rows. PostgREST does that
 /// for a record that `select` embeds without `!inner`.
-fn filters_only_embedded_record(parameter: &str, form: &str) -> bool {
+fn filters_only_embedded_record(parameter: &str, selections: &[Cow<'_, str>]) -> bool {
     let Some((table, _)) = parameter.split_once('.') else {
         return false;
     };
@@ -154,8 +157,7 @@ fn filters_only_embedded_record(parameter: &str, form: &str) -> bool {
             .flat_map(|column| column.split('(').rev().skip(1));
         embeddings.any(|name| name.trim().split([':', '!']).any(|word| word == table) && !name.contains("!inner"))
     };
-    let mut parameters = form_urlencoded::parse(form.as_bytes());
-    parameters.any(|(name, columns)| name == "select" && embeds_loosely(&columns))
+    selections.iter().any(|columns| embeds_loosely(columns))
 }
 
 /// Returns whether a parameter says how to sort. `order[patient_id]=1` may also ask for the orders of patient 1.
