@@ -155,8 +155,8 @@ fn a_parameter_whose_date_is_removed_says_so() {
     );
 }
 
-#[test]
-fn the_local_code_of_a_forgotten_patient_is_removed() {
+/// Returns a run that has seen the patients `p0` to `p149`, and has forgotten the first of them.
+fn run_with_forgotten_patients() -> Run {
     let mut run = fhir_set();
     let names: Vec<String> = (0..200)
         .map(|number| format!("{number}{}", "x".repeat(1_000)))
@@ -166,6 +166,30 @@ fn the_local_code_of_a_forgotten_patient_is_removed() {
             &json!({"resourceType": "Patient", "id": format!("p{id}"), "name": [{"family": "Lee", "given": names}]}),
         );
     }
+    run
+}
+
+#[test]
+fn a_note_that_refers_to_a_forgotten_relative_is_removed() {
+    let mut run = run_with_forgotten_patients();
+    let mut shows_note = |relative: &str| {
+        let result = json!({"resourceType": "Observation", "subject": {"reference": "Patient/p149"},
+            "performer": [{"reference": relative}], "note": [{"text": "Measured at home"}]});
+        run.hide(&result.to_string()).contains("Measured at home")
+    };
+    assert!(shows_note("Patient/p148") && !shows_note("Patient/p0"));
+}
+
+#[test]
+fn the_comment_of_a_free_slot_is_removed_once_somebody_is_forgotten() {
+    let slot = json!({"resourceType": "Slot", "status": "free", "comment": "Cancelled today"});
+    assert_eq!(fhir_set().json(&slot)["comment"], "Cancelled today");
+    assert_eq!(run_with_forgotten_patients().json(&slot)["comment"], "[removed]");
+}
+
+#[test]
+fn the_local_code_of_a_forgotten_patient_is_removed() {
+    let mut run = run_with_forgotten_patients();
     let mut shows_tag = |id: &str| {
         let tag = json!([{"system": "http://h.example", "code": "MR0000001"}]);
         let result = json!({"resourceType": "Observation", "meta": {"tag": tag}, "subject": {"reference": id}});
