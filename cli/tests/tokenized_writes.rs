@@ -216,6 +216,21 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
         ),
         ("patients/8/notes", r#"{"body":"Sister of NAME"}"#, "another's note"),
         (
+            "patients/8",
+            r#"{"conditions":[{"description":"Caught from NAME"}]}"#,
+            "another's note",
+        ),
+        (
+            "patients/8/notes",
+            r#"{"query":"Select a slot","body":"Sister of NAME"}"#,
+            "another's note",
+        ),
+        (
+            "query",
+            r#"{"sql":"SELECT add_note(8, ?)","params":["Sister of NAME"],"patient_id":8}"#,
+            "another's note",
+        ),
+        (
             "notes",
             r#"{"patient_id":["7","8"],"note":["","NAME"]}"#,
             "another's note",

@@ -221,8 +221,7 @@ impl<'a> FieldChecker<'a> {
                 self.is_parameter |= members.iter().any(|(name, text)| {
                     may_have_statement(name) && text.as_text().is_some_and(is_statement) || name == "UpdateExpression"
                 });
-                self.found.notes.may_reach_others |=
-                    members.iter().any(|member| widens_selection(member, self.is_parameter));
+                self.found.notes.may_reach_others |= members.iter().any(widens_selection);
                 let is_patch = members.iter().any(|(name, _)| name == "path");
                 for (name, value) in members {
                     let name = Some(last_name_in(name))
@@ -490,7 +489,9 @@ fn is_statement(text: &str) -> bool {
         .trim_start()
         .get(.."select ".len())
         .is_some_and(|start| start.eq_ignore_ascii_case("select "));
-    is_select || assignments(text).is_some() || is_graphql_request("query", text)
+    // Without a table, it may call a function that writes.
+    let has_table = || text.split_whitespace().any(|word| word.eq_ignore_ascii_case("from"));
+    is_select && has_table() || assignments(text).is_some() || is_graphql_request("query", text)
 }
 
 fn has_name_token(value: &Value) -> bool {

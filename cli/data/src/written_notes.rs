@@ -11,7 +11,7 @@ use symbolon_tokenizer::{
     with_plain_hyphens, with_usual_prefixes,
 };
 
-use crate::named_people::{PEOPLE_MAX, compile, has_things, is_widening};
+use crate::named_people::{OTHER_PEOPLE, PEOPLE_MAX, compile, has_things, is_widening};
 
 /// For each stand-in of a request that the run has shown in the records of only one person, that person.
 #[derive(Default)]
@@ -103,8 +103,14 @@ impl<'a> NoteChecker<'a> {
             is_reference || rules.name_person(name) && !rules.is_own_key(name)
         };
         let members = || members.iter().filter(|_| !self.values.is_empty());
-        let ids = members().filter(has_person).flat_map(|(_, value)| ids_in(value));
-        let people: BTreeSet<PersonToken> = ids.map(|id| self.person_with_id(id)).collect();
+        let mut people = BTreeSet::new();
+        for (_, ids) in members().filter(has_person) {
+            let listed: BTreeSet<PersonToken> = ids_in(ids).into_iter().map(|id| self.person_with_id(id)).collect();
+            if listed.len() > 1 {
+                return self.several_people();
+            }
+            people.extend(listed);
+        }
         if !people.is_empty() {
             return people;
         }
@@ -113,7 +119,17 @@ impl<'a> NoteChecker<'a> {
         let keys = members()
             .filter(|(name, _)| is_key(name))
             .flat_map(|(_, key)| ids_in(key));
-        keys.filter_map(|key| self.owners.get(key)).collect()
+        people.extend(keys.filter_map(|key| self.owners.get(key)));
+        if people.len() > 1 {
+            self.several_people()
+        } else {
+            people
+        }
+    }
+
+    /// Returns the owner of a write to several people's records, whose note may have nobody's name.
+    fn several_people(&self) -> BTreeSet<PersonToken> {
+        BTreeSet::from([self.tokenizer.keys().person_token(OTHER_PEOPLE)])
     }
 
     fn person_with_id(&self, id: &str) -> PersonToken {
@@ -144,7 +160,7 @@ impl<'a> NoteChecker<'a> {
             notes.people.insert(person);
             notes.stand_ins.insert(stand_in);
             notes.unpaired_people.extend(record_people.is_empty().then_some(person));
-            notes.has_mismatch |= record_people.iter().any(|owner| *owner != person);
+            notes.has_mismatch |= !record_people.is_empty() && !record_people.contains(&person);
         }
     }
 }
@@ -166,40 +182,71 @@ fn ids_in(value: &Value) -> Vec<&str> {
     id.into_iter().filter(|id| !["", "0", "-1"].contains(id)).collect()
 }
 
-/// Returns whether a member of this name has the conditions that select records.
+/// Returns whether a member of this name only selects records. A patient's `conditions` are stored.
 pub(crate) fn has_conditions(name: &str) -> bool {
-    [
-        "where",
-        "filter",
-        "filters",
-        "selector",
-        "query",
-        "criteria",
-        "conditions",
-    ]
-    .contains(&name.trim_start_matches('$'))
+    ["where", "filter", "selector", "query"].contains(&name.trim_start_matches('$'))
 }
 
-/// Returns whether a member or a parameter is a condition such as `"$ne": …`, `id__gt=…` or `id=neq.7`. A plain word such as
-/// `not` counts only if it `is_in_condition`.
-pub(crate) fn widens_selection((name, value): &(String, Value), is_in_condition: bool) -> bool {
-    let text = value.as_text().unwrap_or_default();
-    let is_operator = is_in_condition || !name.chars().all(char::is_alphabetic) || text.starts_with('(');
+/// Returns whether a member or a parameter is a condition such as `"$ne": …`, `id__gt=…` or `id=neq.7`.
+pub(crate) fn widens_selection((name, value): &(String, Value)) -> bool {
+    let is_flag = name == "like" && matches!(value, Value::Scalar(flag) if ["true", "false"].contains(&flag.as_str()));
     let mut words = name.split("__").flat_map(|part| part.split(['[', ']', ':', '.']));
-    let has_operand = |rest: &str| {
-        rest.starts_with(char::is_numeric) || ["TKN-", "(", "eq.", "in."].iter().any(|start| rest.starts_with(start))
+    // `le.nguyen` is a user.
+    let is_condition = |(word, rest): (&str, &str)| {
+        let may_be_name = ["le", "ge"].contains(&word) && rest.starts_with(char::is_lowercase);
+        is_widening(word) && !rest.starts_with(' ') && !may_be_name
     };
-    is_operator && words.any(is_widening)
-        || text
-            .split_once('.')
-            .is_some_and(|(word, rest)| is_widening(word) && has_operand(rest))
+    !is_flag && words.any(is_widening)
+        || value
+            .as_text()
+            .and_then(|text| text.split_once('.'))
+            .is_some_and(is_condition)
 }
 
 /// Returns whether the condition of a statement that writes has an alternative, a negation or a subquery.
 pub(crate) fn has_wide_condition(statement: &str) -> bool {
-    static STRING_OR_COMMENT: LazyLock<Regex> = LazyLock::new(|| compile(r#"'(?:[^']|'')*'|"[^"]*"|-- [^\n]*"#));
-    static CONDITION: LazyLock<Regex> = LazyLock::new(|| {
-        compile(r"(?i-u)\bwhere\b(?u:[^;]*)(?:<>|!=|(?:\b|_)id\s*[<>]|\b_?(?:or|not|neq|nin|select)\b)")
+    // Strings, comments, and the words that only end like an id.
+    static IGNORED: LazyLock<Regex> = LazyLock::new(|| {
+        compile(r#"'(?:[^']|'')*'|"[^"]*"|-- [^\n]*|/\*[^!](?s:.*?)\*/|(?i-u:\b(?:acid|fluid|lipid|paid|valid)\b)"#)
     });
-    CONDITION.is_match(&STRING_OR_COMMENT.replace_all(statement, " "))
+    static CONDITION: LazyLock<Regex> =
+        LazyLock::new(|| compile(r"(?i-u)\bwhere\b(?u:[^;]*)(?:<>|!=|id\s*[<>]|\b_?(?:or|not|neq|nin|select)\b)"));
+    CONDITION.is_match(&IGNORED.replace_all(statement, " "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_with_an_operator_widens_a_write() {
+        for (json, expected) in [
+            (r#"{"ward":"neq.icu"}"#, true),
+            (r#"{"patient_id":"not.is.null"}"#, true),
+            (r#"{"ward":"like.A*"}"#, true),
+            (r#"{"NOT":{"visit_id":3}}"#, true),
+            (r#"{"exclude":"v3"}"#, true),
+            (r#"{"like":true,"author":"le.nguyen","answer":"not. Later"}"#, false),
+        ] {
+            let Ok(Value::Object(members)) = Value::parse(json) else {
+                panic!("{json}")
+            };
+            assert_eq!(members.iter().any(widens_selection), expected, "{json}");
+        }
+    }
+
+    #[test]
+    fn a_range_of_ids_or_an_alternative_widens_a_statement() {
+        for (condition, expected) in [
+            ("patientId > 7", true),
+            ("patient_id = 7 /* a; b */ OR ward = 3", true),
+            ("patient_id = 7 AND paid > 0 /* or not */", false),
+        ] {
+            assert_eq!(
+                has_wide_condition(&format!("UPDATE v SET note = ? WHERE {condition}")),
+                expected,
+                "{condition}"
+            );
+        }
+    }
 }

@@ -541,6 +541,7 @@ impl Table {
         };
         let is_id = |id: &str| id.contains(char::is_numeric) && !id.contains(' ') && !is_dose(id);
         let form = |text: &str| (text.contains(char::is_numeric), text.contains(char::is_alphabetic));
+        let has_capital = |text: &str| text.contains(|sign: char| sign.is_alphabetic() && !sign.is_lowercase());
         // With a name in the first column, the cells before `position` must be like those of this row.
         let is_like_this_row = |line: &str, position: usize| {
             let pairs = || {
@@ -556,7 +557,9 @@ impl Table {
                     .any(|(id, column)| self.id_columns.binary_search(&column).is_ok() && is_id(id));
             has_id
                 && pairs().all(|(value, cell)| form(value) == form(&cell.text))
-                && pairs().any(|(value, _)| value.contains(|sign: char| sign.is_alphabetic() && !sign.is_lowercase()))
+                && pairs().any(|(value, cell)| {
+                    value.contains(char::is_alphabetic) && (has_capital(value) || !has_capital(&cell.text))
+                })
         };
         // Notes have commas too, but with a space after them, and their last line has no id.
         let has_row_with_id = |(position, cell): &(usize, &Cell)| {

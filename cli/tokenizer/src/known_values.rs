@@ -371,7 +371,7 @@ impl KnownValues {
             let is_beside_name = |range: &Range<usize>| {
                 let mut sides = [range.start.wrapping_sub(1), range.end].into_iter();
                 text[range.clone()].starts_with(char::is_uppercase)
-                    && sides.any(|gap| gaps.contains(&gap) && text.as_bytes().get(gap) == Some(&b' '))
+                    && sides.any(|gap| gaps.contains(&gap) && matches!(text.as_bytes().get(gap), Some(b' ' | b'-')))
             };
             names.retain(|found| !negations.contains(&found.range.start) || is_beside_name(&found.range));
         }

@@ -580,11 +580,11 @@ impl<'a> Planner<'a> {
                     .or_else(|| personal_kind(names.map(stem_of)))
                     .or_else(|| kind_by_ending(name))
                     .or_else(|| {
-                        kind_of_parent(names[1]).filter(|_| {
+                        kind_of_parent(names[1]).filter(|kind| {
+                            // One word under `address.home` can be an answer, such as `Owned`.
+                            let is_distinctive = |sign: char| sign.is_numeric() || matches!(sign, '@' | ' ');
                             is_label_of_item(&normalize(name))
-                                && scalar
-                                    .canonical()
-                                    .contains(|sign: char| sign.is_numeric() || sign == '@')
+                                && (*kind == Kind::Name || scalar.canonical().contains(is_distinctive))
                         })
                     })
                     .or_else(|| {

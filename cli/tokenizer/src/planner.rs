@@ -565,7 +565,10 @@ impl<'a> Planner<'a> {
                 has_other_name,
                 names_thing: is_own_name
                     && (is_word_for_drugs(place.name)
-                        || place.is_in_own_record && owners.people.is_empty() && is_named_thing(place.name)),
+                        || place.is_in_own_record
+                            && owners.people.is_empty()
+                            && is_named_thing(place.name)
+                            && !place.name.to_ascii_lowercase().starts_with("prescription")),
                 is_name_of_record: is_own_name && owners.is_thing && place.person.is_none(),
                 has_certain_person: owners.is_certain || place.has_certain_person,
                 is_object_id: false,

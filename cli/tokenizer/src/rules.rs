@@ -449,6 +449,14 @@ impl Rules {
         self.for_column(name).is_some_and(|rule| rule.names_person())
     }
 
+    /// Returns whether a column of this name is the only person field apart from a table's own key.
+    pub fn is_only_person_field(&self, name: &str) -> bool {
+        let fields = self
+            .iter()
+            .filter(|rule| rule.names_person() && !self.is_own_key(&rule.field));
+        self.name_person(name) && fields.count() == 1
+    }
+
     /// Returns whether a column of this name is the key of its own table, as `id` is.
     pub fn is_own_key(&self, name: &str) -> bool {
         is_named_id(name) || is_general_key(name) && self.for_column(name).is_some_and(|rule| rule.is_plain_person_id())

@@ -94,12 +94,13 @@ fn only_the_answers_of_a_batch_that_may_be_an_erased_persons_are_withheld() {
 
 #[test]
 fn two_stray_quotation_marks_are_told_from_a_note_with_commas() {
-    for (note, is_valid) in [
-        ("sore\nBob Ray,8,cut 5", false),
-        ("sore\nRay,8,cut 5", false),
-        ("Labs\nglucose,95,normal", true),
+    for (name, note, is_valid) in [
+        ("Ann Quill", "sore\nBob Ray,8,cut 5", false),
+        ("Ann Quill", "sore\nRay,8,cut 5", false),
+        ("ann quill", "sore\nbob ray,8,cut 5", false),
+        ("Ann Quill", "Labs\nglucose,95,normal", true),
     ] {
-        let table = format!("name,patient_id,code\nAnn Quill,7,\"{note}\"\n");
+        let table = format!("name,patient_id,code\n{name},7,\"{note}\"\n");
         let result = run_with("patient_id=person; name=name; code=keep").stream(table.as_bytes(), None, usize::MAX);
         assert_eq!(result.is_ok(), is_valid, "{note}");
     }

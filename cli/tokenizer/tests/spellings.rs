@@ -231,10 +231,10 @@ fn the_values_of_an_erased_person_get_tokens_that_never_turn_back() {
 }
 
 #[test]
-fn the_name_of_a_drug_stays_in_a_prompt_and_that_of_a_contact_does_not() {
+fn the_name_of_a_drug_stays_in_a_prompt_and_that_on_a_prescription_does_not() {
     let mut run = new_run(false);
     run.json(&patient(
-        json!({"medications": [{"name": "Folic Acid"}], "contacts": [{"name": "Tom Lee"}]}),
+        json!({"medications": [{"name": "Folic Acid"}], "prescriptions": [{"name": "Tom Lee"}]}),
     ));
     assert_eq!(blank(&run.prompt("Folic acid for Tom Lee")), "Folic acid for _");
 }
@@ -330,4 +330,15 @@ fn the_output_of_a_function_must_be_text() {
             is_text
         );
     }
+}
+
+#[test]
+fn a_removed_value_under_a_label_is_found_without_a_digit() {
+    let members = json!({"address": {"home": "Rose Cottage"}, "mother_name": {"primary": "Greta Holm"}});
+    assert_eq!(note_beside(members, "at Rose Cottage with Greta Holm"), "at _ with _");
+}
+
+#[test]
+fn the_surname_no_is_found_after_a_hyphen() {
+    assert!(!note_beside(json!({"last_name": "No"}), "Ann-No came").contains("No"));
 }

@@ -11,7 +11,7 @@ mod sql_writes;
 mod statements;
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use symbolon_tokenizer::field_names::{is_word_for_any_record, is_word_for_patient, precedes_person};
 use symbolon_tokenizer::json::{Scalar, Value};
@@ -103,8 +103,7 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
             ids,
         );
     }
-    let selections = form_urlencoded::parse(form.as_bytes()).filter(|(name, _)| name == "select");
-    let selections: Vec<_> = selections.map(|(_, columns)| columns).collect();
+    let embedded_tables = loosely_embedded_tables(form);
     for (name, values) in parameters().filter(|(_, value)| only_table(value).is_none()) {
         let values = without_aliases(&values, &aliases);
         let parts = name.split("__").flat_map(|part| part.split(['[', ']', ':', '.']));
@@ -129,8 +128,10 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
             [] => in_filter(&values, path, rules, &mut named),
             _ => {}
         }
-        let is_widened = is_widened || !named.is_empty() && filters_only_embedded_record(&name, &selections);
-        add_all(named, is_widened, ids);
+        let is_embedded = name
+            .split_once('.')
+            .is_some_and(|(table, _)| embedded_tables.contains(table));
+        add_all(named, is_widened || is_embedded, ids);
     }
     if !ids.is_empty() && parameters().any(|(name, value)| is_widening_setting(&name, &value)) {
         add(OTHER_PEOPLE, ids);
@@ -145,19 +146,22 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
     }
 }
 
-/// Returns whether a parameter such as `patient.id` only empties a member of the other people's rows. PostgREST does that
-/// for a record that `select` embeds without `!inner`.
-fn filters_only_embedded_record(parameter: &str, selections: &[Cow<'_, str>]) -> bool {
-    let Some((table, _)) = parameter.split_once('.') else {
-        return false;
-    };
-    let embeds_loosely = |columns: &str| {
-        let mut embeddings = columns
+/// Returns the names of the records that PostgREST's `select` embeds without `!inner`. A parameter such as `patient.id`
+/// then only empties that member of the other people's rows.
+fn loosely_embedded_tables(form: &str) -> HashSet<String> {
+    let mut tables = HashSet::new();
+    for (_, columns) in form_urlencoded::parse(form.as_bytes()).filter(|(name, _)| name == "select") {
+        let embeddings = columns
             .split([',', ')'])
             .flat_map(|column| column.split('(').rev().skip(1));
-        embeddings.any(|name| name.trim().split([':', '!']).any(|word| word == table) && !name.contains("!inner"))
-    };
-    selections.iter().any(|columns| embeds_loosely(columns))
+        let loose_embeddings = embeddings.filter(|name| !name.contains("!inner"));
+        tables.extend(
+            loose_embeddings
+                .flat_map(|name| name.trim().split([':', '!']))
+                .map(str::to_owned),
+        );
+    }
+    tables
 }
 
 /// Returns whether a parameter says how to sort. `order[patient_id]=1` may also ask for the orders of patient 1.

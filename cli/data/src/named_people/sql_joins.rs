@@ -90,7 +90,7 @@ pub(super) fn joins_through_other_person(sql: &str, rules: &Rules) -> bool {
         let is_word_for_key = |word: &String| KEY_WORDS.split(' ').any(|other| other == word);
         rules.is_own_key(column) || names_person(column) || field_words(column).iter().all(is_word_for_key)
     };
-    let has_relative = |column: &str| has_relative(column) && !names_person(column);
+    let has_relative = |column: &str| has_relative(column) && !rules.is_only_person_field(column);
     let is_crossed = |person: &Operand, other: &Operand| {
         let table = joins.table_of(other);
         let has_owner = names_person(&other.column) && !rules.is_own_key(&other.column) && !rules.cover_people(table);
@@ -109,4 +109,21 @@ fn has_relative(column: &str) -> bool {
     let is_relative =
         |word: &String| is_word_for_relative(word) || ["baby", "contact", "donor", "related"].contains(&&**word);
     field_words(column).iter().any(is_relative)
+}
+
+#[cfg(test)]
+mod tests {
+    use symbolon_tokenizer::Rule;
+
+    use super::*;
+
+    #[test]
+    fn a_relative_is_the_person_only_without_another_person_field() {
+        let sql = "SELECT p.id, v.code FROM patients p JOIN visits v ON v.mother_id = p.id";
+        let mut rules = Rules::default();
+        for (field, expected) in [("id", true), ("mother_id", false), ("patient_id", true)] {
+            rules.set(Rule::new(field, "person").unwrap());
+            assert_eq!(joins_through_other_person(sql, &rules), expected, "{field}");
+        }
+    }
 }
