@@ -216,6 +216,11 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
         ),
         ("patients/8/notes", r#"{"body":"Sister of NAME"}"#, "another's note"),
         (
+            "visits",
+            r#"{"patient_id":"8","patient":{"id":"7"},"note":"Exposed to NAME"}"#,
+            "another's note",
+        ),
+        (
             "patients/8",
             r#"{"conditions":[{"description":"Caught from NAME"}]}"#,
             "another's note",

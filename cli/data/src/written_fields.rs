@@ -490,7 +490,10 @@ fn is_statement(text: &str) -> bool {
         .get(.."select ".len())
         .is_some_and(|start| start.eq_ignore_ascii_case("select "));
     // Without a table, it may call a function that writes.
-    let has_table = || text.split_whitespace().any(|word| word.eq_ignore_ascii_case("from"));
+    let has_table = || {
+        text.split([' ', '\n', '\t', ')', '*'])
+            .any(|word| word.eq_ignore_ascii_case("from"))
+    };
     is_select && has_table() || assignments(text).is_some() || is_graphql_request("query", text)
 }
 

@@ -11,7 +11,7 @@ use symbolon_tokenizer::{
     with_plain_hyphens, with_usual_prefixes,
 };
 
-use crate::named_people::{OTHER_PEOPLE, PEOPLE_MAX, compile, has_things, is_widening};
+use crate::named_people::{PEOPLE_MAX, compile, has_things, is_widening};
 
 /// For each stand-in of a request that the run has shown in the records of only one person, that person.
 #[derive(Default)]
@@ -103,14 +103,8 @@ impl<'a> NoteChecker<'a> {
             is_reference || rules.name_person(name) && !rules.is_own_key(name)
         };
         let members = || members.iter().filter(|_| !self.values.is_empty());
-        let mut people = BTreeSet::new();
-        for (_, ids) in members().filter(has_person) {
-            let listed: BTreeSet<PersonToken> = ids_in(ids).into_iter().map(|id| self.person_with_id(id)).collect();
-            if listed.len() > 1 {
-                return self.several_people();
-            }
-            people.extend(listed);
-        }
+        let ids = members().filter(has_person).flat_map(|(_, value)| ids_in(value));
+        let people: BTreeSet<PersonToken> = ids.map(|id| self.person_with_id(id)).collect();
         if !people.is_empty() {
             return people;
         }
@@ -119,17 +113,7 @@ impl<'a> NoteChecker<'a> {
         let keys = members()
             .filter(|(name, _)| is_key(name))
             .flat_map(|(_, key)| ids_in(key));
-        people.extend(keys.filter_map(|key| self.owners.get(key)));
-        if people.len() > 1 {
-            self.several_people()
-        } else {
-            people
-        }
-    }
-
-    /// Returns the owner of a write to several people's records, whose note may have nobody's name.
-    fn several_people(&self) -> BTreeSet<PersonToken> {
-        BTreeSet::from([self.tokenizer.keys().person_token(OTHER_PEOPLE)])
+        keys.filter_map(|key| self.owners.get(key)).collect()
     }
 
     fn person_with_id(&self, id: &str) -> PersonToken {
@@ -160,7 +144,7 @@ impl<'a> NoteChecker<'a> {
             notes.people.insert(person);
             notes.stand_ins.insert(stand_in);
             notes.unpaired_people.extend(record_people.is_empty().then_some(person));
-            notes.has_mismatch |= !record_people.is_empty() && !record_people.contains(&person);
+            notes.has_mismatch |= record_people.iter().any(|owner| *owner != person);
         }
     }
 }
@@ -184,7 +168,7 @@ fn ids_in(value: &Value) -> Vec<&str> {
 
 /// Returns whether a member of this name only selects records. A patient's `conditions` are stored.
 pub(crate) fn has_conditions(name: &str) -> bool {
-    ["where", "filter", "selector", "query"].contains(&name.trim_start_matches('$'))
+    ["where", "filter", "filters", "criteria", "selector", "query"].contains(&name.trim_start_matches('$'))
 }
 
 /// Returns whether a member or a parameter is a condition such as `"$ne": …`, `id__gt=…` or `id=neq.7`.
@@ -194,7 +178,7 @@ pub(crate) fn widens_selection((name, value): &(String, Value)) -> bool {
     // `le.nguyen` is a user.
     let is_condition = |(word, rest): (&str, &str)| {
         let may_be_name = ["le", "ge"].contains(&word) && rest.starts_with(char::is_lowercase);
-        is_widening(word) && !rest.starts_with(' ') && !may_be_name
+        is_widening(word) && rest.starts_with(|sign: char| !sign.is_whitespace()) && !may_be_name
     };
     !is_flag && words.any(is_widening)
         || value
@@ -207,11 +191,12 @@ pub(crate) fn widens_selection((name, value): &(String, Value)) -> bool {
 pub(crate) fn has_wide_condition(statement: &str) -> bool {
     // Strings, comments, and the words that only end like an id.
     static IGNORED: LazyLock<Regex> = LazyLock::new(|| {
-        compile(r#"'(?:[^']|'')*'|"[^"]*"|-- [^\n]*|/\*[^!](?s:.*?)\*/|(?i-u:\b(?:acid|fluid|lipid|paid|valid)\b)"#)
+        compile(r#"'(?:[^']|'')*'|"[^"]*"|-- [^\n]*|/\*(?s:.*?)\*/|(?i-u:(?:\b|_)(?:acid|fluid|lipid|paid|valid)\b)"#)
     });
     static CONDITION: LazyLock<Regex> =
         LazyLock::new(|| compile(r"(?i-u)\bwhere\b(?u:[^;]*)(?:<>|!=|id\s*[<>]|\b_?(?:or|not|neq|nin|select)\b)"));
-    CONDITION.is_match(&IGNORED.replace_all(statement, " "))
+    // MySQL and MariaDB run what such a comment has.
+    statement.contains("/*!") || statement.contains("/*M!") || CONDITION.is_match(&IGNORED.replace_all(statement, " "))
 }
 
 #[cfg(test)]
@@ -226,7 +211,10 @@ mod tests {
             (r#"{"ward":"like.A*"}"#, true),
             (r#"{"NOT":{"visit_id":3}}"#, true),
             (r#"{"exclude":"v3"}"#, true),
-            (r#"{"like":true,"author":"le.nguyen","answer":"not. Later"}"#, false),
+            (
+                r#"{"like":true,"author":"le.nguyen","answer":"not. Later","side":"Lt."}"#,
+                false,
+            ),
         ] {
             let Ok(Value::Object(members)) = Value::parse(json) else {
                 panic!("{json}")
@@ -240,7 +228,9 @@ mod tests {
         for (condition, expected) in [
             ("patientId > 7", true),
             ("patient_id = 7 /* a; b */ OR ward = 3", true),
-            ("patient_id = 7 AND paid > 0 /* or not */", false),
+            ("patient_id = 7 /**/ OR ward = 3 /* a */", true),
+            ("patient_id = 7 /*M! OR ward = 3 */", true),
+            ("patient_id = 7 AND amount_paid > 0 /* or not */", false),
         ] {
             assert_eq!(
                 has_wide_condition(&format!("UPDATE v SET note = ? WHERE {condition}")),
