@@ -159,7 +159,7 @@ impl Ids {
     }
 }
 
-/// Returns the `refusal` for one spelling as that for another. The user knows only the token that the output has had.
+/// Returns `refusal` with the token that was `shown` in place of the `refused` one, which the user has never seen.
 fn with_other_token(refusal: &Error, refused: &PersonToken, shown: &PersonToken) -> Error {
     let mut error = refusal.clone();
     error.message = error.message.replace(&refused.to_string(), &shown.to_string());

@@ -10,10 +10,11 @@ use crate::keys::{Person, PersonToken};
 use crate::known_person::{KnownPerson, NAME_WORDS_MAX, VALUE_CHARS_MIN, is_code_or_date, is_initial};
 use crate::name_matches::{
     continued_names, find_single_characters, find_with_other_punctuation, find_with_umlauts, is_single_character,
-    joins_two_names, last_word_of_preview, split_at_fields, without_middle_names, without_overlaps,
+    joins_two_names, last_word_of_preview, remove_negations, retain_initials_of, split_at_fields, without_middle_names,
+    without_overlaps,
 };
 use crate::numbers::find_regrouped;
-use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, has_word_of_name, is_negation, without_credentials};
+use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, has_word_of_name, without_credentials};
 use crate::person_ids::is_person_id;
 use crate::recent::Recent;
 use crate::rules::Kind;
@@ -359,21 +360,7 @@ impl KnownValues {
         }
         // A search that has reached the limit must still exceed it.
         if names.len() <= REPLACEMENTS_MAX {
-            let negations = names.iter().filter(|found| is_negation(text, found.range.clone()));
-            let negations: HashSet<usize> = negations.map(|found| found.range.start).collect();
-            // Beside the first name, the word is the surname.
-            let others = names
-                .iter()
-                .filter(|found| !negations.is_empty() && !negations.contains(&found.range.start));
-            let gaps: HashSet<usize> = others
-                .flat_map(|found| [found.range.start.wrapping_sub(1), found.range.end])
-                .collect();
-            let is_beside_name = |range: &Range<usize>| {
-                let mut sides = [range.start.wrapping_sub(1), range.end].into_iter();
-                text[range.clone()].starts_with(char::is_uppercase)
-                    && sides.any(|gap| gaps.contains(&gap) && matches!(text.as_bytes().get(gap), Some(b' ' | b'-')))
-            };
-            names.retain(|found| !negations.contains(&found.range.start) || is_beside_name(&found.range));
+            remove_negations(text, &mut names);
         }
         let word_of = |name: &Finding| fold(&text[name.range.clone()]);
         let has_two_words = || {
@@ -381,14 +368,8 @@ impl KnownValues {
             names.iter().any(|other| Some(word_of(other)) != first)
         };
         if kind != Kind::Term || has_two_words() {
-            // A letter is an initial only in front of a name, unlike that of hepatitis B.
             if !initials.is_empty() && initials.len() <= REPLACEMENTS_MAX {
-                let starts: HashSet<usize> = names.iter().map(|name| name.range.start).collect();
-                initials.retain(|initial| {
-                    let rest = &text[initial.range.end..];
-                    let rest = rest.strip_prefix('.').unwrap_or(rest);
-                    starts.contains(&(text.len() - rest.strip_prefix(' ').unwrap_or(rest).len()))
-                });
+                retain_initials_of(text, &names, &mut initials);
             }
             others.extend(names.into_iter().chain(initials));
         }

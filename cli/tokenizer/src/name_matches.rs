@@ -1,7 +1,7 @@
 //! Decides which of the known values that match in a text are meant. In `John Smith, Jane Doe`, Jane Smith matches too.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Range;
 use std::sync::LazyLock;
 
@@ -9,6 +9,7 @@ use regex::Regex;
 
 use crate::REPLACEMENTS_MAX;
 use crate::csv::SEPARATORS;
+use crate::ordinary_words::is_negation;
 use crate::text::{Finding, FoldedText, Replacement, continues_word, fold, is_unspaced, words};
 use crate::value_forms::without_umlauts;
 
@@ -291,4 +292,33 @@ pub(crate) fn split_at_fields(text: &str, range: Range<usize>) -> Vec<Range<usiz
     }
     parts.push(start..range.end);
     parts
+}
+
+/// Removes the `names` in `text` that read as a negation, such as the first word of "No allergies".
+pub(crate) fn remove_negations(text: &str, names: &mut Vec<Finding>) {
+    let negations = names.iter().filter(|found| is_negation(text, found.range.clone()));
+    let negations: HashSet<usize> = negations.map(|found| found.range.start).collect();
+    // Beside the first name, the word is the surname.
+    let others = names
+        .iter()
+        .filter(|found| !negations.is_empty() && !negations.contains(&found.range.start));
+    let gaps: HashSet<usize> = others
+        .flat_map(|found| [found.range.start.wrapping_sub(1), found.range.end])
+        .collect();
+    let is_beside_name = |range: &Range<usize>| {
+        let mut sides = [range.start.wrapping_sub(1), range.end].into_iter();
+        text[range.clone()].starts_with(char::is_uppercase)
+            && sides.any(|gap| gaps.contains(&gap) && matches!(text.as_bytes().get(gap), Some(b' ' | b'-')))
+    };
+    names.retain(|found| !negations.contains(&found.range.start) || is_beside_name(&found.range));
+}
+
+/// Keeps only the `initials` in front of one of the `names`, unlike the letter of hepatitis B.
+pub(crate) fn retain_initials_of(text: &str, names: &[Finding], initials: &mut Vec<Finding>) {
+    let starts: HashSet<usize> = names.iter().map(|name| name.range.start).collect();
+    initials.retain(|initial| {
+        let rest = &text[initial.range.end..];
+        let rest = rest.strip_prefix('.').unwrap_or(rest);
+        starts.contains(&(text.len() - rest.strip_prefix(' ').unwrap_or(rest).len()))
+    });
 }
