@@ -186,14 +186,15 @@ impl Table {
         let rows = titles
             .lines()
             .filter_map(|line| parse_row(line, self.separator, true).ok()?);
-        let mut rows = rows.filter(|row| row.cells.len() == self.columns.names.len() && row.cells.len() > 2);
+        let mut rows = rows.filter(|row| row.cells.len() == self.columns.names.len() && row.cells.len() > 1);
         rows.any(|Row { cells, .. }| {
             let texts = || cells.iter().map(|cell| cell.text.trim());
             let is_id = |id: &str| {
                 id.contains(char::is_numeric) && !id.contains([' ', ':']) && !is_date(id, None) && is_alike(id)
             };
+            let could_be_year = |id: &str| cells.len() == 2 && matches!(id.parse(), Ok(1900..2100_u16));
             // Spreadsheets number their columns, and titles have labels.
-            self.ids_in(&cells).any(is_id)
+            self.ids_in(&cells).any(|id| is_id(id) && !could_be_year(id))
                 && 2 * texts().filter(|text| !text.is_empty()).count() > cells.len()
                 && !texts().any(|text| text.ends_with(':'))
                 && !texts().all(|text| text.len() <= 3)

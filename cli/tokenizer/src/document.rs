@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::dates::Shift;
-use crate::envelopes::{Failure, has_things, is_group_of_people, is_word_for_drugs, is_wrapper};
+use crate::envelopes::{Failure, has_things, is_field_of_outcome, is_group_of_people, is_word_for_drugs, is_wrapper};
 use crate::fhir::Mask;
 use crate::field_words::field_words;
 use crate::free_text::KEPT_DIGITS_MAX;
@@ -37,7 +37,7 @@ pub enum Layout {
     Verbatim(String),
 }
 
-/// The patients of the FHIR resources that are about several, by the numbers of those resources.
+/// The other people to whom FHIR resources and other records refer, by the numbers of those.
 pub(crate) type MentionedPatients = HashMap<u32, Arc<[PersonToken]>>;
 
 /// A record whose values have been matched with their rules.
@@ -127,10 +127,18 @@ impl Document {
             || !ids.is_empty()
                 && (asks_for_things || !has_own_records)
                 && self.root.has_field_outside(&is_named, false, &could_be_theirs);
+        // A relative's record does not say whose the values beside it are.
+        let describes_somebody = |position: usize, _| {
+            let field = self.fields.get(position);
+            field.is_some_and(|field| is_unowned(field) && !is_field_of_outcome(&field.rule.field))
+        };
+        let lacks_record = |answer: &Part| {
+            answer.has_values_without_record() || answer.has_content_outside_records(&describes_somebody)
+        };
         let has_answer_without_record = self
             .root
             .answers()
-            .is_some_and(|answers| answers.iter().any(Part::has_values_without_record));
+            .is_some_and(|answers| answers.iter().any(lacks_record));
         for id in ids.iter().filter(|id| is_person_id(id)) {
             if needs_all || has_answer_without_record || self.people.iter().any(|(_, other)| other == id) {
                 self.people.push((keys.person_token(id), id.clone()));
@@ -143,7 +151,7 @@ impl Document {
         match self.root.answers().filter(|_| !needs_all) {
             Some(answers) => answers
                 .iter_mut()
-                .filter(|answer| answer.has_values_without_record())
+                .filter(|answer| lacks_record(answer))
                 .for_each(require_keys),
             None => require_keys(&mut self.root),
         }
@@ -325,6 +333,16 @@ impl Part {
 
     fn has_values_without_record(&self) -> bool {
         self.has_part(|part| matches!(part, Self::Field(_))) && !self.has_part(|part| matches!(part, Self::Record(..)))
+    }
+
+    /// Returns whether this answer of a batch has a field outside all records that `is_wanted`. Its status and its headers
+    /// do not count.
+    fn has_content_outside_records(&self, is_wanted: &impl Fn(usize, bool) -> bool) -> bool {
+        let has_content = |(name, part): &(MemberName, Self)| {
+            matches!(name.printable(), Some("result" | "data" | "body"))
+                && part.has_field_outside(&|_| true, false, is_wanted)
+        };
+        matches!(self, Self::Object(members) if members.iter().any(has_content))
     }
 
     /// Returns whether this part `is_wanted`, or one inside it that is in no record.

@@ -203,6 +203,13 @@ pub(crate) fn is_word_for_drugs(name: &str) -> bool {
     ["drug", "med", "medication", "medicine", "vaccine"].contains(&normalize(name).trim_end_matches('s'))
 }
 
+/// Returns whether a member of this name says how much of a drug is taken, or how.
+pub(crate) fn is_field_of_dose(name: &str) -> bool {
+    ["dosage", "dose", "frequency", "route", "sig", "strength"]
+        .iter()
+        .any(|word| name.eq_ignore_ascii_case(word))
+}
+
 /// Returns whether an object has a list such as `items` or `visits`.
 pub(crate) fn has_list_of_records(members: &[(String, Value)]) -> bool {
     members

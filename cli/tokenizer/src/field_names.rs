@@ -342,7 +342,7 @@ pub(crate) fn is_other_role(name: &str) -> bool {
 }
 
 /// Returns whether a field of this name refers to a record in another table.
-pub(crate) fn is_foreign_key(name: &str) -> bool {
+pub fn is_foreign_key(name: &str) -> bool {
     let letters = normalize(name);
     let mut stems = ["number", "num", "key", "uuid", "mrn"]
         .iter()

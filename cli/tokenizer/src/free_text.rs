@@ -65,8 +65,10 @@ impl StandInWriter<'_> {
         let searched_patients: Vec<_> = searched_patients
             .map(|patient| self.tokenizer.token_for_values(*patient))
             .collect();
-        let has_all_patients =
-            !known_values.has_forgotten() || searched_patients.iter().all(|patient| known_values.has_name(*patient));
+        // Outside FHIR, another id can be a doctor's or a second one, which has never had a name.
+        let has_all_patients = !field.is_fhir
+            || !known_values.has_forgotten()
+            || searched_patients.iter().all(|patient| known_values.has_name(*patient));
         let has_name = person.is_some_and(is_named) && second_person.is_none_or(is_named) && has_all_patients;
         let may_be_forgotten = person.is_some() && known_values.has_forgotten();
         // In a stream of notes, the people may never have had a name.

@@ -50,6 +50,7 @@ pub mod python;
 mod reader;
 mod recent;
 mod record_forms;
+mod related_people;
 mod restore;
 mod reveal;
 mod rows;
@@ -81,7 +82,7 @@ pub use keys::{
 pub use links::{ContinuedRequest, Link, page_parameter};
 pub use markup::Markup;
 pub use notices::{Notice, NoticeKind};
-pub use person_fields::is_general_key;
+pub use person_fields::{is_general_key, is_second_id};
 pub use person_ids::{id_in_link, ids_in_cell, long_salesforce_id, unpadded_spelling, usual_spelling};
 pub use reader::{Format, Record, RecordReader};
 pub use record_forms::{FieldList, RecordForms, SampledForms};

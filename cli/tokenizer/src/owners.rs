@@ -581,10 +581,8 @@ impl<'a> Planner<'a> {
                     .or_else(|| kind_by_ending(name))
                     .or_else(|| {
                         kind_of_parent(names[1]).filter(|kind| {
-                            // One word under `address.home` can be an answer, such as `Owned`.
-                            let is_distinctive = |sign: char| sign.is_numeric() || matches!(sign, '@' | ' ');
                             is_label_of_item(&normalize(name))
-                                && (*kind == Kind::Name || scalar.canonical().contains(is_distinctive))
+                                && (*kind == Kind::Name || is_contact_detail(names[1], scalar.canonical()))
                         })
                     })
                     .or_else(|| {
@@ -640,6 +638,18 @@ fn fits_kind(name: &str, value: &str, kind: Kind) -> bool {
         }
         _ => true,
     }
+}
+
+/// Returns whether a `value` under a label such as `phone.work` is a number or an address, and no answer like `Do not call`.
+fn is_contact_detail(parent: &str, value: &str) -> bool {
+    let has_proper_name = || {
+        value
+            .split(' ')
+            .skip(1)
+            .any(|word| !word.starts_with(char::is_lowercase))
+    };
+    value.contains(|sign: char| sign.is_numeric() || sign == '@')
+        || normalize(parent).contains("addr") && has_proper_name()
 }
 
 /// Returns the kind of a removed field such as `Previous Surname` or `Town`, for which no rule is proposed.

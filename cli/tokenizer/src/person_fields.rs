@@ -514,7 +514,7 @@ fn has_table_alias(name: &str) -> bool {
 }
 
 /// Returns whether a field of this name has another id of its record's person, by which an API may look them up.
-pub(crate) fn is_second_id(field: &str) -> bool {
+pub fn is_second_id(field: &str) -> bool {
     let name = normalize(field);
     // A `patient_id` beside a name is more often that of somebody else.
     let is_number = name

@@ -7,9 +7,9 @@ use crate::dates::{MONGODB_FORMAT, Shift, is_present_time};
 use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, is_field_of_page};
 use crate::envelopes::{
     Failure, are_alike, are_answers, has_list_of_records, has_only_scalars, has_opaque_records, has_subjects,
-    has_things, is_container, is_error_member, is_field_of_outcome, is_group_of_people, is_list_wrapper,
-    is_named_thing, is_no_error, is_page_link, is_type_wrapper, is_word_for_drugs, is_wrapper, reports_failure,
-    signals_error,
+    has_things, is_container, is_error_member, is_field_of_dose, is_field_of_outcome, is_group_of_people,
+    is_list_wrapper, is_named_thing, is_no_error, is_page_link, is_type_wrapper, is_word_for_drugs, is_wrapper,
+    reports_failure, signals_error,
 };
 use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
 use crate::field_names::{
@@ -484,6 +484,7 @@ impl<'a> Planner<'a> {
             .flatten();
 
         let is_property = place.is_item && is_labelled_value(place.name, &members);
+        let has_dose = place.is_in_own_record && members.iter().any(|(name, _)| is_field_of_dose(name));
         let has_like_entries = !has_field_names && are_alike(&members);
 
         parts.reserve_exact(members.len());
@@ -568,7 +569,8 @@ impl<'a> Planner<'a> {
                         || place.is_in_own_record
                             && owners.people.is_empty()
                             && is_named_thing(place.name)
-                            && !place.name.to_ascii_lowercase().starts_with("prescription")),
+                            // A prescription without a dose may have the name of a person.
+                            && (has_dose || !place.name.to_ascii_lowercase().starts_with("prescription"))),
                 is_name_of_record: is_own_name && owners.is_thing && place.person.is_none(),
                 has_certain_person: owners.is_certain || place.has_certain_person,
                 is_object_id: false,
@@ -641,6 +643,7 @@ impl<'a> Planner<'a> {
             }
         }
         self.note_doubts(first_field, &owners);
+        self.note_related_people(first_field, owners.people.first().copied().filter(|_| !place.is_fhir));
         Part::record(owners.people.into_iter().chain(listed_people), Part::Object(parts))
     }
 

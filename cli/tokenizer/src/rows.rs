@@ -89,6 +89,7 @@ impl Planner<'_> {
             parts.push(self.plan(value, place));
         }
         self.note_doubts(0, &owners);
+        self.note_related_people(0, owners.people.first().copied());
         let row = self.guard_unowned_fields(Part::record(owners.people, Part::Row(parts)), (0, 0), None, false);
         let row = Part::record(listed_people, row);
         let row = Part::record(std::mem::take(&mut self.mentioned_people), row);

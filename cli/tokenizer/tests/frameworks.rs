@@ -83,13 +83,22 @@ fn an_amount_is_no_reference_to_a_patient() {
 #[test]
 fn only_the_answers_of_a_batch_that_may_be_an_erased_persons_are_withheld() {
     let mut run = run_with("patient_id=person; name=name; code=keep");
-    let batch = r#"[{"data":{"code":"B20"}},{"data":{"patient_id":7,"name":"Ann","code":"E11"}}]"#;
-    let mut document = run.tokenizer.plan(Value::parse(batch).unwrap().into());
-    document.attribute_to(&["8".into(), "7".into()], false, run.tokenizer.keys());
-    let Outcome::Shown(shown) = run.tokenizer.tokenize(&document, &run.lookups, &mut Vec::new()) else {
-        panic!("the batch is left out");
-    };
-    assert!(shown.to_json().contains("E11") && !shown.to_json().contains("B20"));
+    for unowned in [
+        r#"{"code":"B20"}"#,
+        r#"{"code":"B20","mother":{"patient_id":77,"name":"Eve"}}"#,
+    ] {
+        let batch =
+            format!(r#"[{{"data":{unowned}}},{{"code":200,"data":{{"patient_id":7,"name":"Ann","code":"E11"}}}}]"#);
+        let mut document = run.tokenizer.plan(Value::parse(&batch).unwrap().into());
+        document.attribute_to(&["8".into(), "7".into()], false, run.tokenizer.keys());
+        let Outcome::Shown(shown) = run.tokenizer.tokenize(&document, &run.lookups, &mut Vec::new()) else {
+            panic!("the batch is left out");
+        };
+        assert!(
+            shown.to_json().contains("E11") && !shown.to_json().contains("B20"),
+            "{unowned}"
+        );
+    }
 }
 
 #[test]

@@ -674,11 +674,16 @@ fn different_months_stay_different() {
 #[test]
 fn a_table_with_records_above_its_header_or_with_two_encodings_is_refused() {
     let mut run = Run::new("patient_id=person; name=name; code=keep");
-    let sorted = b"101,Ann Ash,E11.9\n102,Bob Beech,I10\npatient_id,name,code\n";
-    assert_eq!(
-        run.stream(sorted, None, usize::MAX),
-        Err(symbolon_tokenizer::Error::RecordAboveHeader)
-    );
+    for sorted in [
+        "101,Ann Ash,E11.9\n102,Bob Beech,I10\npatient_id,name,code\n",
+        "101,E11.9\npatient_id,code\n102,I10\n",
+    ] {
+        assert_eq!(
+            run.stream(sorted.as_bytes(), None, usize::MAX),
+            Err(symbolon_tokenizer::Error::RecordAboveHeader)
+        );
+    }
+    assert!(run.hide("2026,Export\npatient_id,code\n102,I10\n").contains("I10"));
     assert!(
         run.hide("Column1,Column2,Column3\npatient_id,name,code\n101,Ann,I10\n")
             .contains("I10")

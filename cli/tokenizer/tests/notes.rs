@@ -659,3 +659,41 @@ fn a_link_loses_a_personal_host_without_any_rule_for_text() {
     let shown = run.hide("id,name,url\n1,Ann Meier,https://ann-meier.example/me.jpg\n");
     assert!(!shown.contains("meier"), "{shown}");
 }
+
+#[test]
+fn a_note_loses_the_values_of_the_other_people_in_its_record() {
+    for (kind, stores_people) in [("person", false), ("person", true), ("person other", false)] {
+        let fields = format!("patient_id=person; mother_id={kind}; name=name; dob=birthday; note=text");
+        let mut run = Run::with_keys(rules(&fields), stores_people, KeyVersion::Two);
+        ["1", "2", "3"].into_iter().for_each(|id| run.release(id));
+        let shown = run.hide(
+            "patient_id,mother_id,name,dob,note\n1,,Eve Stone,1980-05-15,well\n\
+             2,1,Tim Ray,2020-05-15,Eve brought Tim\n3,,Bo Li,2020-05-15,kidney stone\n",
+        );
+        assert!(
+            blank(&shown).contains("_ brought _") && shown.contains("kidney stone"),
+            "{shown}"
+        );
+        let shown = run.json(&json!([
+            {"patient_id": 2, "visits": [{"patient_id": 2, "note": "Mrs Stone called"}], "mother_id": 1, "note": "Eve"},
+            {"patient_id": 3, "note": "kidney stone"},
+        ]));
+        assert_eq!(blank(shown[0]["visits"][0]["note"].as_str().unwrap()), "Mrs _ called");
+        assert_eq!(blank(shown[0]["note"].as_str().unwrap()), "_");
+        assert_eq!(shown[1]["note"], "kidney stone");
+    }
+}
+
+#[test]
+fn a_note_keeps_a_prescribed_drug_and_an_answer_in_place_of_a_phone_number() {
+    let mut run = Run::with_keys(rules("id=person; name=name; note=text"), false, KeyVersion::Two);
+    let shown = run.json(&json!({
+        "id": 7, "name": "Ann Lee", "prescriptions": [{"name": "Warfarin", "dose": "5 mg"}, {"name": "Tom Ray"}],
+        "phone": {"work": "Do not call"}, "address": {"home": "Rose Cottage", "other": "Lives alone"},
+        "note": "Stop Warfarin. Do not call Tom Ray. Lives alone in Rose Cottage",
+    }));
+    assert_eq!(
+        blank(shown["note"].as_str().unwrap()),
+        "Stop Warfarin. Do not call _. Lives alone in _"
+    );
+}
