@@ -136,17 +136,24 @@ async fn a_fhir_patch_does_not_put_a_name_into_a_code() {
     let (api, agent) = start_writer(&world);
     api.respond(
         JSON_HEAD,
+        br#"{"resourceType":"Condition","id":"c1","subject":{"reference":"Patient/p1"}}"#,
+    );
+    let condition = agent.curl("$clinic/Condition");
+    let id = after(&condition, r#""id":""#);
+    api.respond(
+        JSON_HEAD,
         br#"{"resourceType":"Patient","id":"p1","name":[{"family":"Smith"}]}"#,
     );
     let patient = agent.curl("$clinic/Patient");
     let name = after(&patient, r#""family":""#);
     api.take_requests();
     let patch = |path: &str| {
-        format!(r#"-X PATCH --json '[{{"op":"add","path":"{path}","value":"{name}"}}]' $clinic/Condition/c1"#)
+        format!(r#"-X PATCH --json '[{{"op":"add","path":"{path}","value":"{name}"}}]' $clinic/Condition/{id}"#)
     };
     for path in ["/code/text", "/contained/0/bodySite/0/coding/0/display"] {
         agent.expect(&patch(path), ["403", "show unchanged"]);
     }
+    agent.expect(&patch("/note/0/text").replace(id, "c2"), ["403", "whose record"]);
     assert_eq!(api.take_requests(), "");
     agent.expect(&patch("/note/0/text"), ["200", name]);
     assert!(api.take_requests().contains("Smith"));
@@ -421,6 +428,103 @@ async fn a_write_whose_fields_cannot_be_paired_with_its_values_is_refused_if_it_
         json!({"sql": r#"UPDATE v SET doc = '{"name": "NAME", "status": "new"}'"#}),
     ] {
         agent.curl(&post(body.clone()));
+        assert!(api.take_requests().contains("Smith"), "{body}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_goes_into_the_note_of_an_existing_record_only_if_that_is_known_to_be_its_persons() {
+    let rules = "--rule patient_id=person --rule mrn=person --rule note=text --rule visit_id=keep";
+    let world = World::with_rule_set(&format!("--key prod/clinic {rules}")).await;
+    let (api, agent) = start_writer(&world);
+    api.respond(JSON_HEAD, br#"{"patient_id":"7","mrn":"M900","name":"Smith"}"#);
+    let record = agent.curl("$clinic/patients/7");
+    let write = |target: &str, body: Value| {
+        let body = [("NAME", "name"), ("OWN", "patient_id"), ("MRN", "mrn")]
+            .iter()
+            .fold(body.to_string(), |body, (word, field)| {
+                body.replace(word, after(&record, &format!(r#""{field}":""#)))
+            });
+        fs::write(world.path("body.json"), body).unwrap();
+        format!("--json @{} {target}", world.path("body.json").display())
+    };
+    let mutation = "mutation($i: NoteInput) { add(input: $i) { id } }";
+    api.take_requests();
+    for (target, body) in [
+        ("$clinic/visits/55/notes", json!({"note": "NAME"})),
+        ("$clinic/notes?visit_id=55", json!({"note": "NAME"})),
+        ("-X PATCH $clinic/visits?ward=eq.3", json!({"note": "NAME"})),
+        (
+            r"-X PATCH $clinic/visits?patient_id=eq.7\&patient_id=eq.8",
+            json!({"note": "NAME"}),
+        ),
+        ("$clinic/notes", json!({"visit_id": 55, "note": "NAME"})),
+        (
+            "$clinic/update",
+            json!({"filter": {"ward": 3}, "update": {"$set": {"note": "NAME"}}}),
+        ),
+        (
+            "$clinic/query",
+            json!({"sql": "UPDATE v SET note = 'NAME' WHERE id = 55"}),
+        ),
+        (
+            "$clinic/query",
+            json!({"sql": "UPDATE v SET note = 'NAME'; UPDATE p SET a = 1 WHERE patient_id = 7"}),
+        ),
+        (
+            "$clinic/query",
+            json!({"sql": "INSERT INTO n (visit_id, note) VALUES (?, ?)", "params": [55, "NAME"]}),
+        ),
+        (
+            "$clinic/query",
+            json!({"sql": "INSERT INTO n (patient_id, note) SELECT id, 'NAME' FROM p"}),
+        ),
+        (
+            "$clinic/graphql",
+            json!({"query": mutation, "variables": {"i": {"patient_id": 8, "body": "Sister of NAME"}}}),
+        ),
+        (
+            "$clinic/patients/8/notes",
+            json!({"query": "select one from the list", "body": "Sister of NAME"}),
+        ),
+        (
+            "$clinic/update",
+            json!({"patient_id": {"NE": 7}, "values": {"note": "NAME"}}),
+        ),
+    ] {
+        agent.expect(&write(target, body), ["403", "another's note"]);
+    }
+    assert_eq!(api.take_requests(), "");
+    for (target, body) in [
+        ("$clinic/v1/reminders", json!({"note": "Call NAME"})),
+        ("$clinic/visits/55/notes", json!({"patient_id": "OWN", "note": "NAME"})),
+        (
+            "$clinic/notes",
+            json!({"patient_id": "OWN", "mrn": "MRN", "note": "NAME"}),
+        ),
+        (
+            "$clinic/patients/7/labs",
+            json!({"NE": 4.1, "OR": "Room 3", "note": "NAME"}),
+        ),
+        (
+            "$clinic/graphql",
+            json!({"query": mutation, "variables": {"i": {"patient_id": "OWN", "body": "Saw NAME"}}}),
+        ),
+        (
+            "$clinic/query",
+            json!({"sql": "UPDATE v SET note = 'NAME' WHERE patient_id = 7 AND (opioid > 0 OR a <> 1)"}),
+        ),
+        (
+            "$clinic/query",
+            json!({"sql": "SELECT a FROM v WHERE patient_id = 8 AND b = :n", "n": "NAME"}),
+        ),
+        (
+            "$clinic/visits/list",
+            json!({"filters": {"visit_id": 55, "note": "NAME"}}),
+        ),
+        ("$clinic/patients/8/list", json!({"criteria": {"text": "NAME"}})),
+    ] {
+        agent.curl(&write(target, body.clone()));
         assert!(api.take_requests().contains("Smith"), "{body}");
     }
 }

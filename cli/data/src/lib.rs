@@ -27,6 +27,7 @@ mod rule_set_folders;
 pub mod seen;
 mod session;
 mod update_expressions;
+mod write_conditions;
 mod write_scripts;
 mod written_fields;
 mod written_notes;

@@ -15,7 +15,7 @@ use crate::named_people::{
     OTHER_PEOPLE, PEOPLE_MAX, RowIds, evidence_for_owner, has_things, is_graphql_request, is_telling, subject_of,
 };
 use crate::written_fields::{FieldChecker, UnsafeFields};
-use crate::written_notes::RecordOwners;
+use crate::written_notes::{NoteRisk, RecordOwners};
 
 /// The stand-ins that one API or server turns back.
 pub type SharedStandIns = Arc<Mutex<IssuedStandIns>>;
@@ -209,13 +209,13 @@ impl Origin {
             .unwrap_or(id)
     }
 
-    /// Returns whether a note may get a value of somebody else than its person.
-    pub(crate) fn writes_value_of_other(&self, tokenizer: &Tokenizer) -> bool {
-        let notes = &self.unsafe_fields.notes;
+    /// Returns why the notes of the request must not be stored.
+    pub(crate) fn risk_in_notes(&self, tokenizer: &Tokenizer) -> Option<NoteRisk> {
+        let notes = Some(&self.unsafe_fields.notes).filter(|notes| !notes.are_empty())?;
         let ids = self.named_people.iter().filter(|id| *id != OTHER_PEOPLE);
         let named = ids.map(|id| tokenizer.keys().person_token(self.own_id(id, tokenizer)));
         let path = if has_things(&self.subject) { &*self.path } else { "" };
-        !notes.are_empty() && notes.may_have_value_of_other(named.collect(), path, &self.record_owners)
+        notes.risk(named.collect(), path, &self.record_owners)
     }
 
     /// Returns whether `id` may be a word, as in `/patients/discharged/visits`, or only another key, as an email address.

@@ -10,6 +10,7 @@ use symbolon_tokenizer::{KeyVersion, Rules, ids_in_cell, is_integer_stand_in};
 use crate::named_people::PEOPLE_MAX;
 use crate::prompts::PROMPT_PATHS;
 use crate::session::refused;
+use crate::written_notes::NoteRisk;
 use crate::{Origin, Session, SharedStandIns};
 
 impl Session {
@@ -89,16 +90,24 @@ impl Session {
                 printable(field)
             )));
         }
-        if tokenizer.keys().version() == KeyVersion::Two && origin.writes_value_of_other(&tokenizer) {
+        if tokenizer.keys().version() == KeyVersion::Two
+            && let Some(risk) = origin.risk_in_notes(&tokenizer)
+        {
             if origin.named_people.len() > PEOPLE_MAX {
                 return Err(usage(format!(
                     "a write with names in its notes may name at most {PEOPLE_MAX} people; split it"
                 )));
             }
-            return Err(usage(
-                "this write could put one person's name or id into another's note, where a later run would show it; leave it out, \
-                 or write each person's note in a request that names only them",
-            ));
+            return Err(usage(match risk {
+                NoteRisk::OtherPerson => {
+                    "this write could put one person's name or id into another's note, where a later run would show it; leave it out, \
+                     or write each person's note in a request that names only them"
+                }
+                NoteRisk::UnknownPerson => {
+                    "this write has a person's name or id in a note, and does not say whose record it changes, so that could be another's \
+                     note; leave it out, or add the person's id, as in patient_id"
+                }
+            }));
         }
         if origin.unsafe_fields.has_unknown_column && tokenizer.keys().version() == KeyVersion::Two {
             return Err(usage(

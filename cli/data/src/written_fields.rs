@@ -9,14 +9,15 @@ use symbolon_tokenizer::{
 
 use crate::fhir_patches::patched_resources;
 use crate::named_people::{
-    ASSIGNING_OPERATORS, PEOPLE_MAX, StoredValue, assignments, bound_values, has_syntax_of_storing, is_graphql_request,
-    may_have_statement, resembles_storing, stored_values,
+    ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_syntax_of_storing,
+    is_graphql_request, may_have_statement, resembles_storing, stored_values,
 };
 use crate::update_expressions::updated_attributes;
-use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
-use crate::written_notes::{
-    NoteChecker, RecordOwners, WrittenNotes, has_conditions, has_wide_condition, widens_selection,
+use crate::write_conditions::{
+    changes_selected_records, has_conditions, leads_to_record, may_be_abbreviation, reach_of_mutation, widens_selection,
 };
+use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
+use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
 
 /// The fields that have what a search looks for.
 const SEARCH_FIELDS: [&str; 4] = ["q", "query", "search", "filter"];
@@ -26,6 +27,17 @@ const TYPE_WRAPPERS: [&str; 6] = ["S", "N", "SS", "NS", "L", "stringValue"];
 const COMPARISONS: [&str; 5] = ["$eq", "$ne", "$in", "$nin", "$regex"];
 /// The members that say to which field the `value` beside them goes, as `path` does in a JSON Patch.
 const TARGET_NAMES: [&str; 7] = ["path", "field", "column", "attribute", "property", "key", "name"];
+
+/// The members that have the values for the placeholders of a statement beside them.
+const PARAMETER_NAMES: [&str; 7] = [
+    "variables",
+    "params",
+    "parameters",
+    "args",
+    "values",
+    "bindings",
+    "ExpressionAttributeValues",
+];
 
 /// The length beyond which a text is not looked up as the name of a field.
 const NAME_BYTES_MAX: usize = 256;
@@ -64,8 +76,10 @@ pub(crate) struct FieldChecker<'a> {
     record_people: BTreeSet<PersonToken>,
     /// Whether the current value is in a document inside SQL, whose strings are no statements.
     is_in_stored_document: bool,
-    /// Whether the current value is in a condition, or stands beside a statement that says where it goes.
+    /// Whether the current value is for a placeholder of a statement, which says where it goes.
     is_parameter: bool,
+    /// Whether the current value only selects records.
+    is_in_condition: bool,
     /// Whether all names of the request count as being in a note, because a placeholder may have any of them.
     has_checked_all_names: bool,
     /// Whether the request only looks for records.
@@ -90,6 +104,7 @@ impl<'a> FieldChecker<'a> {
             personal_stand_in: restored.iter().find(is_personal).map(RestoredValue::stand_in),
             is_in_stored_document: false,
             is_parameter: false,
+            is_in_condition: false,
             has_checked_all_names: false,
             is_search: false,
             found,
@@ -98,6 +113,9 @@ impl<'a> FieldChecker<'a> {
 
     /// Checks a path such as `/tags/TKN-…`. With the token of an id, it would only select a record.
     pub(crate) fn check_path(&mut self, path: &str) {
+        if !is_search(path) && leads_to_record(path) {
+            self.found.notes.extend_reach(Reach::Named);
+        }
         let pairs = path.split('/').zip(path.split('/').skip(1));
         pairs
             .filter(|(_, token)| is_name_token(token))
@@ -217,11 +235,12 @@ impl<'a> FieldChecker<'a> {
                 }
                 let is_wrapper = members.iter().filter(|(name, _)| !name.starts_with("__")).count() == 1;
                 let is_in_kept_field = !self.tokenizer.rules().writes_fhir() && self.is_kept(field);
-                let was_parameter = self.is_parameter;
-                self.is_parameter |= members.iter().any(|(name, text)| {
-                    may_have_statement(name) && text.as_text().is_some_and(is_statement) || name == "UpdateExpression"
+                let statement = members.iter().find_map(|(name, text)| {
+                    text.as_text()
+                        .filter(|text| may_have_statement(name) && is_statement(text) || name == "UpdateExpression")
                 });
-                self.found.notes.may_reach_others |= members.iter().any(widens_selection);
+                let placeholders = statement.map(placeholder_names);
+                self.note_conditions(field, members);
                 let is_patch = members.iter().any(|(name, _)| name == "path");
                 for (name, value) in members {
                     let name = Some(last_name_in(name))
@@ -259,17 +278,31 @@ impl<'a> FieldChecker<'a> {
                         }
                         name => name,
                     };
-                    let is_parameter = self.is_parameter;
-                    self.is_parameter |= has_conditions(name);
+                    let outer_place = (self.is_parameter, self.is_in_condition);
+                    self.is_parameter |= placeholders.as_ref().is_some_and(|placeholders| {
+                        PARAMETER_NAMES.contains(&name)
+                            || placeholders.contains(name.trim_start_matches(['$', ':', '@']))
+                    });
+                    self.is_in_condition |= has_conditions(name);
                     self.check_member(inner_field, value, is_embedded);
-                    self.is_parameter = is_parameter;
+                    (self.is_parameter, self.is_in_condition) = outer_place;
                 }
-                self.is_parameter = was_parameter;
                 if let Some(people) = outer_people {
                     self.record_people = people;
                 }
             }
             Value::Null | Value::Unreadable => {}
+        }
+    }
+
+    /// Notes which records the `members` of `field` select.
+    fn note_conditions(&mut self, field: &str, members: &[(String, Value)]) {
+        let may_be_operand = self.is_in_condition || self.is_replaced(field) || self.notes.is_key(field);
+        let is_wide = |member| widens_selection(member) && (may_be_operand || !may_be_abbreviation(member));
+        if members.iter().any(is_wide) {
+            self.found.notes.extend_reach(Reach::Any);
+        } else if changes_selected_records(members) || members.iter().any(|(name, _)| name == "UpdateExpression") {
+            self.found.notes.extend_reach(Reach::Named);
         }
     }
 
@@ -311,7 +344,12 @@ impl<'a> FieldChecker<'a> {
         let bound = bound_values(statement, request, |field| {
             !self.is_replaced(field) || self.has_note(field)
         });
+        let mut checked_documents = BTreeSet::new();
         for (field, value) in &bound {
+            // The members of GraphQL's input objects are fields themselves.
+            if has_object(value) && checked_documents.insert(std::ptr::from_ref(*value)) {
+                self.check_stored_document(value);
+            }
             match value.member("value").unwrap_or(value) {
                 Value::Scalar(text) => self.check_kept(field, text.as_str()),
                 list @ Value::Array(_) => self.check_kept(field, &list.to_json()),
@@ -349,6 +387,9 @@ impl<'a> FieldChecker<'a> {
         let (stored, has_values) = (stored_values(text), !self.restored.is_empty());
         for value in stored.iter().flatten().filter(|_| has_values) {
             let text = value.literals.join(" ");
+            if value.has_placeholder || self.has_stand_in(&text) {
+                self.found.notes.extend_reach(value.reach);
+            }
             match &value.column {
                 Some(column) => {
                     self.check_kept(column, &text);
@@ -363,8 +404,9 @@ impl<'a> FieldChecker<'a> {
             && resembles_storing(text)
             && (may_have_statement(field) || has_syntax_of_storing(text) && !self.has_note(field));
         let pairs = assignments(text).filter(|_| stored.is_none());
-        self.found.notes.may_reach_others |=
-            has_values && (stored.is_some() || pairs.is_some()) && has_wide_condition(text);
+        if has_values && pairs.is_some() {
+            self.found.notes.extend_reach(reach_of_mutation(text));
+        }
         if has_values && stored.is_none() {
             self.check_script(field, text, pairs.is_some());
         }
@@ -404,17 +446,19 @@ impl<'a> FieldChecker<'a> {
         let may_have_paths = value.literals.len() > 1 || value.has_placeholder;
         for literal in &value.literals {
             match Value::parse(literal) {
-                Ok(document) if !matches!(document, Value::Scalar(_)) => {
-                    self.is_in_stored_document = true;
-                    self.check_member("", &document, true);
-                    self.is_in_stored_document = false;
-                }
+                Ok(document) if !matches!(document, Value::Scalar(_)) => self.check_stored_document(&document),
                 _ if may_have_paths && (literal.starts_with('{') || !literal.contains(' ')) => {
                     self.note_kept_among(names_in(literal).last().into_iter());
                 }
                 _ => {}
             }
         }
+    }
+
+    fn check_stored_document(&mut self, document: &Value) {
+        self.is_in_stored_document = true;
+        self.check_member("", document, true);
+        self.is_in_stored_document = false;
     }
 
     fn note_kept_among<'n>(&mut self, mut names: impl Iterator<Item = &'n str>) {
@@ -457,7 +501,13 @@ impl<'a> FieldChecker<'a> {
         let has_parts =
             || text.trim_start().starts_with(['{', '[']) && Value::parse(text).is_ok() || resembles_storing(text);
         let has_words = || text.contains(' ') || find_tokens(text).any(|range| is_name_token(&text[range]));
-        self.has_note(field) || !is_replaced && !only_selects && !self.is_parameter && has_words() && !has_parts()
+        self.has_note(field)
+            || !is_replaced
+                && !only_selects
+                && !self.is_parameter
+                && !self.is_in_condition
+                && has_words()
+                && !has_parts()
     }
 
     fn is_replaced(&self, field: &str) -> bool {
@@ -471,6 +521,10 @@ impl<'a> FieldChecker<'a> {
 
     /// Notes a `text` that `field` must not store.
     fn check_kept(&mut self, field: &str, text: &str) {
+        // The query is checked before the stand-ins of the body are known.
+        if !self.is_search && !self.is_in_condition && self.notes.is_key(field) {
+            self.found.notes.extend_reach(Reach::Named);
+        }
         if self.restored.is_empty() {
             return;
         }
@@ -497,6 +551,25 @@ fn is_statement(text: &str) -> bool {
     is_select && has_table() || assignments(text).is_some() || is_graphql_request("query", text)
 }
 
+/// Returns the names in the placeholders of a `statement`, such as `:name` and `%(name)s`.
+fn placeholder_names(statement: &str) -> BTreeSet<&str> {
+    let rests = statement
+        .split(['$', ':', '@'])
+        .skip(1)
+        .chain(statement.split("%(").skip(1));
+    rests
+        .filter_map(|rest| rest.split(|sign: char| !sign.is_alphanumeric() && sign != '_').next())
+        .collect()
+}
+
+fn has_object(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(has_object),
+        // Drivers put a single value into an object that states its type.
+        value => matches!(value, Value::Object(_)) && value.member("value").is_none_or(has_object),
+    }
+}
+
 fn has_name_token(value: &Value) -> bool {
     match value {
         Value::Array(items) => items.iter().any(has_name_token),
@@ -511,7 +584,7 @@ fn has_name_token(value: &Value) -> bool {
 fn with_parsed_members(members: &[(String, Value)]) -> Value {
     let parse = |(name, value): &(String, Value)| {
         let json = value.as_text().filter(|text| text.trim_start().starts_with(['{', '[']));
-        let json = json.filter(|_| ["variables", "params", "parameters", "args"].contains(&name.as_str()));
+        let json = json.filter(|_| PARAMETER_NAMES.contains(&name.as_str()));
         let parsed = json.and_then(|json| Value::parse(json).ok());
         (name.clone(), parsed.unwrap_or_else(|| value.clone()))
     };

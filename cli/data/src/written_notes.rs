@@ -1,17 +1,15 @@
 //! Keeps one person's values out of the notes of another. A later run looks only for those of a note's own person.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::LazyLock;
 
-use regex::Regex;
 use symbolon_tokenizer::field_names::is_word_for_patient;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    PersonToken, RestoredValue, Tokenizer, find_tokens, id_in_link, in_original_case, is_name_token,
+    PersonToken, RestoredValue, Tokenizer, find_tokens, id_in_link, in_original_case, is_name_token, is_second_id,
     with_plain_hyphens, with_usual_prefixes,
 };
 
-use crate::named_people::{PEOPLE_MAX, compile, has_things, is_widening};
+use crate::named_people::{PEOPLE_MAX, Reach, has_things};
 
 /// For each stand-in of a request that the run has shown in the records of only one person, that person.
 #[derive(Default)]
@@ -38,8 +36,16 @@ pub(crate) struct WrittenNotes {
     stand_ins: BTreeSet<String>,
     /// Whether a record says whose it is, and its note has somebody else's value.
     has_mismatch: bool,
-    /// Whether a condition may select other records than those of the people whom it names.
-    pub(crate) may_reach_others: bool,
+    /// The records that may get the notes.
+    reach: Reach,
+}
+
+/// Why the notes of a request must not be stored.
+pub(crate) enum NoteRisk {
+    /// A note may get a value of somebody else than its person.
+    OtherPerson,
+    /// A note has a person's value, and goes to an existing record whose person is not known.
+    UnknownPerson,
 }
 
 impl WrittenNotes {
@@ -47,20 +53,19 @@ impl WrittenNotes {
         self.people.is_empty()
     }
 
-    /// Returns whether a note may get a value of somebody else than its person. The request has `named` some people, and
-    /// has this `path`.
-    pub(crate) fn may_have_value_of_other(
-        &self,
-        named: BTreeSet<PersonToken>,
-        path: &str,
-        owners: &RecordOwners,
-    ) -> bool {
+    /// Notes that the request stores values in records of this `reach`.
+    pub(crate) fn extend_reach(&mut self, reach: Reach) {
+        self.reach = self.reach.max(reach);
+    }
+
+    /// Returns why the notes must not be stored. The request has `named` some people, and has this `path`.
+    pub(crate) fn risk(&self, named: BTreeSet<PersonToken>, path: &str, owners: &RecordOwners) -> Option<NoteRisk> {
         let named = match named.is_empty() {
             true => path.split('/').filter_map(|segment| owners.get(segment)).collect(),
             false => named,
         };
         if self.has_mismatch || !named.is_empty() && !self.people.is_subset(&named) {
-            return true;
+            return Some(NoteRisk::OtherPerson);
         }
         let others = owners
             .0
@@ -68,10 +73,13 @@ impl WrittenNotes {
             .filter(|(stand_in, _)| !self.stand_ins.contains(*stand_in));
         let candidates = [named, others.map(|(_, owner)| *owner).collect()];
         let selected = candidates.into_iter().find(|people| !people.is_empty());
-        // Among several people, any of them may get the note.
-        !self.unpaired_people.is_empty()
-            && (self.may_reach_others
-                || selected.is_some_and(|people| people.len() > 1 || !self.unpaired_people.is_subset(&people)))
+        match selected {
+            _ if self.unpaired_people.is_empty() => None,
+            None => (self.reach != Reach::New).then_some(NoteRisk::UnknownPerson),
+            // Among several people, any of them may get the note.
+            Some(people) => (self.reach == Reach::Any || people.len() > 1 || !self.unpaired_people.is_subset(&people))
+                .then_some(NoteRisk::OtherPerson),
+        }
     }
 }
 
@@ -104,16 +112,28 @@ impl<'a> NoteChecker<'a> {
         };
         let members = || members.iter().filter(|_| !self.values.is_empty());
         let ids = members().filter(has_person).flat_map(|(_, value)| ids_in(value));
-        let people: BTreeSet<PersonToken> = ids.map(|id| self.person_with_id(id)).collect();
+        let ids: Vec<&str> = ids.collect();
+        let people: BTreeSet<PersonToken> = ids.iter().map(|id| self.person_with_id(id)).collect();
+        if members().filter(has_person).any(|(name, _)| is_second_id(name)) {
+            // A record number that the run has shown beside one of the other ids is the same person's.
+            let owner_of = |id: &&str| self.owners.get(id).filter(|owner| people.contains(owner));
+            return ids
+                .iter()
+                .map(|id| owner_of(id).unwrap_or_else(|| self.person_with_id(id)))
+                .collect();
+        }
         if !people.is_empty() {
             return people;
         }
-        let is_key =
-            |name: &str| rules.is_own_key(name) || name.to_ascii_lowercase().ends_with("id") && has_things(name);
         let keys = members()
-            .filter(|(name, _)| is_key(name))
+            .filter(|(name, _)| self.is_key(name))
             .flat_map(|(_, key)| ids_in(key));
         keys.filter_map(|key| self.owners.get(key)).collect()
+    }
+
+    /// Returns whether a field such as `id` or `visit_id` has the id of a record.
+    pub(crate) fn is_key(&self, name: &str) -> bool {
+        self.tokenizer.rules().is_own_key(name) || name.to_ascii_lowercase().ends_with("id") && has_things(name)
     }
 
     fn person_with_id(&self, id: &str) -> PersonToken {
@@ -164,79 +184,4 @@ fn ids_in(value: &Value) -> Vec<&str> {
         }
     };
     id.into_iter().filter(|id| !["", "0", "-1"].contains(id)).collect()
-}
-
-/// Returns whether a member of this name only selects records. A patient's `conditions` are stored.
-pub(crate) fn has_conditions(name: &str) -> bool {
-    ["where", "filter", "filters", "criteria", "selector", "query"].contains(&name.trim_start_matches('$'))
-}
-
-/// Returns whether a member or a parameter is a condition such as `"$ne": …`, `id__gt=…` or `id=neq.7`.
-pub(crate) fn widens_selection((name, value): &(String, Value)) -> bool {
-    let is_flag = name == "like" && matches!(value, Value::Scalar(flag) if ["true", "false"].contains(&flag.as_str()));
-    let mut words = name.split("__").flat_map(|part| part.split(['[', ']', ':', '.']));
-    // `le.nguyen` is a user.
-    let is_condition = |(word, rest): (&str, &str)| {
-        let may_be_name = ["le", "ge"].contains(&word) && rest.starts_with(char::is_lowercase);
-        is_widening(word) && rest.starts_with(|sign: char| !sign.is_whitespace()) && !may_be_name
-    };
-    !is_flag && words.any(is_widening)
-        || value
-            .as_text()
-            .and_then(|text| text.split_once('.'))
-            .is_some_and(is_condition)
-}
-
-/// Returns whether the condition of a statement that writes has an alternative, a negation or a subquery.
-pub(crate) fn has_wide_condition(statement: &str) -> bool {
-    // Strings, comments, and the words that only end like an id.
-    static IGNORED: LazyLock<Regex> = LazyLock::new(|| {
-        compile(r#"'(?:[^']|'')*'|"[^"]*"|-- [^\n]*|/\*(?s:.*?)\*/|(?i-u:(?:\b|_)(?:acid|fluid|lipid|paid|valid)\b)"#)
-    });
-    static CONDITION: LazyLock<Regex> =
-        LazyLock::new(|| compile(r"(?i-u)\bwhere\b(?u:[^;]*)(?:<>|!=|id\s*[<>]|\b_?(?:or|not|neq|nin|select)\b)"));
-    // MySQL and MariaDB run what such a comment has.
-    statement.contains("/*!") || statement.contains("/*M!") || CONDITION.is_match(&IGNORED.replace_all(statement, " "))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_member_with_an_operator_widens_a_write() {
-        for (json, expected) in [
-            (r#"{"ward":"neq.icu"}"#, true),
-            (r#"{"patient_id":"not.is.null"}"#, true),
-            (r#"{"ward":"like.A*"}"#, true),
-            (r#"{"NOT":{"visit_id":3}}"#, true),
-            (r#"{"exclude":"v3"}"#, true),
-            (
-                r#"{"like":true,"author":"le.nguyen","answer":"not. Later","side":"Lt."}"#,
-                false,
-            ),
-        ] {
-            let Ok(Value::Object(members)) = Value::parse(json) else {
-                panic!("{json}")
-            };
-            assert_eq!(members.iter().any(widens_selection), expected, "{json}");
-        }
-    }
-
-    #[test]
-    fn a_range_of_ids_or_an_alternative_widens_a_statement() {
-        for (condition, expected) in [
-            ("patientId > 7", true),
-            ("patient_id = 7 /* a; b */ OR ward = 3", true),
-            ("patient_id = 7 /**/ OR ward = 3 /* a */", true),
-            ("patient_id = 7 /*M! OR ward = 3 */", true),
-            ("patient_id = 7 AND amount_paid > 0 /* or not */", false),
-        ] {
-            assert_eq!(
-                has_wide_condition(&format!("UPDATE v SET note = ? WHERE {condition}")),
-                expected,
-                "{condition}"
-            );
-        }
-    }
 }

@@ -76,6 +76,16 @@ pub(super) fn has_write(arguments: &str) -> bool {
 
 /// Returns whether all stand-ins in a tool's `arguments` are in a query, or among its parameters.
 pub(super) fn only_queries_differ(arguments: &str, restored: &str) -> bool {
+    /// The arguments that say where a query runs, or how it is answered.
+    const SETTINGS: [&str; 7] = [
+        "catalog",
+        "connection",
+        "database",
+        "db",
+        "format",
+        "project_id",
+        "schema",
+    ];
     let Some((arguments, restored)) = parse(arguments).filter(|_| !has_write(arguments)).zip(parse(restored)) else {
         return false;
     };
@@ -83,7 +93,8 @@ pub(super) fn only_queries_differ(arguments: &str, restored: &str) -> bool {
         .iter()
         .filter(|(name, value)| restored.get(*name) != Some(value));
     let has_query = || {
-        let mut texts = arguments.values().filter_map(Value::as_str).peekable();
+        let others = arguments.iter().filter(|(name, _)| !SETTINGS.contains(&name.as_str()));
+        let mut texts = others.filter_map(|(_, value)| value.as_str()).peekable();
         texts.peek().is_some()
             && texts.all(|text| is_query(text) && !text.trim_end_matches([';', ' ', '\n']).contains(';'))
     };
@@ -113,7 +124,7 @@ mod tests {
             ("UPDATE p SET a = ?", false),
             ("SELECT 1; CALL f(?)", false),
         ] {
-            let arguments = |id: &str| format!(r#"{{"sql":"{sql}","params":["{id}"]}}"#);
+            let arguments = |id: &str| format!(r#"{{"database":"main","sql":"{sql}","params":["{id}"]}}"#);
             assert_eq!(only_queries_differ(&arguments("TKN-a"), &arguments("7")), expected);
         }
     }

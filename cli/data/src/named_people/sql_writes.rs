@@ -10,6 +10,7 @@ use sqlparser::ast::{
     Query, SelectItem, SetExpr, Statement, Value, Visit, Visitor,
 };
 
+use super::sql_conditions::Reach;
 use super::sql_parser::{last_part, with_statements};
 use super::statements::compile;
 
@@ -21,6 +22,7 @@ pub(crate) struct StoredValue {
     /// The strings and numbers of its expression. Those in a comparison only select rows, and are left out.
     pub(crate) literals: Vec<String>,
     pub(crate) has_placeholder: bool,
+    pub(crate) reach: Reach,
 }
 
 /// Returns what `sql` stores, or `None` unless it is valid SQL that changes rows.
@@ -32,6 +34,10 @@ pub(crate) fn stored_values(sql: &str) -> Option<Vec<StoredValue>> {
     with_statements(sql, |statements| {
         let mut writes = Writes::default();
         let ControlFlow::Continue(()) = statements.visit(&mut writes);
+        // MySQL and MariaDB run what such a comment has.
+        if sql.contains("/*!") || sql.contains("/*M!") {
+            writes.values.iter_mut().for_each(|value| value.reach = Reach::Any);
+        }
         writes.changes_rows.then_some(writes.values)
     })
 }
@@ -69,6 +75,8 @@ pub(crate) fn has_syntax_of_storing(text: &str) -> bool {
 struct Writes {
     changes_rows: bool,
     values: Vec<StoredValue>,
+    /// The reach of the current statement.
+    reach: Reach,
 }
 
 impl Visitor for Writes {
@@ -86,6 +94,7 @@ impl Visitor for Writes {
     }
 
     fn pre_visit_statement(&mut self, statement: &Statement) -> ControlFlow<Self::Break> {
+        self.reach = reach_of(statement);
         match statement {
             Statement::Insert(insert) => self.add_insert(insert),
             Statement::Update(update) => {
@@ -112,6 +121,7 @@ impl Writes {
             column: column.map(|name| last_part(name).to_owned()),
             literals: literals.texts,
             has_placeholder: literals.placeholder_count > 0,
+            reach: self.reach,
         });
     }
 
@@ -158,6 +168,20 @@ impl Writes {
                 }
             }
         }
+    }
+}
+
+fn reach_of(statement: &Statement) -> Reach {
+    match statement {
+        Statement::Update(update) if update.from.is_none() => {
+            Reach::of(std::slice::from_ref(&update.table), update.selection.as_ref())
+        }
+        Statement::Insert(insert) => match insert.source.as_ref().map(|source| &*source.body) {
+            None | Some(SetExpr::Values(_)) => Reach::New,
+            Some(SetExpr::Select(select)) => Reach::of(&select.from, select.selection.as_ref()),
+            Some(_) => Reach::Any,
+        },
+        _ => Reach::Any,
     }
 }
 
@@ -216,7 +240,7 @@ fn content_of(literal: &Value) -> String {
     literal.clone().into_string().unwrap_or_else(|| literal.to_string())
 }
 
-fn is_placeholder(expr: &Expr) -> bool {
+pub(super) fn is_placeholder(expr: &Expr) -> bool {
     match expr {
         Expr::Value(value) => matches!(value.value, Value::Placeholder(_)),
         Expr::Identifier(name) => name.value.starts_with(['@', '$']),
