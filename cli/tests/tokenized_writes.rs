@@ -453,6 +453,18 @@ async fn a_name_goes_into_the_note_of_an_existing_record_only_if_that_is_known_t
     for (target, body) in [
         ("$clinic/visits/55/notes", json!({"note": "NAME"})),
         ("$clinic/notes?visit_id=55", json!({"note": "NAME"})),
+        ("$clinic/tickets/55/comments", json!({"note": "NAME"})),
+        ("$clinic/notes", json!({"record_id": 55, "note": "NAME"})),
+        ("$clinic/update", json!({"where": {"id": 55}, "note": "NAME"})),
+        (
+            "$clinic/update",
+            json!({"patient": {"NE": "OWN"}, "values": {"note": "NAME"}}),
+        ),
+        ("$clinic/patients/8/plans", json!({"criteria": "When NAME can come"})),
+        (
+            "$clinic/graphql",
+            json!({"query": mutation, "variables": {"i": {"patient_id": 8, "value": 5, "body": "NAME"}}}),
+        ),
         ("-X PATCH $clinic/visits?ward=eq.3", json!({"note": "NAME"})),
         (
             r"-X PATCH $clinic/visits?patient_id=eq.7\&patient_id=eq.8",
@@ -496,7 +508,18 @@ async fn a_name_goes_into_the_note_of_an_existing_record_only_if_that_is_known_t
     }
     assert_eq!(api.take_requests(), "");
     for (target, body) in [
-        ("$clinic/v1/reminders", json!({"note": "Call NAME"})),
+        (
+            "$clinic/api/v1/reminders",
+            json!({"note": "Call NAME", "assignee": {"id": 3}}),
+        ),
+        (
+            "$clinic/rpc",
+            json!({"id": 1, "method": "find", "params": {"text": "NAME"}}),
+        ),
+        (
+            "$clinic/query",
+            json!({"sql": "SELECT a FROM v WHERE patient_id = 8 AND b = ?", "binds": ["NAME"]}),
+        ),
         ("$clinic/visits/55/notes", json!({"patient_id": "OWN", "note": "NAME"})),
         (
             "$clinic/notes",

@@ -34,7 +34,7 @@ mod written_notes;
 
 pub use api::ApiFilter;
 pub use finder::Finder;
-pub use named_people::is_sql_write;
+pub use named_people::{has_parameters, is_sql_write};
 pub use origin::{Origin, SharedStandIns};
 pub use people::read_key;
 pub use prompts::PromptFilter;

@@ -6,7 +6,7 @@ use regex::Regex;
 use symbolon_tokenizer::find_tokens;
 use symbolon_tokenizer::json::Value;
 
-use crate::named_people::{Reach, compile, has_things, is_widening};
+use crate::named_people::{Reach, compile, is_widening};
 
 /// Returns whether a member of this name only selects records. A patient's `conditions` are stored.
 pub(crate) fn has_conditions(name: &str) -> bool {
@@ -14,25 +14,50 @@ pub(crate) fn has_conditions(name: &str) -> bool {
 }
 
 /// Returns whether an object with these `members` has new values beside the condition that selects their records.
-pub(crate) fn changes_selected_records(members: &[(String, Value)]) -> bool {
-    const CHANGES: [&str; 7] = ["update", "data", "set", "values", "doc", "changes", "script"];
-    let mut names = members.iter().map(|(name, _)| name.trim_start_matches(['$', '_']));
-    names.clone().any(has_conditions) && names.any(|name| CHANGES.contains(&name))
+pub(crate) fn changes_selected_records(members: &[(String, Value)], has_note: impl Fn(&str) -> bool) -> bool {
+    const CHANGES: [&str; 9] = [
+        "changes",
+        "data",
+        "doc",
+        "replacement",
+        "script",
+        "set",
+        "u",
+        "update",
+        "values",
+    ];
+    let is_condition =
+        |(name, value): &(String, Value)| (has_conditions(name) || name == "q") && value.as_text().is_none();
+    let is_change =
+        |(name, _): &(String, Value)| CHANGES.contains(&name.trim_start_matches(['$', '_'])) || has_note(name);
+    members.iter().any(is_condition) && members.iter().any(is_change)
 }
 
-/// Returns whether `path` leads to one record by its id, as `/visits/5/notes` does.
+/// Returns whether `path` has the id of a record, as `/visits/5/notes` does.
 pub(crate) fn leads_to_record(path: &str) -> bool {
-    let segments = || path.split(['/', '(']);
-    let is_id = |segment: &str| segment.contains(char::is_numeric) || find_tokens(segment).next().is_some();
-    segments()
-        .zip(segments().skip(1))
-        .any(|(name, id)| is_id(id) && has_things(name))
+    let is_version = |segment: &str| {
+        let number = segment
+            .strip_prefix('v')
+            .and_then(|rest| rest.split(['.', 'a', 'b']).next());
+        number.is_some_and(|number| matches!(number.parse(), Ok(0..10_u8)))
+    };
+    let is_id = |segment: &str| {
+        segment.contains(char::is_numeric) && !is_version(segment) || find_tokens(segment).next().is_some()
+    };
+    // A first segment with digits is a version too.
+    path.split(['/', '('])
+        .filter(|segment| !segment.is_empty())
+        .skip(1)
+        .any(is_id)
 }
 
 /// Returns whether a member is like the neutrophils in `"NE": 4.1` or the theatre in `"OR": "Room 3"`.
 pub(crate) fn may_be_abbreviation((name, value): &(String, Value)) -> bool {
-    name.bytes().all(|byte| byte.is_ascii_uppercase())
-        && matches!(value, Value::Scalar(value) if !value.as_str().contains(['(', '=', '.', '|']) || value.as_str().parse::<f64>().is_ok())
+    let is_plain =
+        |text: &str| text.parse::<f64>().is_ok() || text.chars().all(|sign| sign.is_alphanumeric() || sign == ' ');
+    name.len() == 2
+        && name.bytes().all(|byte| byte.is_ascii_uppercase())
+        && matches!(value, Value::Scalar(value) if is_plain(value.as_str()))
 }
 
 /// Returns whether a member or a parameter is a condition such as `"$ne": …`, `id__gt=…` or `id=neq.7`.
@@ -56,9 +81,13 @@ pub(crate) fn reach_of_mutation(statement: &str) -> Reach {
     static STRING: LazyLock<Regex> = LazyLock::new(|| compile(r#"'(?:[^']|'')*'|"[^"]*""#));
     static CONDITION: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i-u)\b(?:where|filter|match|pk_columns)\b"));
     static WIDE_CONDITION: LazyLock<Regex> = LazyLock::new(|| {
-        compile(r"(?i-u)\b(?:where|filter)\b(?u:[^;]*)(?:<>|!=|(?:\bid|_id|(?-i:Id))\s*[<>]|\b_?(?:or|not|neq|nin)\b)")
+        compile(concat!(
+            r"(?i-u)\b(?:where|filter)\b(?u:[^;]*)(?:<>|!=|\b_?(?:or|not|neq|nin)\b",
+            // A stand-in is a string, a variable or a long number.
+            r"|id\s*(?:[<>]=?|:\s*\{\s*_?[gl]te?\s*:)\s*(?:['$]|\d{5}))"
+        ))
     });
-    let code = STRING.replace_all(statement, " ");
+    let code = STRING.replace_all(statement, "''");
     match CONDITION.is_match(&code) {
         true if WIDE_CONDITION.is_match(&code) => Reach::Any,
         true => Reach::Named,
@@ -97,7 +126,11 @@ mod tests {
             ("mutation { save(where: {id: {_eq: 5}}, _set: $v) }", Reach::Named),
             ("mutation { save(where: {id: {_neq: 5}}, _set: $v) }", Reach::Any),
             ("MATCH (v {id: 5}) WHERE v.opioid > 0 SET v.note = $n", Reach::Named),
-            ("MATCH (v) WHERE v.patientId > 7 SET v.note = $n", Reach::Any),
+            ("MATCH (v) WHERE v.patientID > 'TKN' SET v.note = $n", Reach::Any),
+            (
+                "mutation { save(where: {patient_id: {_gt: $p}}, _set: $v) }",
+                Reach::Any,
+            ),
         ] {
             assert_eq!(reach_of_mutation(statement), expected, "{statement}");
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use symbolon_tokenizer::field_names::is_word_for_person;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
     PersonToken, RestoredValue, Tokenizer, find_tokens, is_name_token, with_plain_hyphens, with_usual_prefixes,
@@ -9,8 +10,8 @@ use symbolon_tokenizer::{
 
 use crate::fhir_patches::patched_resources;
 use crate::named_people::{
-    ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_syntax_of_storing,
-    is_graphql_request, may_have_statement, resembles_storing, stored_values,
+    ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
+    has_syntax_of_storing, is_graphql_request, may_have_statement, resembles_storing, stored_values,
 };
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{
@@ -27,17 +28,6 @@ const TYPE_WRAPPERS: [&str; 6] = ["S", "N", "SS", "NS", "L", "stringValue"];
 const COMPARISONS: [&str; 5] = ["$eq", "$ne", "$in", "$nin", "$regex"];
 /// The members that say to which field the `value` beside them goes, as `path` does in a JSON Patch.
 const TARGET_NAMES: [&str; 7] = ["path", "field", "column", "attribute", "property", "key", "name"];
-
-/// The members that have the values for the placeholders of a statement beside them.
-const PARAMETER_NAMES: [&str; 7] = [
-    "variables",
-    "params",
-    "parameters",
-    "args",
-    "values",
-    "bindings",
-    "ExpressionAttributeValues",
-];
 
 /// The length beyond which a text is not looked up as the name of a field.
 const NAME_BYTES_MAX: usize = 256;
@@ -74,7 +64,7 @@ pub(crate) struct FieldChecker<'a> {
     notes: NoteChecker<'a>,
     /// The people of the innermost record around the current value that says whose it is.
     record_people: BTreeSet<PersonToken>,
-    /// Whether the current value is in a document inside SQL, whose strings are no statements.
+    /// Whether the current value is in a document that a statement stores, whose strings are no statements.
     is_in_stored_document: bool,
     /// Whether the current value is for a placeholder of a statement, which says where it goes.
     is_parameter: bool,
@@ -280,10 +270,10 @@ impl<'a> FieldChecker<'a> {
                     };
                     let outer_place = (self.is_parameter, self.is_in_condition);
                     self.is_parameter |= placeholders.as_ref().is_some_and(|placeholders| {
-                        PARAMETER_NAMES.contains(&name)
-                            || placeholders.contains(name.trim_start_matches(['$', ':', '@']))
+                        has_parameters(name) || placeholders.contains(name.trim_start_matches(['$', ':', '@']))
                     });
-                    self.is_in_condition |= has_conditions(name);
+                    // A plan can have `criteria` in prose.
+                    self.is_in_condition |= has_conditions(name) && (name == "where" || value.as_text().is_none());
                     self.check_member(inner_field, value, is_embedded);
                     (self.is_parameter, self.is_in_condition) = outer_place;
                 }
@@ -297,11 +287,32 @@ impl<'a> FieldChecker<'a> {
 
     /// Notes which records the `members` of `field` select.
     fn note_conditions(&mut self, field: &str, members: &[(String, Value)]) {
-        let may_be_operand = self.is_in_condition || self.is_replaced(field) || self.notes.is_key(field);
+        let may_be_operand =
+            self.is_in_condition || self.is_replaced(field) || self.notes.is_key(field) || is_word_for_person(field);
         let is_wide = |member| widens_selection(member) && (may_be_operand || !may_be_abbreviation(member));
+        let has_member = |wanted: &str| members.iter().any(|(name, _)| name == wanted);
+        // A message of JSON-RPC and an assignee have an `id` too. The query is checked before the body with its note.
+        let has_own_id =
+            || !has_member("method") && (field.is_empty() || members.iter().any(|(_, value)| has_name_token(value)));
+        let is_key = |(name, value): &(String, Value)| {
+            let name = last_name_in(name);
+            *value != Value::Null
+                && self.notes.is_key(name)
+                && (!self.tokenizer.rules().is_own_key(name) || has_own_id())
+        };
         if members.iter().any(is_wide) {
             self.found.notes.extend_reach(Reach::Any);
-        } else if changes_selected_records(members) || members.iter().any(|(name, _)| name == "UpdateExpression") {
+        } else if changes_selected_records(members, |name| self.has_note(name))
+            || has_member("UpdateExpression")
+            || !self.is_search && !self.is_in_condition && members.iter().any(is_key)
+        {
+            self.found.notes.extend_reach(Reach::Named);
+        }
+    }
+
+    /// Notes that a statement refers to an existing record, if `field` has the id of one.
+    fn note_key(&mut self, field: &str) {
+        if self.notes.is_key(field) {
             self.found.notes.extend_reach(Reach::Named);
         }
     }
@@ -347,7 +358,7 @@ impl<'a> FieldChecker<'a> {
         let mut checked_documents = BTreeSet::new();
         for (field, value) in &bound {
             // The members of GraphQL's input objects are fields themselves.
-            if has_object(value) && checked_documents.insert(std::ptr::from_ref(*value)) {
+            if checked_documents.insert(std::ptr::from_ref(*value)) && has_object(value) {
                 self.check_stored_document(value);
             }
             match value.member("value").unwrap_or(value) {
@@ -360,7 +371,7 @@ impl<'a> FieldChecker<'a> {
         let Some(name) = self.personal_stand_in else {
             return;
         };
-        let stored = stored_values(statement).into_iter().flatten();
+        let stored = stored_values(statement, self.tokenizer.rules()).into_iter().flatten();
         let bound_fields: BTreeSet<&str> = bound.iter().map(|(field, _)| *field).collect();
         for column in stored.filter_map(|value| value.column.filter(|_| value.has_placeholder)) {
             if !bound_fields.contains(&*column) && self.is_kept(&column) {
@@ -384,7 +395,7 @@ impl<'a> FieldChecker<'a> {
         if self.is_in_stored_document {
             return self.check_kept(field, text);
         }
-        let (stored, has_values) = (stored_values(text), !self.restored.is_empty());
+        let (stored, has_values) = (stored_values(text, self.tokenizer.rules()), !self.restored.is_empty());
         for value in stored.iter().flatten().filter(|_| has_values) {
             let text = value.literals.join(" ");
             if value.has_placeholder || self.has_stand_in(&text) {
@@ -392,6 +403,7 @@ impl<'a> FieldChecker<'a> {
             }
             match &value.column {
                 Some(column) => {
+                    self.note_key(column);
                     self.check_kept(column, &text);
                     self.check_document_in_column(column, value);
                 }
@@ -411,9 +423,12 @@ impl<'a> FieldChecker<'a> {
             self.check_script(field, text, pairs.is_some());
         }
         match pairs {
-            Some(pairs) => pairs
-                .into_iter()
-                .for_each(|(field, value)| self.check_kept(field, value)),
+            Some(pairs) => {
+                for (field, value) in pairs {
+                    self.note_key(field);
+                    self.check_kept(field, value);
+                }
+            }
             None if stored.is_none() && SEARCH_FIELDS.contains(&field) => return,
             None => {}
         }
@@ -521,10 +536,6 @@ impl<'a> FieldChecker<'a> {
 
     /// Notes a `text` that `field` must not store.
     fn check_kept(&mut self, field: &str, text: &str) {
-        // The query is checked before the stand-ins of the body are known.
-        if !self.is_search && !self.is_in_condition && self.notes.is_key(field) {
-            self.found.notes.extend_reach(Reach::Named);
-        }
         if self.restored.is_empty() {
             return;
         }
@@ -545,7 +556,7 @@ fn is_statement(text: &str) -> bool {
         .is_some_and(|start| start.eq_ignore_ascii_case("select "));
     // Without a table, it may call a function that writes.
     let has_table = || {
-        text.split([' ', '\n', '\t', ')', '*'])
+        text.split([' ', '\r', '\n', '\t', ')', '*'])
             .any(|word| word.eq_ignore_ascii_case("from"))
     };
     is_select && has_table() || assignments(text).is_some() || is_graphql_request("query", text)
@@ -566,7 +577,10 @@ fn has_object(value: &Value) -> bool {
     match value {
         Value::Array(items) => items.iter().any(has_object),
         // Drivers put a single value into an object that states its type.
-        value => matches!(value, Value::Object(_)) && value.member("value").is_none_or(has_object),
+        Value::Object(members) => members
+            .iter()
+            .any(|(name, inner)| !["value", "type", "name"].contains(&name.as_str()) || has_object(inner)),
+        _ => false,
     }
 }
 
@@ -584,7 +598,7 @@ fn has_name_token(value: &Value) -> bool {
 fn with_parsed_members(members: &[(String, Value)]) -> Value {
     let parse = |(name, value): &(String, Value)| {
         let json = value.as_text().filter(|text| text.trim_start().starts_with(['{', '[']));
-        let json = json.filter(|_| PARAMETER_NAMES.contains(&name.as_str()));
+        let json = json.filter(|_| has_parameters(name));
         let parsed = json.and_then(|json| Value::parse(json).ok());
         (name.clone(), parsed.unwrap_or_else(|| value.clone()))
     };

@@ -5,11 +5,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use symbolon_tokenizer::field_names::is_word_for_patient;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    PersonToken, RestoredValue, Tokenizer, find_tokens, id_in_link, in_original_case, is_name_token, is_second_id,
-    with_plain_hyphens, with_usual_prefixes,
+    PersonToken, RestoredValue, Tokenizer, field_words, find_tokens, id_in_link, in_original_case, is_name_token,
+    is_second_id, with_plain_hyphens, with_usual_prefixes,
 };
 
 use crate::named_people::{PEOPLE_MAX, Reach, has_things};
+
+/// The length beyond which the name of a member is not that of a key.
+const KEY_BYTES_MAX: usize = 64;
 
 /// For each stand-in of a request that the run has shown in the records of only one person, that person.
 #[derive(Default)]
@@ -133,7 +136,12 @@ impl<'a> NoteChecker<'a> {
 
     /// Returns whether a field such as `id` or `visit_id` has the id of a record.
     pub(crate) fn is_key(&self, name: &str) -> bool {
-        self.tokenizer.rules().is_own_key(name) || name.to_ascii_lowercase().ends_with("id") && has_things(name)
+        const RECORDS: [&str; 7] = ["case", "chart", "document", "file", "parent", "record", "ticket"];
+        let refers_to_record = || match &*field_words(name) {
+            [.., noun, last] if last == "id" || last == "ids" => RECORDS.contains(&noun.as_str()) || has_things(noun),
+            _ => name.to_ascii_lowercase().ends_with("id") && has_things(name),
+        };
+        self.tokenizer.rules().is_own_key(name) || name.len() <= KEY_BYTES_MAX && refers_to_record()
     }
 
     fn person_with_id(&self, id: &str) -> PersonToken {

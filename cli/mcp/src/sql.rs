@@ -1,7 +1,7 @@
 //! Recognizes the calls that only read, because some servers have one tool for all SQL statements.
 
 use serde_json::{Map, Value};
-use symbolon_data::is_sql_write;
+use symbolon_data::{has_parameters, is_sql_write};
 
 /// Returns whether `text` is an SQL statement that changes nothing. It is meant to catch mistakes, and not attacks.
 fn is_query(text: &str) -> bool {
@@ -98,8 +98,7 @@ pub(super) fn only_queries_differ(arguments: &str, restored: &str) -> bool {
         texts.peek().is_some()
             && texts.all(|text| is_query(text) && !text.trim_end_matches([';', ' ', '\n']).contains(';'))
     };
-    let has_parameters = |name: &str| ["params", "parameters", "args", "bindings"].contains(&name) && has_query();
-    differing.all(|(name, value)| value.as_str().is_some_and(is_query) || has_parameters(name))
+    differing.all(|(name, value)| value.as_str().is_some_and(is_query) || has_parameters(name) && has_query())
 }
 
 #[cfg(test)]

@@ -192,9 +192,10 @@ impl Table {
             let is_id = |id: &str| {
                 id.contains(char::is_numeric) && !id.contains([' ', ':']) && !is_date(id, None) && is_alike(id)
             };
-            let could_be_year = |id: &str| cells.len() == 2 && matches!(id.parse(), Ok(1900..2100_u16));
+            // With two columns, a title such as `Version,2` fills its row too.
+            let has_same_length = |id: &str| cells.len() > 2 || first_id.is_some_and(|first| first.len() == id.len());
             // Spreadsheets number their columns, and titles have labels.
-            self.ids_in(&cells).any(|id| is_id(id) && !could_be_year(id))
+            self.ids_in(&cells).any(|id| is_id(id) && has_same_length(id))
                 && 2 * texts().filter(|text| !text.is_empty()).count() > cells.len()
                 && !texts().any(|text| text.ends_with(':'))
                 && !texts().all(|text| text.len() <= 3)

@@ -203,11 +203,14 @@ pub(crate) fn is_word_for_drugs(name: &str) -> bool {
     ["drug", "med", "medication", "medicine", "vaccine"].contains(&normalize(name).trim_end_matches('s'))
 }
 
-/// Returns whether a member of this name says how much of a drug is taken, or how.
-pub(crate) fn is_field_of_dose(name: &str) -> bool {
-    ["dosage", "dose", "frequency", "route", "sig", "strength"]
-        .iter()
-        .any(|word| name.eq_ignore_ascii_case(word))
+/// Returns whether an object has a dose, and no other member than its `name` for the drug.
+pub(crate) fn is_named_after_drug(members: &[(String, Value)]) -> bool {
+    const DOSES: [&str; 6] = ["dosage", "dose", "frequency", "route", "sig", "strength"];
+    let is_dose = |(name, value): &(String, Value)| {
+        DOSES.iter().any(|word| name.eq_ignore_ascii_case(word)) && matches!(value, Value::Scalar(_))
+    };
+    let is_drug = |(name, _): &(String, Value)| field_words(name).iter().any(|word| is_word_for_drugs(word));
+    members.iter().any(is_dose) && !members.iter().any(is_drug)
 }
 
 /// Returns whether an object has a list such as `items` or `visits`.

@@ -327,6 +327,11 @@ pub fn is_word_for_relative(name: &str) -> bool {
     is_word_for_related_person(&normalize(name)) && !has_own_ids(name)
 }
 
+/// Returns whether a field such as `mother_id` has the id of a relative.
+pub fn refers_to_relative(field: &str) -> bool {
+    is_foreign_key(field) && field_words(field).iter().any(|word| is_word_for_relative(word))
+}
+
 /// Returns whether programs check the form of the number in a field with this normalized name. Any other number gets a
 /// token, because other digits could pass for a result or a drug's code, and would not join with a field called `…_id`.
 pub(crate) fn has_fixed_format(name: &str) -> bool {

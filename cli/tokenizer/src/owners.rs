@@ -642,14 +642,13 @@ fn fits_kind(name: &str, value: &str, kind: Kind) -> bool {
 
 /// Returns whether a `value` under a label such as `phone.work` is a number or an address, and no answer like `Do not call`.
 fn is_contact_detail(parent: &str, value: &str) -> bool {
-    let has_proper_name = || {
-        value
-            .split(' ')
-            .skip(1)
-            .any(|word| !word.starts_with(char::is_lowercase))
+    let is_negation = |word: &str| {
+        ["no", "not", "never", "don't"]
+            .iter()
+            .any(|other| word.eq_ignore_ascii_case(other))
     };
     value.contains(|sign: char| sign.is_numeric() || sign == '@')
-        || normalize(parent).contains("addr") && has_proper_name()
+        || value.contains(' ') && !has_fixed_format(&normalize(parent)) && !value.split(' ').any(is_negation)
 }
 
 /// Returns the kind of a removed field such as `Previous Surname` or `Town`, for which no rule is proposed.

@@ -7,8 +7,8 @@ use crate::dates::{MONGODB_FORMAT, Shift, is_present_time};
 use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, is_field_of_page};
 use crate::envelopes::{
     Failure, are_alike, are_answers, has_list_of_records, has_only_scalars, has_opaque_records, has_subjects,
-    has_things, is_container, is_error_member, is_field_of_dose, is_field_of_outcome, is_group_of_people,
-    is_list_wrapper, is_named_thing, is_no_error, is_page_link, is_type_wrapper, is_word_for_drugs, is_wrapper,
+    has_things, is_container, is_error_member, is_field_of_outcome, is_group_of_people, is_list_wrapper,
+    is_named_after_drug, is_named_thing, is_no_error, is_page_link, is_type_wrapper, is_word_for_drugs, is_wrapper,
     reports_failure, signals_error,
 };
 use crate::fhir::{Definition, FhirPlace, imitates_resource, is_not_applicable, new_patient_in};
@@ -484,7 +484,7 @@ impl<'a> Planner<'a> {
             .flatten();
 
         let is_property = place.is_item && is_labelled_value(place.name, &members);
-        let has_dose = place.is_in_own_record && members.iter().any(|(name, _)| is_field_of_dose(name));
+        let has_dose = place.is_in_own_record && is_named_after_drug(&members);
         let has_like_entries = !has_field_names && are_alike(&members);
 
         parts.reserve_exact(members.len());

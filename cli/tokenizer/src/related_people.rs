@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use crate::document::Field;
+use crate::field_names::{is_word_for_relative, refers_to_relative};
 use crate::keys::PersonToken;
 use crate::planner::Planner;
 use crate::rules::Kind;
@@ -17,9 +19,16 @@ impl Planner<'_> {
             return;
         };
         let fields = self.fields.get_mut(first_field..).unwrap_or_default();
+        // The id of a doctor or a visit can equal an unrelated patient's.
+        let has_id_of_person = |field: &Field| match field.kind {
+            Kind::Person(_) if field.rule.is_plain_person_id() => field.is_in_own_record,
+            Kind::Person(_) => true,
+            Kind::OtherPerson => refers_to_relative(&field.rule.field) || is_word_for_relative(&field.rule.field),
+            _ => false,
+        };
         let other_ids = fields
             .iter()
-            .filter(|field| matches!(field.kind, Kind::Person(_) | Kind::OtherPerson) && !field.is_fhir)
+            .filter(|field| !field.is_fhir && has_id_of_person(field))
             .map(|field| field.value.canonical())
             .filter(|id| id != own_id);
         let mut ids = Vec::new();

@@ -663,7 +663,8 @@ fn a_link_loses_a_personal_host_without_any_rule_for_text() {
 #[test]
 fn a_note_loses_the_values_of_the_other_people_in_its_record() {
     for (kind, stores_people) in [("person", false), ("person", true), ("person other", false)] {
-        let fields = format!("patient_id=person; mother_id={kind}; name=name; dob=birthday; note=text");
+        let fields =
+            format!("patient_id=person; mother_id={kind}; doctor_id=person other; name=name; dob=birthday; note=text");
         let mut run = Run::with_keys(rules(&fields), stores_people, KeyVersion::Two);
         ["1", "2", "3"].into_iter().for_each(|id| run.release(id));
         let shown = run.hide(
@@ -676,7 +677,7 @@ fn a_note_loses_the_values_of_the_other_people_in_its_record() {
         );
         let shown = run.json(&json!([
             {"patient_id": 2, "visits": [{"patient_id": 2, "note": "Mrs Stone called"}], "mother_id": 1, "note": "Eve"},
-            {"patient_id": 3, "note": "kidney stone"},
+            {"patient_id": 3, "doctor_id": 1, "note": "kidney stone"},
         ]));
         assert_eq!(blank(shown[0]["visits"][0]["note"].as_str().unwrap()), "Mrs _ called");
         assert_eq!(blank(shown[0]["note"].as_str().unwrap()), "_");
@@ -688,12 +689,12 @@ fn a_note_loses_the_values_of_the_other_people_in_its_record() {
 fn a_note_keeps_a_prescribed_drug_and_an_answer_in_place_of_a_phone_number() {
     let mut run = Run::with_keys(rules("id=person; name=name; note=text"), false, KeyVersion::Two);
     let shown = run.json(&json!({
-        "id": 7, "name": "Ann Lee", "prescriptions": [{"name": "Warfarin", "dose": "5 mg"}, {"name": "Tom Ray"}],
-        "phone": {"work": "Do not call"}, "address": {"home": "Rose Cottage", "other": "Lives alone"},
-        "note": "Stop Warfarin. Do not call Tom Ray. Lives alone in Rose Cottage",
+        "id": 7, "name": "Ann Lee", "prescriptions": [{"name": "Warfarin", "dose": "5 mg"}, {"name": "Tom Ray", "drug": "x", "dose": 1}],
+        "phone": {"work": "Do not call"}, "address": {"home": "Rose Cottage", "other": "No stairs", "work": "rue des lilas"},
+        "note": "Stop Warfarin. Do not call Tom Ray. No stairs in Rose Cottage, rue des lilas",
     }));
     assert_eq!(
         blank(shown["note"].as_str().unwrap()),
-        "Stop Warfarin. Do not call _. Lives alone in _"
+        "Stop Warfarin. Do not call _. No stairs in _, _"
     );
 }

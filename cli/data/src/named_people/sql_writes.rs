@@ -9,6 +9,7 @@ use sqlparser::ast::{
     Assignment, AssignmentTarget, BinaryOperator, Expr, Insert, LimitClause, ObjectName, OnConflictAction, OnInsert,
     Query, SelectItem, SetExpr, Statement, Value, Visit, Visitor,
 };
+use symbolon_tokenizer::Rules;
 
 use super::sql_conditions::Reach;
 use super::sql_parser::{last_part, with_statements};
@@ -26,13 +27,18 @@ pub(crate) struct StoredValue {
 }
 
 /// Returns what `sql` stores, or `None` unless it is valid SQL that changes rows.
-pub(crate) fn stored_values(sql: &str) -> Option<Vec<StoredValue>> {
+pub(crate) fn stored_values(sql: &str, rules: &Rules) -> Option<Vec<StoredValue>> {
     // Most texts of a request are not SQL, and parsing is slow.
     static VERB: LazyLock<Regex> =
         LazyLock::new(|| compile(r"(?i-u)(?:^|[;()/\n])\s*(?:insert|replace|merge|update|delete|create)\s"));
     VERB.is_match(sql).then_some(())?;
     with_statements(sql, |statements| {
-        let mut writes = Writes::default();
+        let mut writes = Writes {
+            rules,
+            changes_rows: false,
+            values: Vec::new(),
+            reach: Reach::Any,
+        };
         let ControlFlow::Continue(()) = statements.visit(&mut writes);
         // MySQL and MariaDB run what such a comment has.
         if sql.contains("/*!") || sql.contains("/*M!") {
@@ -45,7 +51,7 @@ pub(crate) fn stored_values(sql: &str) -> Option<Vec<StoredValue>> {
 /// Returns whether `text` is SQL that changes rows, even if it cannot be parsed.
 pub fn is_sql_write(text: &str) -> bool {
     static DELETE: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is-u)(?:^|[;)/\n])\s*delete\s+from\s(?u:.*)[=(]"));
-    resembles_storing(text) || DELETE.is_match(text) || stored_values(text).is_some()
+    resembles_storing(text) || DELETE.is_match(text) || stored_values(text, &Rules::default()).is_some()
 }
 
 /// Returns whether `text` has the words of a statement that stores values, in any dialect and of any length.
@@ -71,15 +77,15 @@ pub(crate) fn has_syntax_of_storing(text: &str) -> bool {
     STATEMENT.is_match(text)
 }
 
-#[derive(Default)]
-struct Writes {
+struct Writes<'a> {
+    rules: &'a Rules,
     changes_rows: bool,
     values: Vec<StoredValue>,
     /// The reach of the current statement.
     reach: Reach,
 }
 
-impl Visitor for Writes {
+impl Visitor for Writes<'_> {
     type Break = Infallible;
 
     fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<Self::Break> {
@@ -94,7 +100,7 @@ impl Visitor for Writes {
     }
 
     fn pre_visit_statement(&mut self, statement: &Statement) -> ControlFlow<Self::Break> {
-        self.reach = reach_of(statement);
+        self.reach = Reach::of(statement, self.rules);
         match statement {
             Statement::Insert(insert) => self.add_insert(insert),
             Statement::Update(update) => {
@@ -114,7 +120,7 @@ impl Visitor for Writes {
     }
 }
 
-impl Writes {
+impl Writes<'_> {
     fn add(&mut self, column: Option<&ObjectName>, expression: &impl Visit) {
         let literals = Literals::of(expression);
         self.values.push(StoredValue {
@@ -168,20 +174,6 @@ impl Writes {
                 }
             }
         }
-    }
-}
-
-fn reach_of(statement: &Statement) -> Reach {
-    match statement {
-        Statement::Update(update) if update.from.is_none() => {
-            Reach::of(std::slice::from_ref(&update.table), update.selection.as_ref())
-        }
-        Statement::Insert(insert) => match insert.source.as_ref().map(|source| &*source.body) {
-            None | Some(SetExpr::Values(_)) => Reach::New,
-            Some(SetExpr::Select(select)) => Reach::of(&select.from, select.selection.as_ref()),
-            Some(_) => Reach::Any,
-        },
-        _ => Reach::Any,
     }
 }
 
@@ -262,6 +254,10 @@ fn is_comparison(expr: &Expr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn stored_values(sql: &str) -> Option<Vec<StoredValue>> {
+        super::stored_values(sql, &Rules::default())
+    }
 
     #[test]
     fn each_value_is_paired_with_its_column_if_the_statement_names_that() {

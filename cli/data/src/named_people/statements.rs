@@ -40,6 +40,13 @@ pub(crate) fn may_have_statement(name: &str) -> bool {
     name == "q" || name.len() <= NAME_BYTES_MAX && field_words(name).iter().any(is_known)
 }
 
+/// Returns whether a member of this `name` has the values for the placeholders of a statement beside it.
+pub fn has_parameters(name: &str) -> bool {
+    const NAMES: &str = "args arguments bind bindings binds bindVars ExpressionAttributeValues named_args parameters params \
+                         replacements values variables";
+    NAMES.split(' ').any(|other| other.eq_ignore_ascii_case(name))
+}
+
 /// Returns the number of words in `statement` that are among `wanted`.
 fn count_words(statement: &str, wanted: &[&str]) -> usize {
     let words = statement.split(|sign: char| !sign.is_alphanumeric() && sign != '_');
@@ -162,7 +169,7 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
         }
     }
     let has_person = |column: &str| names_people(column, written_table.unwrap_or_default(), rules);
-    let stored = stored_values(statement).unwrap_or_default();
+    let stored = stored_values(statement, rules).unwrap_or_default();
     let parsed = stored.iter().filter_map(|value| match &*value.literals {
         [literal] => Some((value.column.as_deref()?, literal.as_str())),
         _ => None,
@@ -348,12 +355,11 @@ fn members_of(value: &Value) -> impl Iterator<Item = &(String, Value)> {
 
 /// Returns the list of values that stands beside a statement. A `request` can be such a list itself.
 fn parameter_list(request: &Value) -> Option<&[Value]> {
-    const NAMES: [&str; 5] = ["params", "parameters", "args", "values", "bindings"];
     if let Value::Array(items) = request {
         return Some(items);
     }
     members_of(request).find_map(|(name, value)| match value {
-        Value::Array(items) if NAMES.contains(&name.as_str()) => Some(&**items),
+        Value::Array(items) if has_parameters(name) => Some(&**items),
         _ => None,
     })
 }
