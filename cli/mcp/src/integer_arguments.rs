@@ -6,34 +6,37 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use symbolon_cli_common::json::Members;
 
-/// The names of such arguments, by their tools.
+/// The names of such arguments by their tools, each with whether it is inside another argument.
 #[derive(Default)]
-pub(super) struct IntegerArguments(HashMap<String, BTreeSet<String>>);
+pub(super) struct IntegerArguments(HashMap<String, BTreeSet<(String, bool)>>);
 
 impl IntegerArguments {
     /// Notes the integers among the arguments of a `tool` that `have_tokens`, and lets their schemas accept strings too.
     pub(super) fn accept_tokens(&mut self, tool: &mut Value, have_tokens: impl Fn(&str) -> bool) {
         let tool_name = tool.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
-        let arguments = tool
-            .pointer_mut("/inputSchema/properties")
-            .and_then(Value::as_object_mut);
-        let integers = arguments.into_iter().flatten().filter_map(|(name, schema)| {
-            (have_tokens(name) && !schema.to_string().contains("\"string\"") && accept_strings(schema))
-                .then(|| name.clone())
-        });
-        self.0.insert(tool_name, integers.collect());
+        let (mut integers, mut others) = (BTreeSet::new(), BTreeSet::new());
+        if let Some(schema) = tool.get_mut("inputSchema") {
+            visit_properties(schema, false, &mut |name, is_nested, schema| {
+                if have_tokens(name) {
+                    let is_integer = !schema.to_string().contains("\"string\"") && accept_strings(schema);
+                    let names = if is_integer { &mut integers } else { &mut others };
+                    names.insert((name.to_owned(), is_nested));
+                }
+            });
+        }
+        // Two objects can have members of one name, but of different types.
+        self.0.insert(tool_name, &integers - &others);
     }
 
     /// Returns the `arguments` of a call with numbers in place of the strings for which its `tool` expects integers.
     pub(super) fn with_numbers(&self, tool: &str, arguments: String) -> String {
-        let (Some(names), Ok(members)) = (self.0.get(tool), serde_json::from_str::<Members<'_>>(&arguments)) else {
+        let Some(names) = self.0.get(tool).filter(|names| !names.is_empty()) else {
             return arguments;
         };
-        let values = members.0.iter().filter(|(name, _)| names.contains(name));
-        let items = values
-            .flat_map(|(_, value)| serde_json::from_str::<Vec<&RawValue>>(value.get()).unwrap_or_else(|_| vec![value]));
+        let mut items = Vec::new();
+        collect_values(&arguments, 0, names, &mut items);
         let (mut result, mut position) = (String::new(), 0);
-        for item in items.map(RawValue::get) {
+        for item in items {
             let digits = item.trim_matches('"');
             // `007` would become another id.
             if digits.parse::<i128>().is_ok_and(|number| number.to_string() == digits) {
@@ -43,6 +46,48 @@ impl IntegerArguments {
             }
         }
         result + &arguments[position..]
+    }
+}
+
+/// Passes the name and the schema of each property in `schema` to `visit`, with whether it is inside an argument.
+fn visit_properties(schema: &mut Value, is_nested: bool, visit: &mut impl FnMut(&str, bool, &mut Value)) {
+    match schema {
+        Value::Array(schemas) => schemas
+            .iter_mut()
+            .for_each(|schema| visit_properties(schema, true, visit)),
+        Value::Object(members) => {
+            for (keyword, content) in members {
+                match content {
+                    Value::Object(properties) if keyword == "properties" => {
+                        for (name, schema) in properties {
+                            visit(name, is_nested, schema);
+                            visit_properties(schema, true, visit);
+                        }
+                    }
+                    content => visit_properties(content, true, visit),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Adds the values of the members with these `names` in `json`, and the items of their lists, in their order.
+fn collect_values<'a>(json: &'a str, depth: usize, names: &BTreeSet<(String, bool)>, values: &mut Vec<&'a str>) {
+    const DEPTH_MAX: usize = 8;
+    let Ok(members) = serde_json::from_str::<Members<'a>>(json) else {
+        return;
+    };
+    for (name, value) in members.0 {
+        let is_wanted = names.contains(&(name, depth > 0));
+        for item in serde_json::from_str::<Vec<&RawValue>>(value.get()).unwrap_or_else(|_| vec![value]) {
+            match item.get() {
+                object if object.starts_with('{') && depth < DEPTH_MAX => {
+                    collect_values(object, depth + 1, names, values)
+                }
+                scalar => values.extend(is_wanted.then_some(scalar)),
+            }
+        }
     }
 }
 
@@ -98,5 +143,23 @@ mod tests {
             r#"{"id": 7, "ids": [8, "009"], "mrn": "7", "limit": "7"}"#
         );
         assert_eq!(integers.with_numbers("other", arguments.into()), arguments);
+    }
+
+    #[test]
+    fn an_id_inside_an_argument_does_too() {
+        let mut tool = json!({"name": "find", "inputSchema": {
+            "properties": {"id": {"type": "string"}, "filters": {"items": {"$ref": "#/$defs/Filter"}}},
+            "$defs": {"Filter": {"properties": {"id": {"type": "integer"}}}},
+        }});
+        let mut integers = IntegerArguments::default();
+        integers.accept_tokens(&mut tool, |name| name == "id");
+        assert_eq!(
+            tool["inputSchema"]["$defs"]["Filter"]["properties"]["id"]["type"],
+            json!(["integer", "string"])
+        );
+        assert_eq!(
+            integers.with_numbers("find", r#"{"filters": [{"id": "8"}], "id": "7"}"#.into()),
+            r#"{"filters": [{"id": 8}], "id": "7"}"#
+        );
     }
 }

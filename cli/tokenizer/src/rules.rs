@@ -568,7 +568,12 @@ impl Rules {
     pub fn give_tokens_to(&self, name: &str) -> bool {
         let singular = name.strip_suffix('s').unwrap_or(name);
         self.for_column(name).or(self.for_column(singular)).map_or_else(
-            || self.cover_people(name) || self.cover_people(singular),
+            // A visit's own id is in its `id`.
+            || {
+                self.cover_people(name)
+                    || self.cover_people(singular)
+                    || is_foreign_key(singular) && self.give_tokens_to("id")
+            },
             |rule| {
                 matches!(
                     rule.kind,
