@@ -70,6 +70,26 @@ async fn the_page_about_tokenization_works_as_printed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_a_misspelled_rule_and_an_integer_from_a_copy_get_a_warning() {
+    let world = World::with_rule_set("--store").await;
+    fs::write(
+        world.path("nested.json"),
+        r#"{"id":1,"name":"Ann Lee","psych":{"diagnosis":"F20"}}"#,
+    )
+    .unwrap();
+    let added = world.expect_exit(
+        0,
+        "symbolon data add other nested.json --rule psych=remove --rule psyhc=remove --yes",
+    );
+    assert!(
+        added.contains("no field psyhc") && !added.contains("no field psych"),
+        "{added}"
+    );
+    let seen = world.expect_exit(0, "symbolon data seen research 123456789012345");
+    assert!(seen.contains("form of a stand-in"), "{seen}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn mistakes_are_explained_and_show_no_value() {
     let world = World::with_rule_set("").await;
     let before = world.hidden_rows("patients.csv");

@@ -537,10 +537,10 @@ async fn add_examples(
 fn warn_about_unused_rules(own_rules: &[Rule], rules: &Rules, sample: &Sample) {
     let fields = sample.fields();
     for rule in own_rules.iter().filter(|_| !fields.is_empty()) {
-        if fields
-            .iter()
-            .all(|field| field.rule(rules).is_none_or(|other| other.field != rule.field))
-        {
+        if !fields.iter().any(|field| {
+            field.rule(rules).is_some_and(|other| other.field == rule.field)
+                || field.is_removed_with_parent(rule, rules)
+        }) {
             say(&format!(
                 "warning: the sample has no field {} with a value",
                 printable(&rule.field)
@@ -561,7 +561,7 @@ fn warn_about_rules(rules: &Rules, stores_people: bool) -> Result<(), Error> {
             .chain(rules.is_fhir.then_some("the notes and descriptions of FHIR"));
         let fields = printable(&texts.collect::<Vec<_>>().join(", "));
         say(&format!(
-            "note: in free text ({fields}), only the names in the same person's fields are replaced"
+            "note: in free text ({fields}), only the names of the record's own people are replaced"
         ));
     }
     let shows_no_token = |rule: &Rule| ["person keep", "person number"].contains(&&*rule.spelling);

@@ -13,6 +13,7 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{format_short_time, now_ms, timestamp_json};
 use symbolon_client::Client;
 use symbolon_tokenizer::PersonToken;
+use symbolon_tokenizer::is_integer_stand_in;
 use symbolon_wire::Code;
 use symbolon_wire::v1::{AuditLeaf, PolicySource};
 
@@ -89,6 +90,11 @@ impl PersonHistory {
             spellings => {
                 let spellings = spellings?;
                 warn_about_other_ids(client, rule_set, &spellings).await?;
+                if is_integer_stand_in(&seen.person) {
+                    say(
+                        "warning: this has the form of a stand-in. If it is from a tokenized copy, pass the person's real id or their token",
+                    );
+                }
                 spellings
             }
         };

@@ -228,7 +228,7 @@ pub(crate) fn find_all_iso_dates(text: &str) -> impl Iterator<Item = (Range<usiz
     static DATE: LazyLock<Regex> = LazyLock::new(|| {
         // After a space, only a time with seconds and an offset is certainly no range.
         crate::compile(concat!(
-            r"(?-u)(?:19|20)\d\d-\d\d-\d\d(?:[T ]\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:\+\d\d(?::?\d\d)?|-(?:0\d|1[01])(?::?[03]0)?| [+-]0\d[03]0)\b",
+            r"(?-u)(?:19\d|2[01]\d|22[0-2])\d-\d\d-\d\d(?:[T ]\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:\+\d\d(?::?\d\d)?|-(?:0\d|1[01])(?::?[03]0)?| (?:GMT|UTC)?[+-](?:0\d|1[0-4]):?[034][05])\b",
             r"|T\d\d:\d\d(?::\d\d(?:\.\d{1,9})?)?(?:Z|[+-]\d\d:?\d\d)?)?"
         ))
     });

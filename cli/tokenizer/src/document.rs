@@ -12,7 +12,9 @@ use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, Keys, PersonToken};
 use crate::notices::Notice;
 use crate::person_ids::{is_person_id, long_salesforce_id, unpadded_spelling, upper_case_spelling, usual_spelling};
+use crate::related_people::RelatedPeople;
 use crate::rules::{Kind, Rule, normalize};
+use crate::text::{fold, words};
 use crate::value_classes::ValueClass;
 
 /// The words of which the names of the fields that describe a page of records consist.
@@ -37,7 +39,7 @@ pub enum Layout {
     Verbatim(String),
 }
 
-/// The other people to whom FHIR resources and other records refer, by the numbers of those.
+/// The patients of the FHIR resources that are about several, by the numbers of those resources.
 pub(crate) type MentionedPatients = HashMap<u32, Arc<[PersonToken]>>;
 
 /// A record whose values have been matched with their rules.
@@ -212,6 +214,8 @@ pub(crate) struct Field {
     pub(crate) person: Option<usize>,
     /// Another person whose record this may be.
     pub(crate) second_person: Option<usize>,
+    /// The other people in the record of a note, outside FHIR.
+    pub(crate) related_people: Option<Arc<RelatedPeople>>,
     /// Whether `person` is only a guess from the request or from a neighbour.
     pub(crate) has_implied_person: bool,
     /// The number of the FHIR resource or the item of a list that has the value.
@@ -272,6 +276,18 @@ impl Field {
         (is_error || self.failure.is_some() || is_outside_records && is_named_message())
             && matches!(&self.value, Scalar::Text(text) if !is_code(text))
     }
+}
+
+/// Returns whether the line with the name of an `event` has a word of a person's name among its `fields`.
+pub(crate) fn has_name_among(event: &str, fields: &[Field]) -> bool {
+    const WORDS_MAX: usize = 16;
+    let event = event.strip_prefix("event:").unwrap_or(event);
+    let event_words: Vec<String> = field_words(event).into_iter().take(WORDS_MAX).collect();
+    // A message can be called like its event.
+    let mut names = fields
+        .iter()
+        .filter(|field| field.kind == Kind::Name && field.person.is_some() && !field.is_about_other);
+    names.any(|name| words(&fold(name.value.as_str())).any(|word| event_words.iter().any(|other| other == word)))
 }
 
 /// Returns whether a `field` has a total, a cursor or the like. `cd4_count` and `total_cholesterol` are somebody's.

@@ -14,6 +14,8 @@ const NON_BREAKING: [char; 4] = ['\u{a0}', '\u{202f}', '\u{2011}', '\u{2013}'];
 
 /// The tags with which search engines mark a match, even inside a word.
 pub(crate) const HIGHLIGHTS: [&str; 4] = ["<em>", "</em>", "<mark>", "</mark>"];
+/// The tags that count as such only inside a word, because ordinary markup has them too.
+const BOLD_TAGS: [&str; 4] = ["<b>", "</b>", "<strong>", "</strong>"];
 
 /// A text without its escapes, with the way back to the original.
 pub(crate) struct UnescapedText {
@@ -49,7 +51,8 @@ impl UnescapedText {
 
     fn decode_layer(original: &str) -> Option<Self> {
         let may_have_escape = |byte| b"\\%&\x1b".contains(&byte);
-        let has_highlight = || original.contains('<') && HIGHLIGHTS.iter().any(|tag| original.contains(tag));
+        let has_highlight =
+            || original.contains('<') && HIGHLIGHTS.iter().chain(&BOLD_TAGS).any(|tag| original.contains(tag));
         if !original.bytes().any(may_have_escape)
             && !has_highlight()
             && (original.is_ascii() || !original.contains(NON_BREAKING))
@@ -61,7 +64,13 @@ impl UnescapedText {
         let mut rest = original;
         while let Some(first) = rest.chars().next() {
             let offset = (original.len() - rest.len()) as u32;
-            if let Some(after) = skip_colour(rest).or_else(|| HIGHLIGHTS.iter().find_map(|tag| rest.strip_prefix(tag)))
+            let skip_bold_tag = || {
+                let after = BOLD_TAGS.iter().find_map(|tag| rest.strip_prefix(tag))?;
+                (text.ends_with(char::is_alphabetic) && after.starts_with(char::is_lowercase)).then_some(after)
+            };
+            if let Some(after) = skip_colour(rest)
+                .or_else(|| HIGHLIGHTS.iter().find_map(|tag| rest.strip_prefix(tag)))
+                .or_else(skip_bold_tag)
             {
                 rest = after;
                 continue;

@@ -1,5 +1,6 @@
 //! Replaces the personal data inside a text: a note in a record, a prompt, or a kept value that repeats a request.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ pub(crate) const REMOVED: &str = "[removed]";
 
 const QUOTES: [char; 2] = ['"', '\''];
 
-impl StandInWriter<'_> {
+impl<'a> StandInWriter<'a> {
     /// Replaces the known values, the patterns and the finder's names in a field of a record.
     pub(crate) fn free_text(&mut self, field: &Field, person: Option<&Arc<Person>>) -> Result<String, NoticeKind> {
         let original = within_limit(field.value.as_str())?;
@@ -56,19 +57,12 @@ impl StandInWriter<'_> {
                 && (!needs_full_name || known_values.has_full_name(person.token()))
                 && (!needs_surname || known_values.has_surname(person.token()))
         };
-        let patients = self
-            .mentioned_patients
-            .and_then(|patients| patients.get(&field.resource));
-        let patients = patients.map_or(&[][..], |patients| patients);
+        let (patients, has_all_patients) = self.other_patients(field, person);
         // An erasure must not uncover a mother's name in her child's notes.
         let searched_patients = patients.iter().take(SEARCHED_PATIENTS_MAX);
         let searched_patients: Vec<_> = searched_patients
             .map(|patient| self.tokenizer.token_for_values(*patient))
             .collect();
-        // Outside FHIR, another id can be a doctor's or a second one, which has never had a name.
-        let has_all_patients = !field.is_fhir
-            || !known_values.has_forgotten()
-            || searched_patients.iter().all(|patient| known_values.has_name(*patient));
         let has_name = person.is_some_and(is_named) && second_person.is_none_or(is_named) && has_all_patients;
         let may_be_forgotten = person.is_some() && known_values.has_forgotten();
         // In a stream of notes, the people may never have had a name.
@@ -158,6 +152,31 @@ impl StandInWriter<'_> {
         Ok(shown)
     }
 
+    /// Returns the other people to whom the record of `field` refers, and whether none of them may have been forgotten.
+    fn other_patients(&self, field: &Field, person: Option<&Arc<Person>>) -> (Cow<'a, [PersonToken]>, bool) {
+        let known_values = &self.tokenizer.known_values;
+        let is_known = |patient: &PersonToken| {
+            !known_values.has_forgotten() || known_values.has_name(self.tokenizer.token_for_values(*patient))
+        };
+        if let Some(related) = &field.related_people {
+            let others = related.beside(person.map(|person| person.token()));
+            let are_known = others
+                .iter()
+                .all(|other| !other.is_relative || other.spellings.iter().any(is_known));
+            let mut tokens: Vec<_> = others.iter().flat_map(|other| other.spellings).collect();
+            tokens.dedup();
+            return (tokens.into(), are_known);
+        }
+        let patients = self
+            .mentioned_patients
+            .and_then(|patients| patients.get(&field.resource));
+        let patients = patients.map_or(&[][..], |patients| patients);
+        (
+            patients.into(),
+            patients.iter().take(SEARCHED_PATIENTS_MAX).all(is_known),
+        )
+    }
+
     /// Returns whether the dates in notes move. With the sets of earlier releases, programs may rely on writing a note back,
     /// which any tool may do.
     fn moves_dates(&self) -> bool {
@@ -212,6 +231,7 @@ impl StandInWriter<'_> {
         self.tokenizer.known_values.prepare_for_anyone()?;
         let findings = find_through_escapes(text, |text| {
             let mut findings = self.tokenizer.known_values.find_for_anyone(text);
+            findings.extend(self.tokenizer.known_values.find_birthdays_near(text, &findings));
             // A real number that is also a stand-in could mean two people, so its token stands for neither.
             for Finding { range, replacement, .. } in &mut findings {
                 let digits =

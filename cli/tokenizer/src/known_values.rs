@@ -18,7 +18,7 @@ use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, has_word_of_name, wi
 use crate::person_ids::is_person_id;
 use crate::recent::Recent;
 use crate::rules::Kind;
-use crate::spread_names::neighbouring_values;
+use crate::spread_names::{neighbouring_values, separated_values};
 use crate::text::{Finding, FoldedText, Replacement, fold, is_unspaced, words};
 use crate::units::without_dose;
 use crate::value_classes::ValueClass;
@@ -516,6 +516,35 @@ impl KnownValues {
         findings
     }
 
+    /// Finds the birthdays of the people whose values the `findings` are, near those. Elsewhere, such a date may be another
+    /// person's stand-in.
+    pub(crate) fn find_birthdays_near(&self, text: &str, findings: &[Finding]) -> Vec<Finding> {
+        const DISTANCE_BYTES: usize = 500;
+        let (mut birthdays, mut searched) = (Vec::new(), HashSet::new());
+        for Finding { range, replacement, .. } in findings.iter().take(REPLACEMENTS_MAX) {
+            let Replacement::Field(_, Some(person)) = replacement else {
+                continue;
+            };
+            let block = range.start / DISTANCE_BYTES;
+            let known = self.people.get(&person.token());
+            let Some(known) = known.filter(|_| searched.insert((person.token(), block))) else {
+                continue;
+            };
+            let start = text.floor_char_boundary(block.saturating_sub(1) * DISTANCE_BYTES);
+            let nearby = FoldedText::new(&text[start..text.floor_char_boundary((block + 2) * DISTANCE_BYTES)]);
+            for (class, value) in known.values.iter().filter(|(class, _)| *class == ValueClass::Birthday) {
+                let ranges = find_birthday(value, &nearby.text).filter_map(|range| nearby.original(range));
+                birthdays.extend(
+                    ranges.map(|range| Finding::new(start + range.start..start + range.end, known.replacement(*class))),
+                );
+            }
+            if birthdays.len() > REPLACEMENTS_MAX {
+                break;
+            }
+        }
+        birthdays
+    }
+
     /// Returns whether `name` is only a part of that of `person`, and the text `after` it continues with another surname. Ana
     /// Maria Costa is not Ana Maria Silva.
     fn may_begin_other_name(&self, person: PersonToken, name: &str, after: &str) -> bool {
@@ -603,7 +632,10 @@ impl KnownValues {
             let is_new = parts.iter().all(|part| is_outside(findings, part));
             is_new.then(|| parts.map(|part| Finding::new(part, replacement.clone())))
         };
-        let names = neighbouring_values(text).filter_map(to_findings).flatten();
+        let names = neighbouring_values(text)
+            .chain(separated_values(text))
+            .filter_map(to_findings)
+            .flatten();
         names.take(REPLACEMENTS_MAX + 1).collect()
     }
 }

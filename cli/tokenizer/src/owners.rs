@@ -653,33 +653,24 @@ fn is_contact_detail(parent: &str, value: &str) -> bool {
 
 /// Returns the kind of a removed field such as `Previous Surname` or `Town`, for which no rule is proposed.
 fn kind_by_ending(name: &str) -> Option<Kind> {
-    const PARTS: [&str; 14] = [
-        "fore",
-        "given",
-        "nick",
-        "christian",
-        "sur",
-        "first",
-        "middle",
-        "last",
-        "family",
-        "maiden",
-        "birth",
-        "legal",
-        "full",
-        "billing",
-    ];
+    const PARTS: &str = "billing birth christian family first fore given last legal maiden married middle nick sur";
+    /// A drug has such names too.
+    const GENERAL_PARTS: [&str; 7] = ["alias", "alternate", "former", "full", "other", "previous", "prior"];
+    if ["aka", "alias", "aliases", "alsoknownas", "nameatbirth"].contains(&&*normalize(name)) {
+        return Some(Kind::Name);
+    }
     let name = name.trim_end_matches("(s)").trim_end_matches(['s', 'S']);
     let stem = ends_with_word(name, "name").then(|| &name[..name.len() - "name".len()]);
     let stem = stem.unwrap_or_default().trim_end_matches([' ', '_', '-']);
     // The words in `drug_full_name` must stay in notes.
     let is_of_other = || {
-        ends_with_word(stem, "full")
-            && field_words(name)
-                .first()
-                .is_some_and(|word| has_things(word) || is_named_thing(word))
+        let words = field_words(name);
+        words
+            .first()
+            .is_some_and(|word| has_things(word) || is_named_thing(word))
     };
-    let is_name = PARTS.iter().any(|part| ends_with_word(stem, part)) && !is_of_other();
+    let is_name = PARTS.split(' ').any(|part| ends_with_word(stem, part))
+        || GENERAL_PARTS.iter().any(|part| ends_with_word(stem, part)) && !is_of_other();
     is_name
         .then_some(Kind::Name)
         .or(ends_with_word(name, "town").then_some(Kind::Alias))

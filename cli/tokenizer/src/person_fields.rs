@@ -12,7 +12,7 @@ use crate::field_words::has_id_abbreviation;
 use crate::flattened_columns::{is_id_of_other_range, is_id_of_role, is_id_of_subject, is_id_of_user, without_wrapper};
 use crate::implied_owners::Evidence;
 use crate::json::{Scalar, Value, is_number};
-use crate::keys::{KeyVersion, PersonToken};
+use crate::keys::{KeyVersion, PersonToken, is_integer_stand_in, is_name_token};
 use crate::name_owners::has_other_owner;
 use crate::person_ids::{ids_in_cell, is_indirect_link, is_person_id, is_placeholder_id, is_rounded};
 use crate::rules::{Kind, Rule, Rules, normalize};
@@ -88,7 +88,7 @@ impl<'v> UnclaimedId<'v> {
             let ending = letters.strip_prefix(word)?;
             (is_id_ending(ending) || (word, ending) == ("patient", "code")).then_some((word, ending))
         })?;
-        let id = single_id(value)?;
+        let id = *wrapped_ids(value).first()?;
         // Without an ending, the field can have a flag, a name or a title.
         let looks_like_id = !ending.is_empty() || id.contains(char::is_numeric) && !id.contains(' ');
         let is_topic = letters == "subject" && !id.contains("Patient/");
@@ -164,10 +164,15 @@ impl<'v, 'r> PersonFields<'v, 'r> {
     pub(crate) fn collect(members: impl Iterator<Item = Member<'v, 'r>>, version: KeyVersion) -> Self {
         let (mut fields, mut last_own_id, mut has_other_key) = (Self::default(), None, false);
         let (mut id_of_subject, mut has_own_identity, mut has_id_of_role) = (None, false, false);
-        let mut position_of_user = None;
+        let (mut position_of_user, mut has_name_token) = (None, false);
         for member @ (name, rule, value) in members {
             has_other_key |= is_named_id(name) && rule.is_none_or(|rule| !rule.names_person());
-            fields.unclaimed_ids.extend(UnclaimedId::of(member));
+            if let Some(unclaimed) = UnclaimedId::of(member) {
+                if unclaimed.is_foreign_key() && unclaimed.is_undecided() && single_id(value).is_none() {
+                    fields.listed_ids.extend(wrapped_ids(value));
+                }
+                fields.unclaimed_ids.push(unclaimed);
+            }
             if rule.is_none_or(|rule| rule.kind == Kind::Remove) {
                 fields.unruled_names.push(name);
             }
@@ -204,6 +209,10 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             fields.has_id |= is_key;
             fields.has_id_of_thing |= matches!(rule.kind, Kind::Id | Kind::IntegerId) && is_id_of_thing(name);
             fields.has_name |= rule.kind == Kind::Name && !rule.is_name_of_other;
+            has_name_token |= rule.kind == Kind::Name
+                && value
+                    .as_text()
+                    .is_some_and(|name| name.starts_with("TKN-") && is_name_token(name));
             fields.has_alias |= matches!(rule.kind, Kind::Name | Kind::Alias);
             // Earlier releases took every object with a name for a person, and its tokens depend on that.
             fields.describes_person |= fields.has_birthday || rule.kind == Kind::Name && version == KeyVersion::One;
@@ -268,6 +277,12 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 }
                 false => fields.named_ids.push((id, rule)),
             }
+        }
+        // Only its name shows that a record with such an id is from a copy.
+        if has_name_token && version == KeyVersion::Two {
+            let mut ids = fields.named_ids.iter().chain(&fields.own_ids);
+            let stand_in = ids.find(|(id, _)| is_integer_stand_in(id));
+            fields.unreadable = fields.unreadable.or(stand_in.map(|(_, rule)| *rule));
         }
         // The sets of earlier releases keep the user's token, and need the keys for both ids.
         if let Some(position) = position_of_user

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::dates::{MONGODB_FORMAT, Shift, is_present_time};
-use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, is_field_of_page};
+use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, has_name_among, is_field_of_page};
 use crate::envelopes::{
     Failure, are_alike, are_answers, has_list_of_records, has_only_scalars, has_opaque_records, has_subjects,
     has_things, is_container, is_error_member, is_field_of_outcome, is_group_of_people, is_list_wrapper,
@@ -171,7 +171,12 @@ impl<'a> Planner<'a> {
         }
     }
 
-    pub(crate) fn finish(self, root: Part, layout: Layout) -> Document {
+    pub(crate) fn finish(self, root: Part, mut layout: Layout) -> Document {
+        if let Layout::Event(head) = &mut layout
+            && has_name_among(head, &self.fields)
+        {
+            head.clear();
+        }
         Document {
             root,
             layout,
@@ -428,6 +433,17 @@ impl<'a> Planner<'a> {
         };
         let has_list = !place.is_fhir && members.iter().any(|(_, value)| value.is_array());
         let could_be_visit = has_list && (person_fields.has_id || person_fields.has_kept_value && !is_page());
+        // A ward has a name, or several patients.
+        let may_be_listed_visit = place.is_item
+            && person_fields.has_id
+            && person_fields.has_kept_value
+            && !person_fields.has_name
+            && could_be_visit
+            && !is_page();
+        let is_typed_visit = may_be_listed_visit
+            && members
+                .iter()
+                .any(|(name, value)| name == "type" && value.as_text().is_some_and(has_things));
         let has_name = person_fields.has_name || person_fields.has_birthday;
         let owners = match place.is_fhir {
             true => self.find_owners(person_fields, subject_id.is_some() || place.person.is_some(), None),
@@ -590,7 +606,7 @@ impl<'a> Planner<'a> {
             // Unlike a ward, a visit describes the people whom it lists.
             let has_own_subjects = !place.is_fhir
                 && matches!(&value, Value::Array(items) if items.len() == 1 && name.eq_ignore_ascii_case("patient")
-                    || could_be_visit && (items.len() == 1 && is_word_for_attendees(&name) || is_among_things && is_group_of_people(&name)));
+                    || could_be_visit && (items.len() == 1 && is_word_for_attendees(&name) || (is_among_things || is_typed_visit || may_be_listed_visit && items.len() == 1) && is_group_of_people(&name)));
             let (field_count, is_empty) = (self.fields.len(), value.is_empty());
             let denies_error = signals_error(&name) && is_no_error(&value);
             // The visits beside a patient are theirs.

@@ -23,7 +23,7 @@ use crate::person_fields::{is_named_id, is_renamed_id, key_of_reference, single_
 use crate::planner::type_name;
 use crate::reader::Record;
 use crate::record_forms::SampledForms;
-use crate::rules::{FieldPath, Rule, Rules, normalize};
+use crate::rules::{FieldPath, Kind, Rule, Rules, normalize};
 
 /// The number of values of each field that are examined.
 const VALUES_MAX: usize = 1_000;
@@ -545,6 +545,16 @@ impl SampleField {
         let mut path = FieldPath::default();
         self.parents.iter().chain([&self.name]).for_each(|name| path.push(name));
         rules.for_path(&path).map(AsRef::as_ref)
+    }
+
+    /// Returns whether `rule` removes an object around this field.
+    pub fn is_removed_with_parent(&self, rule: &Rule, rules: &Rules) -> bool {
+        let mut path = FieldPath::default();
+        let has_rule = |name: &String| {
+            path.push(name);
+            rules.for_path(&path).is_some_and(|other| other.field == rule.field)
+        };
+        rule.kind == Kind::Remove && self.parents.iter().any(has_rule)
     }
 
     /// Returns the field's name, after that of its parent.

@@ -83,6 +83,7 @@ impl Planner<'_> {
             kind,
             person: displayed_patient.or(place.person.filter(|_| !place.fhir.is_published_date(place.name))),
             second_person: None,
+            related_people: None,
             has_implied_person: false,
             resource: self.resource_count,
             is_guarded: place.is_guarded,

@@ -37,3 +37,23 @@ pub(crate) fn neighbouring_values(text: &str) -> impl Iterator<Item = [Range<usi
             Some([earlier, part.range()])
         })
 }
+
+/// Returns each two words of `text` that may be the parts of a name although other fields stand between them: those under
+/// labels such as `last_name`, and those in a row that only a number or a date separates.
+pub(crate) fn separated_values(text: &str) -> impl Iterator<Item = [Range<usize>; 2]> {
+    const WORD: &str = r"(\p{Lu}[\p{L}\p{M}'’-]*)";
+    static LABELLED: LazyLock<Regex> = LazyLock::new(|| {
+        crate::compile(&format!(
+            r"(?i-u:(?:first|given|fore|last|family|sur)[-_ ]?name)[ *`|:=]{{1,8}}{WORD}"
+        ))
+    });
+    static CELLS: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(&format!(r"{WORD}(?: ?[,;|\t] ?[0-9][0-9./-]*){{1,3}} ?[,;|\t] ?{WORD}")));
+    let labelled = LABELLED
+        .captures_iter(text)
+        .filter_map(|parts| Some(parts.get(1)?.range()));
+    let mut previous = None;
+    let labelled = labelled.filter_map(move |word| Some([previous.replace(word.clone())?, word]));
+    let cells = CELLS.captures_iter(text);
+    labelled.chain(cells.filter_map(|parts| Some([parts.get(1)?.range(), parts.get(2)?.range()])))
+}

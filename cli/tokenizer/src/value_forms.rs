@@ -85,7 +85,16 @@ fn contents_of(class: ValueClass, value: &str) -> Vec<String> {
     contents
 }
 
+/// Returns the `14 Harbor Street` of `14 Harbor Street Apt 4`.
+fn without_flat(street: &str) -> &str {
+    let words = [" Apt ", " Apt. ", " Apartment ", " Flat ", " Suite ", " Unit ", " #"];
+    let start = words.iter().find_map(|word| street.split_once(word));
+    start.map_or(street, |(start, _)| start)
+}
+
 fn usual_forms(class: ValueClass, value: &str) -> Vec<String> {
+    /// A flat and the name of a house can precede the street.
+    const ADDRESS_PARTS_MAX: usize = 3;
     match class {
         _ if class.is_name() && !value.is_ascii() => vec![without_umlauts(value)],
         ValueClass::Alias | ValueClass::Town if value.contains('\n') => {
@@ -97,8 +106,14 @@ fn usual_forms(class: ValueClass, value: &str) -> Vec<String> {
         ValueClass::Alias | ValueClass::Town if value.contains(',') && value.contains(char::is_alphabetic) => {
             let is_street =
                 |part: &&str| part.contains(char::is_numeric) && part.matches(char::is_alphabetic).count() > 5;
-            let street = value.split(',').next().filter(is_street);
-            street.map(str::to_owned).into_iter().collect()
+            let streets = value
+                .split(',')
+                .take(ADDRESS_PARTS_MAX)
+                .map(|part| without_flat(part.trim()));
+            streets.filter(is_street).map(str::to_owned).collect()
+        }
+        ValueClass::Alias if without_flat(value) != value && without_flat(value).contains(' ') => {
+            vec![without_flat(value).to_owned()]
         }
         // An IBAN, a passport or a British postcode.
         ValueClass::Id(..) | ValueClass::Alias | ValueClass::Town | ValueClass::Guess(_) if is_code(value) => {

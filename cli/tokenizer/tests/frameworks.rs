@@ -251,3 +251,38 @@ fn a_removed_list_of_mongodb_is_named_by_its_field() {
             .any(|notice| notice.field == "accounts")
     );
 }
+
+#[test]
+fn a_copy_with_integers_for_ids_is_not_tokenized_again() {
+    let mut run = run_with("id=person integer; name=name; code=keep");
+    let copy = run.json(&json!([{"id": 7, "name": "Ann Lee", "code": "B20"}]));
+    run.release(&copy[0]["id"].to_string());
+    assert_eq!(copy[0]["code"], "B20");
+    assert_eq!(run.json(&copy), json!([]));
+}
+
+#[test]
+fn a_visit_at_the_top_of_a_file_needs_the_keys_of_its_patients() {
+    let mut run = run_with("id=person; name=name; dob=birthday; code=keep");
+    let patient = |id: u8| json!({"id": id, "name": "Ann Lee", "dob": "1980-05-15"});
+    let shown = run.json(&json!([
+        {"id": 77, "code": "B20", "patients": [patient(8)]},
+        {"id": 77, "code": "B20", "type": "visit", "patients": [patient(7), patient(8)]},
+        {"id": 77, "code": "I10", "patients": [patient(7)]},
+    ]));
+    assert!(
+        !shown.to_string().contains("B20") && shown[0]["code"] == "I10",
+        "{shown}"
+    );
+}
+
+#[test]
+fn a_visit_with_several_patient_ids_needs_the_key_of_each() {
+    let mut run = run_with("id=person; code=keep");
+    let shown = run.json(&json!([
+        {"id": 77, "patient_ids": [8, 9], "code": "B20"},
+        {"patient_ids": [7, 8], "code": "B20"},
+        {"patient_ids": [7, 77], "code": "I10"},
+    ]));
+    assert_eq!(shown, json!([{"code": "I10"}]));
+}

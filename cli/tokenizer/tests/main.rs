@@ -24,6 +24,7 @@ mod record_forms;
 mod requests;
 mod responses;
 mod spellings;
+mod spread_values;
 
 use std::sync::Arc;
 

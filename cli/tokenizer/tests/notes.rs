@@ -698,3 +698,63 @@ fn a_note_keeps_a_prescribed_drug_and_an_answer_in_place_of_a_phone_number() {
         "Stop Warfarin. Do not call _. No stairs in _, _"
     );
 }
+
+#[test]
+fn a_relatives_id_can_be_in_a_list_in_another_spelling_or_kept() {
+    for (kinds, id) in [
+        ("id=person; mother_id=person other", "3;1"),
+        ("id=person; mother_id=person other", "001"),
+        ("id=person keep; mother_id=keep", "1"),
+    ] {
+        let mut run = Run::with_keys(rules(&format!("{kinds}; name=name; note=text")), false, KeyVersion::Two);
+        let shown = run.hide(&format!(
+            "id,mother_id,name,note\n1,,Eve Stone,well\n2,{id},Tim Ray,Eve came\n"
+        ));
+        assert!(blank(&shown).ends_with(",_ came\n"), "{shown}");
+    }
+}
+
+#[test]
+fn the_note_of_a_nested_child_loses_the_names_of_the_family() {
+    let mut run = Run::with_keys(
+        rules("id=person; name=name; dob=birthday; note=text"),
+        false,
+        KeyVersion::Two,
+    );
+    let child = |id: u8, name: &str| json!({"id": id, "name": name, "dob": "2020-05-15", "note": "Eve, Tim, Bo"});
+    let children = [child(2, "Tim Ray"), child(3, "Bo Ray")];
+    let shown = run.json(&json!({"id": 1, "name": "Eve Stone", "dob": "1980-05-15", "children": children}));
+    assert_eq!(blank(shown["children"][0]["note"].as_str().unwrap()), "_, _, _");
+}
+
+#[test]
+fn a_note_is_removed_if_a_relative_was_forgotten_but_not_for_a_second_id() {
+    let fields = "patient_id=person; mrn=person; mother_id=person other; name=name; dob=birthday; note=text";
+    let mut run = Run::with_keys(rules(fields), false, KeyVersion::Two);
+    let rows: String = (1..60_000)
+        .map(|id| format!("{id},,,Eve Stone{},,\n", " Clay".repeat(20)))
+        .collect();
+    let shown = run.hide(&format!(
+        "patient_id,mrn,mother_id,name,dob,note\n{rows}70001,,1,Tim Ray,,Eve came\n70002,M5,,Bo Li,,well\n"
+    ));
+    let rows: Vec<&str> = shown.lines().rev().take(2).collect();
+    assert!(rows[0].ends_with(",well") && rows[1].ends_with(','), "{rows:?}");
+}
+
+#[test]
+fn a_note_loses_earlier_names_and_moves_the_dates_of_research_data() {
+    let mut run = Run::with_keys(
+        rules("id=person; name=name; day=date; note=text"),
+        false,
+        KeyVersion::Two,
+    );
+    for (id, field) in (1..).zip(["previous_name", "married_name", "other_names", "alias", "name_at_birth"]) {
+        let record =
+            json!({"id": id, "name": "Ann Lee", field: "Meier", "day": "2164-10-23", "note": "Meier 2164-10-23"});
+        let shown = run.json(&record);
+        assert_eq!(
+            blank(shown["note"].as_str().unwrap()),
+            format!("_ {}", shown["day"].as_str().unwrap())
+        );
+    }
+}
