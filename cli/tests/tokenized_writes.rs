@@ -153,6 +153,9 @@ async fn a_fhir_patch_does_not_put_a_name_into_a_code() {
     for path in ["/code/text", "/contained/0/bodySite/0/coding/0/display"] {
         agent.expect(&patch(path), ["403", "show unchanged"]);
     }
+    let plan =
+        format!(r#"--json '{{"resourceType":"Coverage","class":[{{"name":"Plan of {name}"}}]}}' $clinic/Coverage"#);
+    agent.expect(&plan, ["403", "whose record"]);
     agent.expect(&patch("/note/0/text").replace(id, "c2"), ["403", "whose record"]);
     assert_eq!(api.take_requests(), "");
     agent.expect(&patch("/note/0/text"), ["200", name]);
@@ -204,6 +207,22 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
             "another's note",
         ),
         ("visits", r#"{"status":"NAME"}"#, "show unchanged"),
+        ("patients/7", r#"{"newStatus":"NAME"}"#, "show unchanged"),
+        (
+            "patients/7/status",
+            r#"{"value":"NAME","reason":"call"}"#,
+            "show unchanged",
+        ),
+        (
+            "query",
+            r#"{"sql":"CALL set_status(7, ?)","params":["NAME"]}"#,
+            "which column",
+        ),
+        (
+            visit_path.as_str(),
+            r#"{"patient_id":"7","note":"NAME"}"#,
+            "another's note",
+        ),
         ("patients/7/status.json", r#""NAME""#, "show unchanged"),
         (
             "visits",
@@ -240,7 +259,7 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
         (
             "query",
             r#"{"sql":"SELECT add_note(8, ?)","params":["Sister of NAME"],"patient_id":8}"#,
-            "another's note",
+            "which column",
         ),
         (
             "notes",
@@ -335,7 +354,7 @@ async fn a_note_gets_only_its_own_persons_name_and_a_condition_or_a_search_is_no
         ),
         (
             "tasks",
-            &json!({"doctor_id": after(&visits, r#""doctor_id":""#), "note": "Call NAME"}).to_string(),
+            &json!({"patient_id": 7, "doctor_id": after(&visits, r#""doctor_id":""#), "note": "Call NAME"}).to_string(),
         ),
         (
             "patients/7/notes",
@@ -419,10 +438,10 @@ async fn a_write_whose_fields_cannot_be_paired_with_its_values_is_refused_if_it_
     assert_eq!(api.take_requests(), "");
     for body in [
         json!({"script": {"source": "ctx._source.note = params.text", "params": {"text": "NAME"}}}),
-        json!({"note": "update status=done for NAME"}),
-        json!({"body": "Dear NAME, please update your details and set a password at https://a.example/r?t=1"}),
+        json!({"patient_id": 7, "note": "update status=done for NAME"}),
+        json!({"patient_id": 7, "body": "Dear NAME, please update your details and set a password at https://a.example/r?t=1"}),
         json!({"status": {"code": "done", "name": "NAME"}}),
-        json!({"instructions": "Insert the catheter into the arm of NAME and set the pump to 5"}),
+        json!({"patient_id": 7, "instructions": "Insert the catheter into the arm of NAME and set the pump to 5"}),
         json!({"sql": "UPDATE v SET status = $1 WHERE name = ANY($2)", "params": [["new"], ["NAME"]]}),
         json!({"query": "mutation($s: String) { save(name: $s) { status } }", "variables": r#"{"s": "NAME"}"#}),
         json!({"sql": r#"UPDATE v SET doc = '{"name": "NAME", "status": "new"}'"#}),
@@ -433,7 +452,7 @@ async fn a_write_whose_fields_cannot_be_paired_with_its_values_is_refused_if_it_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_goes_into_the_note_of_an_existing_record_only_if_that_is_known_to_be_its_persons() {
+async fn a_name_goes_only_into_a_note_that_is_known_to_be_its_persons() {
     let rules = "--rule patient_id=person --rule mrn=person --rule note=text --rule visit_id=keep";
     let world = World::with_rule_set(&format!("--key prod/clinic {rules}")).await;
     let (api, agent) = start_writer(&world);
@@ -453,7 +472,16 @@ async fn a_name_goes_into_the_note_of_an_existing_record_only_if_that_is_known_t
     for (target, body) in [
         ("$clinic/visits/55/notes", json!({"note": "NAME"})),
         ("$clinic/notes?visit_id=55", json!({"note": "NAME"})),
-        ("$clinic/tickets/55/comments", json!({"note": "NAME"})),
+        ("$clinic/tickets/55/comments", json!({"body": "Sister of NAME"})),
+        ("$clinic/patients", json!({"name": "Tom Baker", "note": "NAME"})),
+        (
+            "$clinic/visits",
+            json!({"patient": {"email": "tom@example.org"}, "note": "NAME"}),
+        ),
+        (
+            "$clinic/rpc",
+            json!({"args": ["visit", "write", [[902], {"note": "NAME"}]]}),
+        ),
         ("$clinic/notes", json!({"record_id": 55, "note": "NAME"})),
         ("$clinic/update", json!({"where": {"id": 55}, "note": "NAME"})),
         (
@@ -510,7 +538,7 @@ async fn a_name_goes_into_the_note_of_an_existing_record_only_if_that_is_known_t
     for (target, body) in [
         (
             "$clinic/api/v1/reminders",
-            json!({"note": "Call NAME", "assignee": {"id": 3}}),
+            json!({"patient_id": 7, "note": "Call NAME", "assignee": {"id": 3}}),
         ),
         (
             "$clinic/rpc",

@@ -15,7 +15,6 @@ use symbolon_wire::Code;
 
 use crate::Origin;
 use crate::api_response::ResponseTokenizer;
-use crate::named_people::Reach;
 use crate::{Session, SharedStandIns, named_people};
 
 /// The request headers with which some servers change the method.
@@ -128,9 +127,6 @@ impl ApiFilter {
         }
         let mut origin = Origin::new(&self.issued, !matches!(head.method, Method::GET | Method::HEAD));
         origin.path = head.uri.path().to_owned();
-        if matches!(head.method, Method::PUT | Method::PATCH) {
-            origin.unsafe_fields.notes.extend_reach(Reach::Named);
-        }
         self.session.check_no_prompt(&origin.path, &body).map_err(forbidden)?;
         self.session.check_no_mcp(&body).map_err(forbidden)?;
         let (uri, link) = self.restore_address(target, head, &mut origin)?;

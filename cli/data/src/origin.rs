@@ -214,7 +214,11 @@ impl Origin {
         let notes = Some(&self.unsafe_fields.notes).filter(|notes| !notes.are_empty())?;
         let ids = self.named_people.iter().filter(|id| *id != OTHER_PEOPLE);
         let named = ids.map(|id| tokenizer.keys().person_token(self.own_id(id, tokenizer)));
-        let path = if has_things(&self.subject) { &*self.path } else { "" };
+        let path = if self.path.split('/').any(has_things) {
+            &*self.path
+        } else {
+            ""
+        };
         notes.risk(named.collect(), path, &self.record_owners)
     }
 

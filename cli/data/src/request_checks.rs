@@ -90,25 +90,6 @@ impl Session {
                 printable(field)
             )));
         }
-        if tokenizer.keys().version() == KeyVersion::Two
-            && let Some(risk) = origin.risk_in_notes(&tokenizer)
-        {
-            if origin.named_people.len() > PEOPLE_MAX {
-                return Err(usage(format!(
-                    "a write with names in its notes may name at most {PEOPLE_MAX} people; split it"
-                )));
-            }
-            return Err(usage(match risk {
-                NoteRisk::OtherPerson => {
-                    "this write could put one person's name or id into another's note, where a later run would show it; leave it out, \
-                     or write each person's note in a request that names only them"
-                }
-                NoteRisk::UnknownPerson => {
-                    "this write has a person's name or id in a note, and does not say whose record it changes, so that could be another's \
-                     note; leave it out, or add the person's id, as in patient_id"
-                }
-            }));
-        }
         if origin.unsafe_fields.has_unknown_column && tokenizer.keys().version() == KeyVersion::Two {
             return Err(usage(
                 "this write does not say which column gets the value of a stand-in; write INSERT INTO table (columns) VALUES (…), or UPDATE",
@@ -128,6 +109,25 @@ impl Session {
                  show unchanged; select the record by its id, and write that field in a request of its own",
                 printable(field)
             )));
+        }
+        if tokenizer.keys().version() == KeyVersion::Two
+            && let Some(risk) = origin.risk_in_notes(&tokenizer)
+        {
+            if origin.named_people.len() > PEOPLE_MAX {
+                return Err(usage(format!(
+                    "a write with names in its notes may name at most {PEOPLE_MAX} people; split it"
+                )));
+            }
+            return Err(usage(match risk {
+                NoteRisk::OtherPerson => {
+                    "this write could put one person's name or id into another's note, where a later run would show it; leave it out, \
+                     or write each person's note in a request that names only them"
+                }
+                NoteRisk::UnknownPerson => {
+                    "this write has a person's name or id in a note, and does not say whose record it is, so that could be another's \
+                     note; leave it out, or add the person's id, as in patient_id"
+                }
+            }));
         }
         let is_checked = tokenizer.keys().version() == KeyVersion::Two && tokenizer.rules().have_person_numbers();
         let is_unknown =

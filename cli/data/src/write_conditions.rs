@@ -3,7 +3,6 @@
 use std::sync::LazyLock;
 
 use regex::Regex;
-use symbolon_tokenizer::find_tokens;
 use symbolon_tokenizer::json::Value;
 
 use crate::named_people::{Reach, compile, is_widening};
@@ -13,42 +12,13 @@ pub(crate) fn has_conditions(name: &str) -> bool {
     ["where", "filter", "filters", "criteria", "selector", "query"].contains(&name.trim_start_matches('$'))
 }
 
-/// Returns whether an object with these `members` has new values beside the condition that selects their records.
-pub(crate) fn changes_selected_records(members: &[(String, Value)], has_note: impl Fn(&str) -> bool) -> bool {
-    const CHANGES: [&str; 9] = [
-        "changes",
-        "data",
-        "doc",
-        "replacement",
-        "script",
-        "set",
-        "u",
-        "update",
-        "values",
-    ];
-    let is_condition =
-        |(name, value): &(String, Value)| (has_conditions(name) || name == "q") && value.as_text().is_none();
-    let is_change =
-        |(name, _): &(String, Value)| CHANGES.contains(&name.trim_start_matches(['$', '_'])) || has_note(name);
-    members.iter().any(is_condition) && members.iter().any(is_change)
-}
-
-/// Returns whether `path` has the id of a record, as `/visits/5/notes` does.
-pub(crate) fn leads_to_record(path: &str) -> bool {
-    let is_version = |segment: &str| {
-        let number = segment
-            .strip_prefix('v')
-            .and_then(|rest| rest.split(['.', 'a', 'b']).next());
-        number.is_some_and(|number| matches!(number.parse(), Ok(0..10_u8)))
-    };
-    let is_id = |segment: &str| {
-        segment.contains(char::is_numeric) && !is_version(segment) || find_tokens(segment).next().is_some()
-    };
-    // A first segment with digits is a version too.
-    path.split(['/', '('])
-        .filter(|segment| !segment.is_empty())
-        .skip(1)
-        .any(is_id)
+/// Returns whether `statement` is SQL that only calls a procedure or a function, which may store its arguments anywhere.
+pub(crate) fn is_call(statement: &str) -> bool {
+    static CALL: LazyLock<Regex> = LazyLock::new(|| {
+        compile(r#"(?i-u)(?:^|;)\s*(?:(?:call|select)\s+[\w."`]+\s*\(|exec(?:ute)?\s+[\w.\[\]]+\s*[('@?:$])"#)
+    });
+    static TABLE: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is-u)^\s*select\b(?u:[^']|'[^']*')*\bfrom\b"));
+    CALL.is_match(statement) && !TABLE.is_match(statement)
 }
 
 /// Returns whether a member is like the neutrophils in `"NE": 4.1` or the theatre in `"OR": "Room 3"`.
@@ -79,7 +49,6 @@ pub(crate) fn widens_selection((name, value): &(String, Value)) -> bool {
 /// Returns the records in which a `statement` in GraphQL or Cypher stores its values.
 pub(crate) fn reach_of_mutation(statement: &str) -> Reach {
     static STRING: LazyLock<Regex> = LazyLock::new(|| compile(r#"'(?:[^']|'')*'|"[^"]*""#));
-    static CONDITION: LazyLock<Regex> = LazyLock::new(|| compile(r"(?i-u)\b(?:where|filter|match|pk_columns)\b"));
     static WIDE_CONDITION: LazyLock<Regex> = LazyLock::new(|| {
         compile(concat!(
             r"(?i-u)\b(?:where|filter)\b(?u:[^;]*)(?:<>|!=|\b_?(?:or|not|neq|nin)\b",
@@ -87,11 +56,9 @@ pub(crate) fn reach_of_mutation(statement: &str) -> Reach {
             r"|id\s*(?:[<>]=?|:\s*\{\s*_?[gl]te?\s*:)\s*(?:['$]|\d{5}))"
         ))
     });
-    let code = STRING.replace_all(statement, "''");
-    match CONDITION.is_match(&code) {
-        true if WIDE_CONDITION.is_match(&code) => Reach::Any,
-        true => Reach::Named,
-        false => Reach::New,
+    match WIDE_CONDITION.is_match(&STRING.replace_all(statement, "''")) {
+        true => Reach::Any,
+        false => Reach::Named,
     }
 }
 
@@ -122,7 +89,7 @@ mod tests {
     #[test]
     fn a_range_of_ids_or_an_alternative_widens_a_mutation() {
         for (statement, expected) in [
-            (r#"mutation { add(note: "where or not") }"#, Reach::New),
+            (r#"mutation { add(note: "where or not") }"#, Reach::Named),
             ("mutation { save(where: {id: {_eq: 5}}, _set: $v) }", Reach::Named),
             ("mutation { save(where: {id: {_neq: 5}}, _set: $v) }", Reach::Any),
             ("MATCH (v {id: 5}) WHERE v.opioid > 0 SET v.note = $n", Reach::Named),

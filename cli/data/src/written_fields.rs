@@ -14,9 +14,7 @@ use crate::named_people::{
     has_syntax_of_storing, is_graphql_request, may_have_statement, resembles_storing, stored_values,
 };
 use crate::update_expressions::updated_attributes;
-use crate::write_conditions::{
-    changes_selected_records, has_conditions, leads_to_record, may_be_abbreviation, reach_of_mutation, widens_selection,
-};
+use crate::write_conditions::{has_conditions, is_call, may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
 
@@ -103,9 +101,6 @@ impl<'a> FieldChecker<'a> {
 
     /// Checks a path such as `/tags/TKN-…`. With the token of an id, it would only select a record.
     pub(crate) fn check_path(&mut self, path: &str) {
-        if !is_search(path) && leads_to_record(path) {
-            self.found.notes.extend_reach(Reach::Named);
-        }
         let pairs = path.split('/').zip(path.split('/').skip(1));
         pairs
             .filter(|(_, token)| is_name_token(token))
@@ -122,6 +117,7 @@ impl<'a> FieldChecker<'a> {
     /// Checks a document. A single value or a list goes to the field that ends its `path`.
     pub(crate) fn check_json(&mut self, path: &str, document: Value) {
         let field = match &document {
+            _ if self.is_kept(field_in_path(path)) && has_name_token(&document) => field_in_path(path),
             Value::Object(members) if !matches!(&**members, [(name, _)] if name == "value") => "",
             _ => field_in_path(path),
         };
@@ -290,30 +286,8 @@ impl<'a> FieldChecker<'a> {
         let may_be_operand =
             self.is_in_condition || self.is_replaced(field) || self.notes.is_key(field) || is_word_for_person(field);
         let is_wide = |member| widens_selection(member) && (may_be_operand || !may_be_abbreviation(member));
-        let has_member = |wanted: &str| members.iter().any(|(name, _)| name == wanted);
-        // A message of JSON-RPC and an assignee have an `id` too. The query is checked before the body with its note.
-        let has_own_id =
-            || !has_member("method") && (field.is_empty() || members.iter().any(|(_, value)| has_name_token(value)));
-        let is_key = |(name, value): &(String, Value)| {
-            let name = last_name_in(name);
-            *value != Value::Null
-                && self.notes.is_key(name)
-                && (!self.tokenizer.rules().is_own_key(name) || has_own_id())
-        };
         if members.iter().any(is_wide) {
             self.found.notes.extend_reach(Reach::Any);
-        } else if changes_selected_records(members, |name| self.has_note(name))
-            || has_member("UpdateExpression")
-            || !self.is_search && !self.is_in_condition && members.iter().any(is_key)
-        {
-            self.found.notes.extend_reach(Reach::Named);
-        }
-    }
-
-    /// Notes that a statement refers to an existing record, if `field` has the id of one.
-    fn note_key(&mut self, field: &str) {
-        if self.notes.is_key(field) {
-            self.found.notes.extend_reach(Reach::Named);
         }
     }
 
@@ -378,7 +352,7 @@ impl<'a> FieldChecker<'a> {
                 self.check_kept(&column, name);
             }
             if !bound_fields.contains(&*column) && !self.has_checked_all_names && self.has_note(&column) {
-                self.has_checked_all_names = true;
+                (self.has_checked_all_names, self.found.notes.are_stored) = (true, true);
                 for name in self
                     .restored
                     .iter()
@@ -403,7 +377,6 @@ impl<'a> FieldChecker<'a> {
             }
             match &value.column {
                 Some(column) => {
-                    self.note_key(column);
                     self.check_kept(column, &text);
                     self.check_document_in_column(column, value);
                 }
@@ -415,6 +388,7 @@ impl<'a> FieldChecker<'a> {
             && stored.is_none()
             && resembles_storing(text)
             && (may_have_statement(field) || has_syntax_of_storing(text) && !self.has_note(field));
+        self.found.has_unknown_column |= self.personal_stand_in.is_some() && may_have_statement(field) && is_call(text);
         let pairs = assignments(text).filter(|_| stored.is_none());
         if has_values && pairs.is_some() {
             self.found.notes.extend_reach(reach_of_mutation(text));
@@ -423,12 +397,9 @@ impl<'a> FieldChecker<'a> {
             self.check_script(field, text, pairs.is_some());
         }
         match pairs {
-            Some(pairs) => {
-                for (field, value) in pairs {
-                    self.note_key(field);
-                    self.check_kept(field, value);
-                }
-            }
+            Some(pairs) => pairs
+                .into_iter()
+                .for_each(|(field, value)| self.check_kept(field, value)),
             None if stored.is_none() && SEARCH_FIELDS.contains(&field) => return,
             None => {}
         }
@@ -499,18 +470,13 @@ impl<'a> FieldChecker<'a> {
     /// field without a rule counts if it has a name or a sentence.
     fn may_become_note(&self, field: &str, text: &str) -> bool {
         /// The elements of FHIR that lose any name.
-        const REPLACED_ELEMENTS: [&str; 8] = [
-            "display",
-            "family",
-            "given",
-            "line",
-            "name",
-            "prefix",
-            "reference",
-            "suffix",
-        ];
+        const REPLACED_ELEMENTS: [&str; 7] = ["display", "family", "given", "line", "prefix", "reference", "suffix"];
         let rules = self.tokenizer.rules();
-        let is_replaced = rules.have_rule_for(field) || rules.writes_fhir() && REPLACED_ELEMENTS.contains(&field);
+        // A person's name has parts in FHIR, so a string is that of a plan or the like, which is free text.
+        let is_replaced = match rules.writes_fhir() {
+            true => field != "name" && (rules.have_rule_for(field) || REPLACED_ELEMENTS.contains(&field)),
+            false => rules.have_rule_for(field),
+        };
         let only_selects = self.is_search || may_have_statement(field) || SEARCH_FIELDS.contains(&field);
         // The parts of a statement and of a document are checked on their own.
         let has_parts =
@@ -531,6 +497,10 @@ impl<'a> FieldChecker<'a> {
 
     fn is_kept(&self, field: &str) -> bool {
         let rules = self.tokenizer.rules();
+        let is_new_value =
+            |stem: &&str| stem.starts_with(|sign: char| !sign.is_lowercase()) && !rules.have_rule_for(field);
+        // `new_status` goes to `status`.
+        let field = field.strip_prefix("new").filter(is_new_value).unwrap_or(field);
         !SEARCH_FIELDS.contains(&field) && (rules.keep_wherever_ruled(field) || field == "code" && rules.is_fhir)
     }
 
@@ -541,6 +511,9 @@ impl<'a> FieldChecker<'a> {
         }
         if self.has_stand_in(text) && self.may_become_note(field, text) {
             self.notes.check(text, &self.record_people, &mut self.found.notes);
+            // A search sends its terms in fields without a rule too.
+            let is_stored = !self.is_search && !self.is_in_condition && (self.has_note(field) || has_prose(text));
+            self.found.notes.are_stored |= is_stored;
         }
         if self.found.kept_field.is_none() && self.is_kept(field) && self.has_stand_in(text) {
             self.found.kept_field = Some(field.to_owned());
@@ -571,6 +544,14 @@ fn placeholder_names(statement: &str) -> BTreeSet<&str> {
     rests
         .filter_map(|rest| rest.split(|sign: char| !sign.is_alphanumeric() && sign != '_').next())
         .collect()
+}
+
+/// Returns whether `text` has other words than tokens.
+fn has_prose(text: &str) -> bool {
+    let token_letters: usize = find_tokens(text)
+        .map(|range| text[range].matches(char::is_alphabetic).count())
+        .sum();
+    text.matches(char::is_alphabetic).count() > token_letters
 }
 
 fn has_object(value: &Value) -> bool {

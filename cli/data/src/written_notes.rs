@@ -39,6 +39,8 @@ pub(crate) struct WrittenNotes {
     stand_ins: BTreeSet<String>,
     /// Whether a record says whose it is, and its note has somebody else's value.
     has_mismatch: bool,
+    /// Whether any of them is certainly no search term.
+    pub(crate) are_stored: bool,
     /// The records that may get the notes.
     reach: Reach,
 }
@@ -47,7 +49,7 @@ pub(crate) struct WrittenNotes {
 pub(crate) enum NoteRisk {
     /// A note may get a value of somebody else than its person.
     OtherPerson,
-    /// A note has a person's value, and goes to an existing record whose person is not known.
+    /// A note has a person's value, and goes to a record whose person is not known.
     UnknownPerson,
 }
 
@@ -63,11 +65,17 @@ impl WrittenNotes {
 
     /// Returns why the notes must not be stored. The request has `named` some people, and has this `path`.
     pub(crate) fn risk(&self, named: BTreeSet<PersonToken>, path: &str, owners: &RecordOwners) -> Option<NoteRisk> {
+        let segments = || path.split('/');
+        let has_other_record = segments().zip(segments().skip(1)).any(|(name, id)| {
+            owners
+                .get(id)
+                .is_some_and(|owner| has_things(name) && self.people.iter().any(|person| *person != owner))
+        });
         let named = match named.is_empty() {
-            true => path.split('/').filter_map(|segment| owners.get(segment)).collect(),
+            true => segments().filter_map(|segment| owners.get(segment)).collect(),
             false => named,
         };
-        if self.has_mismatch || !named.is_empty() && !self.people.is_subset(&named) {
+        if self.has_mismatch || has_other_record || !named.is_empty() && !self.people.is_subset(&named) {
             return Some(NoteRisk::OtherPerson);
         }
         let others = owners
@@ -78,7 +86,7 @@ impl WrittenNotes {
         let selected = candidates.into_iter().find(|people| !people.is_empty());
         match selected {
             _ if self.unpaired_people.is_empty() => None,
-            None => (self.reach != Reach::New).then_some(NoteRisk::UnknownPerson),
+            None => (self.are_stored || self.reach == Reach::Any).then_some(NoteRisk::UnknownPerson),
             // Among several people, any of them may get the note.
             Some(people) => (self.reach == Reach::Any || people.len() > 1 || !self.unpaired_people.is_subset(&people))
                 .then_some(NoteRisk::OtherPerson),

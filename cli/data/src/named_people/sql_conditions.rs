@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    BinaryOperator, Expr, Insert, OnConflictAction, OnInsert, Query, SetExpr, SqliteOnConflict, Statement, TableFactor,
-    TableWithJoins, Visit, Visitor,
+    BinaryOperator, Expr, Insert, OnConflictAction, OnInsert, Query, SetExpr, Statement, TableFactor, TableWithJoins,
+    Visit, Visitor,
 };
 use symbolon_tokenizer::field_names::{is_foreign_key, is_word_for_patient, refers_to_relative};
 use symbolon_tokenizer::{Rules, find_tokens};
@@ -15,10 +15,8 @@ use super::sql_writes::is_placeholder;
 /// The rows in which a statement stores a value, from the narrowest choice to the widest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reach {
-    /// The rows that it creates.
+    /// New rows, or those that have an id or a stand-in which it names.
     #[default]
-    New,
-    /// The rows that have an id or a stand-in which it names.
     Named,
     /// Possibly other people's rows too.
     Any,
@@ -30,17 +28,22 @@ impl Reach {
             Statement::Update(update) if update.from.is_none() => {
                 Self::of_selection(std::slice::from_ref(&update.table), update.selection.as_ref(), rules)
             }
-            Statement::Insert(insert) => Self::of_source(insert, rules).max(Self::of_conflict(insert)),
+            Statement::Insert(insert) => Self::of_insert(insert, rules),
             _ => Self::Any,
         }
     }
 
-    fn of_source(insert: &Insert, rules: &Rules) -> Self {
+    fn of_insert(insert: &Insert, rules: &Rules) -> Self {
+        if let Some(OnInsert::OnConflict(conflict)) = &insert.on
+            && matches!(&conflict.action, OnConflictAction::DoUpdate(update) if update.selection.is_some())
+        {
+            return Self::Any;
+        }
         // These can put anybody's id into the new row.
         let leads_to_others = |terms: Terms<'_>| terms.has_subquery || terms.has_relative;
         match insert.source.as_ref().map(|source| &*source.body) {
-            None => Self::New,
-            Some(SetExpr::Values(rows)) if !leads_to_others(Terms::of(rows, rules)) => Self::New,
+            None => Self::Named,
+            Some(SetExpr::Values(rows)) if !leads_to_others(Terms::of(rows, rules)) => Self::Named,
             Some(SetExpr::Select(select)) if !leads_to_others(Terms::of(&select.projection, rules)) => {
                 Self::of_selection(&select.from, select.selection.as_ref(), rules)
             }
@@ -48,25 +51,11 @@ impl Reach {
         }
     }
 
-    /// Returns the rows that an upsert changes.
-    fn of_conflict(insert: &Insert) -> Self {
-        match &insert.on {
-            Some(OnInsert::OnConflict(conflict)) => match &conflict.action {
-                OnConflictAction::DoNothing => Self::New,
-                OnConflictAction::DoUpdate(update) if update.selection.is_some() => Self::Any,
-                OnConflictAction::DoUpdate(_) => Self::Named,
-            },
-            None if !insert.replace_into && insert.or != Some(SqliteOnConflict::Replace) => Self::New,
-            _ => Self::Named,
-        }
-    }
-
     fn of_selection(tables: &[TableWithJoins], condition: Option<&Expr>, rules: &Rules) -> Self {
         let is_plain =
             |table: &TableWithJoins| table.joins.is_empty() && matches!(table.relation, TableFactor::Table { .. });
         match (tables, condition) {
-            ([], None) => Self::New,
-            ([], Some(_)) => Self::Named,
+            ([], _) => Self::Named,
             ([table], Some(condition)) if is_plain(table) => {
                 let parts = conjuncts(condition)
                     .into_iter()
@@ -262,8 +251,8 @@ mod tests {
     #[test]
     fn an_insert_reaches_the_rows_that_it_copies() {
         for (statement, expected) in [
-            ("INSERT INTO v (note) VALUES ('x')", Reach::New),
-            ("INSERT INTO v (note) SELECT 'x'", Reach::New),
+            ("INSERT INTO v (note) VALUES ('x')", Reach::Named),
+            ("INSERT INTO v (note) SELECT 'x'", Reach::Named),
             (
                 "INSERT INTO v (note, patient_id) SELECT 'x', id FROM p WHERE id = 7",
                 Reach::Named,
