@@ -95,7 +95,9 @@ fn create_certificate(directory: &Path) -> Result<TlsConnector, VaultError> {
     std::fs::write(directory.join("key.pem"), certified.signing_key.serialize_pem())?;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certified.cert.der().clone())?;
-    let config = rustls::ClientConfig::builder()
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();
     Ok(Arc::new(config).into())

@@ -71,8 +71,8 @@ pub(crate) fn membership_bytes(membership: &Membership) -> Vec<u8> {
     for config in membership.get_joint_config() {
         write_field(config.iter().copied().collect());
     }
-    // `learner_ids` walks a BTreeMap, so these ascend as well.
-    write_field(membership.learner_ids().collect());
+    // `non_write_voter_ids` walks a BTreeMap, so these ascend as well.
+    write_field(membership.non_write_voter_ids().collect());
     out
 }
 

@@ -203,7 +203,7 @@ impl Request {
         let (theirs, ours) = (&vote.leader_id, &current_vote.leader_id);
         let is_elected = vote.is_committed() && !current_vote.is_committed();
         let other_won_same_term = theirs.term == ours.term && theirs.voted_for != ours.voted_for && is_elected;
-        Some(vote).filter(|_| theirs.term > ours.term || other_won_same_term)
+        (theirs.term > ours.term || other_won_same_term).then_some(vote)
     }
 
     pub(crate) fn encode(&self) -> Bytes {

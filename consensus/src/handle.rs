@@ -299,7 +299,9 @@ impl Consensus {
         match self.inner.raft.initialize(members).await {
             Ok(()) => Ok(()),
             Err(RaftError::APIError(Refused::NotAllowed(_))) => Err(InitializeError::Already),
-            Err(RaftError::APIError(Refused::NotInMembers(_))) => Err(InitializeError::NotAMember),
+            Err(RaftError::APIError(Refused::NotInMembers(_) | Refused::InvalidMembership(_))) => {
+                Err(InitializeError::NotAMember)
+            }
             Err(RaftError::Fatal(_)) => Err(InitializeError::Stopped),
         }
     }
@@ -499,7 +501,7 @@ impl Consensus {
             snapshot: metrics.snapshot.as_ref().map(|id| id.index),
             purged: metrics.purged.as_ref().map(|id| id.index),
             voters: membership.voter_ids().collect(),
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
             replicated: replication
                 .map(|(node, id)| (*node, id.as_ref().map(|id| id.index)))
                 .collect(),

@@ -9,9 +9,7 @@ use futures::{FutureExt, Stream};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 
 use crate::frame::{AppendReply, Ballot, Refusal, Reply, Request};
 use crate::gate::AdmissionGate;
@@ -275,8 +273,9 @@ impl Peer {
     pub(crate) async fn append(
         &self,
         rpc: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcFailure> {
+    ) -> Result<AppendResult<TypeConfig>, RpcFailure> {
         let (vote, previous) = (rpc.vote, rpc.prev_log_id);
+        let last = rpc.entries.last().map(|entry| entry.log_id).or(previous);
         let request = Request::Append {
             vote,
             previous,
@@ -284,12 +283,14 @@ impl Peer {
             entries: rpc.entries,
         };
         match self.call(RPCTypes::AppendEntries, &request, self.call_timeout).await? {
-            Reply::Append(AppendReply::Done) => Ok(AppendEntriesResponse::Success),
+            Reply::Append(AppendReply::Done) => Ok(Ok(last)),
             // openraft trusts these replies. It would stop on a conflict before the first entry, or on a 'higher' vote
             // that is not higher.
-            Reply::Append(AppendReply::Conflict) if previous.is_some() => Ok(AppendEntriesResponse::Conflict),
+            Reply::Append(AppendReply::Conflict) if let Some(log_id) = previous => {
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
             Reply::Append(AppendReply::HigherVote(higher)) => match deposing_vote(higher, vote, self.target) {
-                Some(later) if self.allow_leader_claim() => Ok(AppendEntriesResponse::HigherVote(later)),
+                Some(later) if self.allow_leader_claim() => Ok(Err(AppendError::HigherVote(later))),
                 _ => Err(to_unreachable(&Refusal::Inconsistent)),
             },
             _ => Err(to_unreachable(&Refusal::Inconsistent)),
@@ -304,7 +305,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcFailure> {
+    ) -> Result<AppendResult<TypeConfig>, RpcFailure> {
         self.append(rpc).await
     }
 
@@ -312,7 +313,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &'s mut self,
         requests: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcFailure>>, RpcFailure>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcFailure>>, RpcFailure>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {

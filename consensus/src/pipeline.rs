@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::stream::{Fuse, FuturesOrdered, Stream, StreamExt};
 use futures::{FutureExt, select_biased};
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 
 use crate::entry::kind_and_bytes;
 use crate::network::Peer;
@@ -22,7 +22,7 @@ const SEND_DELAY_MAX: Duration = Duration::from_millis(3);
 /// message (frame).
 const IN_FLIGHT_MAX: usize = 16;
 
-type Answer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type Answer = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 type PendingAnswer<'a> = Pin<Box<dyn Future<Output = Answer> + Send + 'a>>;
 
 /// The stream of append requests to one member, and the requests that it has not answered yet.
@@ -80,8 +80,6 @@ where
     }
 
     fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) {
-        let previous = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         let size = request
             .entries
             .iter()
@@ -94,12 +92,12 @@ where
         self.in_flight.push_back(Box::pin(async move {
             let start = tokio::time::Instant::now();
             let answer = peer.append(request).await;
-            if !matches!(answer, Ok(AppendEntriesResponse::Success)) || start.elapsed() >= peer.call_timeout / 2 {
+            if !matches!(answer, Ok(Ok(_))) || start.elapsed() >= peer.call_timeout / 2 {
                 peer.window.reset();
             } else if tests_link {
                 peer.window.grow(size);
             }
-            Ok(answer?.into_stream_result(previous, last))
+            answer
         }));
     }
 }

@@ -10,7 +10,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest};
 use parking_lot::Mutex;
 
 use crate::frame::{AppendReply, Ballot, Refusal, Reply, Request};
@@ -198,9 +198,9 @@ impl Receiver {
                 };
                 let response = self.append(append, stored_vote);
                 Ok(Reply::Append(match response.await? {
-                    AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => AppendReply::Done,
-                    AppendEntriesResponse::Conflict => AppendReply::Conflict,
-                    AppendEntriesResponse::HigherVote(vote) => AppendReply::HigherVote(vote),
+                    Ok(_) => AppendReply::Done,
+                    Err(AppendError::Conflict { .. }) => AppendReply::Conflict,
+                    Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote(vote),
                 }))
             }
             Request::Vote(ballot) => {
@@ -250,7 +250,7 @@ impl Receiver {
         &self,
         mut rpc: AppendEntriesRequest<TypeConfig>,
         stored_vote: Vote,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Refusal> {
+    ) -> Result<AppendResult<TypeConfig>, Refusal> {
         let vote = rpc.vote;
         let last = rpc.entries.last().map(|entry| entry.log_id);
         self.wait_for_earlier_frames(&vote, rpc.prev_log_id).await;
@@ -266,7 +266,7 @@ impl Receiver {
         } else {
             let mut comparison = self.compare_with_log(&rpc, &mut leader_progress).await?;
             if let Some(higher_vote) = blocking_vote(vote, [comparison.vote, stored_vote]) {
-                return Ok(AppendEntriesResponse::HigherVote(higher_vote));
+                return Ok(Err(AppendError::HigherVote(higher_vote)));
             }
             if vote > comparison.vote {
                 // This member may lead, and may commit entries until it hears of the later leader.
@@ -276,7 +276,8 @@ impl Receiver {
                     entries: Vec::new(),
                     leader_commit: None,
                 });
-                heartbeat.await.map_err(|_| Refusal::Stopped)?;
+                // The next comparison shows whether openraft has accepted it.
+                let _answer = heartbeat.await.map_err(|_| Refusal::Stopped)?;
                 comparison = self.compare_with_log(&rpc, &mut leader_progress).await?;
             }
             let new_end = last.filter(|id| comparison.last.is_none_or(|own_last| own_last.index <= id.index));
@@ -318,7 +319,7 @@ impl Receiver {
         };
         let response = response.map_err(|_| Refusal::Stopped)?;
 
-        if matches!(response, AppendEntriesResponse::Success) {
+        if response.is_ok() {
             let mut leader_progress = self.leader_progress.lock().await;
             if leader_progress.generation == generation && leader_progress.end.is_some() {
                 leader_progress.last_durable = leader_progress.last_durable.max(reached);
@@ -511,7 +512,8 @@ pub(crate) fn clamp_term(vote: Vote, term: u64) -> Vote {
 /// Moves this Raft member to the later `term` without voting for any candidate. Returns `false` if the member has
 /// already reached that term.
 pub(crate) async fn enter_term(raft: &Raft, term: u64) -> Result<bool, Refusal> {
-    let last = raft.with_raft_state(|state| state.log_ids.last().copied());
+    let position = raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
+    let (own_vote, last_log_id) = position.await.map_err(|_| Refusal::Stopped)?;
     let vote = Vote::new(term, NOBODY);
     #[cfg(feature = "sabotage")]
     let vote = if symbolon_sabotage::Bug::TermEnteredForItself.on() {
@@ -521,9 +523,9 @@ pub(crate) async fn enter_term(raft: &Raft, term: u64) -> Result<bool, Refusal> 
     };
     let vote = VoteRequest {
         vote,
-        last_log_id: last.await.map_err(|_| Refusal::Stopped)?,
+        last_log_id,
         // Otherwise it would be refused while a leader's lease holds.
-        leadership_transfer: true,
+        leadership_transfer_from: Some(own_vote),
     };
     let response = raft.vote(vote).await.map_err(|_| Refusal::Stopped)?;
     Ok(response.vote_granted)
@@ -596,7 +598,7 @@ fn check_members(voters: &BTreeSet<u64>, entries: &[Entry]) -> Result<(), Refusa
     let is_allowed = |entry: &Entry| match &entry.payload {
         EntryPayload::Membership(membership) => {
             let configs = membership.get_joint_config().as_slice();
-            configs == std::slice::from_ref(voters) && membership.learner_ids().next().is_none()
+            configs == std::slice::from_ref(voters) && membership.non_write_voter_ids().next().is_none()
         }
         EntryPayload::Blank | EntryPayload::Normal(_) => true,
     };
@@ -622,7 +624,7 @@ fn check_ballot(from: u64, ballot: Ballot) -> Result<VoteRequest<TypeConfig>, Re
         vote,
         last_log_id: last,
         // Leaders never transfer leadership. A member that claims a transfer could depose a leader that others follow.
-        leadership_transfer: false,
+        leadership_transfer_from: None,
     })
 }
 

@@ -105,7 +105,7 @@ impl Settings {
             // A follower may report a shorter log than before, because its disk was restored or because it lies. The
             // leader then sends the missing entries; without this setting it panics.
             allow_log_reversion: Some(true),
-            backoff: "50ms 100ms 200ms ..500ms".to_owned(),
+            backoff: Some("50ms 100ms 200ms ..500ms".to_owned()),
             ..Config::default()
         };
         config.validate()

@@ -244,7 +244,8 @@ impl Receiver {
             entries: Vec::new(),
             leader_commit: None,
         });
-        cut.await.map_err(|_| Refusal::Stopped)?;
+        // Its answer is a conflict, or a later vote that has kept the log as it is.
+        let _answer = cut.await.map_err(|_| Refusal::Stopped)?;
         Ok(())
     }
 

@@ -68,11 +68,11 @@ pub(crate) type Vote = openraft::impls::Vote<openraft::impls::leader_id_std::Lea
 pub(crate) const NOBODY: u64 = u64::MAX;
 
 pub(crate) type Membership = openraft::Membership<u64, ()>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId<u64>, u64, ()>;
-pub(crate) type EntryPayload = openraft::EntryPayload<Payload, u64, ()>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId<u64>, Membership>;
+pub(crate) type EntryPayload = openraft::EntryPayload<Payload, Membership>;
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId<u64>, EntryPayload>;
-pub(crate) type RaftSnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId<u64>, u64, ()>;
-pub(crate) type RaftSnapshot = openraft::Snapshot<CommittedLeaderId<u64>, u64, (), crate::snapshot::SnapshotData>;
+pub(crate) type RaftSnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId<u64>, Membership>;
+pub(crate) type RaftSnapshot = openraft::Snapshot<CommittedLeaderId<u64>, Membership, crate::snapshot::SnapshotData>;
 pub(crate) type Raft = openraft::Raft<TypeConfig, crate::apply::StateAdapter>;
 
 /// Returns the log id of `index` in `term`.

@@ -244,7 +244,7 @@ impl UnsealKeys for Unsealing {
     }
 
     fn adopt(&self, keys: &v1::UnsealKeys, operators: &Operators, agreed: bool) -> Result<(), v1::Error> {
-        self.accept(keys, Some(operators).filter(|_| !agreed))
+        self.accept(keys, (!agreed).then_some(operators))
     }
 }
 

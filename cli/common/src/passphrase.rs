@@ -38,7 +38,7 @@ pub(crate) fn open(path: &Path, configure: impl FnOnce(Identity) -> Identity) ->
     let mut reason = "the passphrase is wrong";
     let loaded = Identity::unlock(path, || {
         attempts += 1;
-        let prefix = Some(if attempts > 1 { "Wrong. " } else { "" }).filter(|_| attempts <= ATTEMPTS_MAX)?;
+        let prefix = (attempts <= ATTEMPTS_MAX).then_some(if attempts > 1 { "Wrong. " } else { "" })?;
         let name = path.file_name()?.display();
         let input = HiddenPrompt::begin().ask(&format!("{prefix}Passphrase of {name} (not shown): "));
         if input.is_err() && attempts == 1 {

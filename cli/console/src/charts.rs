@@ -1,6 +1,6 @@
 //! Draws charts as SVG. The content security policy forbids `style` attributes, so sizes are part of the paths.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::activity::Counts;
 
 /// The height of a bar chart, in the units of its view box.
@@ -12,7 +12,7 @@ const BAR_WIDTH: usize = 7;
 const BAR_HEIGHT_MIN: u64 = 4;
 
 /// Draws one bar for each count, with the denied requests on top of the others.
-pub(crate) fn bars(class: &str, label: &str, counts: &[Counts]) -> Markup {
+pub(crate) fn bars(class: &str, label: &str, counts: &[Counts]) -> Html {
     let highest = counts.iter().map(|count| count.requests).max().unwrap_or(0).max(1);
     let height_of = |count: u64| match count {
         0 => 0,
@@ -42,7 +42,7 @@ pub(crate) fn bars(class: &str, label: &str, counts: &[Counts]) -> Markup {
 }
 
 /// Draws a ring with one segment for each node. `shares` tells how complete each node is, from 0 to 1.
-pub(crate) fn ring(shares: &[f64], serving_count: usize) -> Markup {
+pub(crate) fn ring(shares: &[f64], serving_count: usize) -> Html {
     const GAP_DEGREES: f64 = 8.0;
     let step = 360.0 / shares.len().max(1) as f64;
     let segment = |class: &str, position: usize, share: f64| {

@@ -1,6 +1,6 @@
 //! Renders the commands that users copy into their terminals.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::command::Command;
 use symbolon_monitor::text::printable;
 
@@ -25,7 +25,7 @@ pub(crate) fn command_line(command: Command, options: &[(&'static str, String)])
 }
 
 /// Renders a button that copies exactly the command that it shows.
-pub(crate) fn copy_button(command: Command, options: &[(&'static str, String)]) -> Markup {
+pub(crate) fn copy_button(command: Command, options: &[(&'static str, String)]) -> Html {
     match command_line(command, options) {
         Some(line) => html! {
             button.command type="button" {
@@ -41,6 +41,6 @@ pub(crate) fn copy_button(command: Command, options: &[(&'static str, String)]) 
 }
 
 /// Renders a button that copies the command which prints a subcommand's help.
-pub(crate) fn help_button(subcommand: &'static str) -> Markup {
+pub(crate) fn help_button(subcommand: &'static str) -> Html {
     copy_button(Command::new(subcommand).flag("--help"), &[])
 }

@@ -16,5 +16,5 @@ pub fn render(input: &str) -> (String, Option<String>) {
         text::principal_link(input),
     ];
     let command = command_line(audit_form::command(&url), &[]).filter(|_| is_valid);
-    (parts.map(maud::Markup::into_string).concat(), command)
+    (parts.map(maud::Html::into_string).concat(), command)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use http::StatusCode;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 use symbolon_monitor::attention::Kind;
 use symbolon_monitor::nodes::{identity_rejection, serving_count};
 use symbolon_monitor::text::format_count;
@@ -42,8 +42,8 @@ const SECTIONS: [(Section, &str, &str); 6] = [
 pub(crate) struct Page {
     pub(crate) section: Option<Section>,
     pub(crate) title: String,
-    pub(crate) heading: Markup,
-    pub(crate) body: Markup,
+    pub(crate) heading: Html,
+    pub(crate) body: Html,
     pub(crate) status: StatusCode,
     /// Says which parts of the page update themselves.
     pub(crate) freshness: &'static str,
@@ -52,7 +52,7 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    pub(crate) fn new(section: impl Into<Option<Section>>, title: &str, body: Markup) -> Self {
+    pub(crate) fn new(section: impl Into<Option<Section>>, title: &str, body: Html) -> Self {
         let title = text::short(title);
         Self {
             section: section.into(),
@@ -76,7 +76,7 @@ impl Page {
 }
 
 /// Renders a page in its frame, or only its live parts if the script has asked for those.
-pub(crate) fn render(view: &View<'_>, page: &Page, instance: &str) -> Markup {
+pub(crate) fn render(view: &View<'_>, page: &Page, instance: &str) -> Html {
     if !view.is_whole_page() {
         return html! { (badge(view)) (banner(view)) (page.body) };
     }
@@ -96,7 +96,7 @@ pub(crate) fn render(view: &View<'_>, page: &Page, instance: &str) -> Markup {
             body {
                 header {
                     a.skip href="#main" { "Skip to content" }
-                    (PreEscaped(include_str!("../assets/icons.svg")))
+                    (Html::from_already_escaped_const(include_str!("../assets/icons.svg")))
                     p.brand { img src="/favicon.svg" alt=""; "Symbolon" }
                     p.context { b { (cluster_name) } small { (describe_topology(view)) } }
                     nav aria-label="Pages" {
@@ -138,7 +138,7 @@ pub(crate) fn render(view: &View<'_>, page: &Page, instance: &str) -> Markup {
 }
 
 /// Renders a page for a browser that is not logged in. It reveals nothing about the cluster, and loads no other file.
-pub(crate) fn bare_page(head: Markup, text: Markup) -> Markup {
+pub(crate) fn bare_page(head: Html, text: Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -164,7 +164,7 @@ fn describe_topology(view: &View<'_>) -> String {
 }
 
 /// Renders the number of items that need attention.
-fn badge(view: &View<'_>) -> Markup {
+fn badge(view: &View<'_>) -> Html {
     let items = view.attention_items.iter();
     let count = items.filter(|item| item.kind != Kind::Development).count();
     html! {
@@ -175,7 +175,7 @@ fn badge(view: &View<'_>) -> Markup {
 }
 
 /// Renders the problems that make every page incomplete.
-fn banner(view: &View<'_>) -> Markup {
+fn banner(view: &View<'_>) -> Html {
     let snapshot = &view.snapshot;
     let content = if let Some(error) = identity_rejection(snapshot.answers()) {
         notice(

@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use maud::Markup;
+use maud::Html;
 use symbolon_http::slots::{SlotOwner, SlotPool};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -44,7 +44,7 @@ pub(crate) fn response(status: StatusCode, content_type: &'static str, body: imp
     response
 }
 
-pub(crate) fn html_response(status: StatusCode, body: Markup) -> Response {
+pub(crate) fn html_response(status: StatusCode, body: Html) -> Response {
     response(status, "text/html; charset=utf-8", body.into_string())
 }
 

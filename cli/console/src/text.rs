@@ -1,7 +1,7 @@
 //! Renders text that others have chosen: names, paths, purposes and messages. Templates escape all markup. These
 //! functions also replace invisible characters and limit the length.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::Error;
 use symbolon_monitor::text::printable;
 use symbolon_policy::Action;
@@ -51,7 +51,7 @@ pub(crate) fn capitalized(text: &str) -> String {
 }
 
 /// Renders a client's own words as a quotation.
-pub(crate) fn quote(text: &str) -> Markup {
+pub(crate) fn quote(text: &str) -> Html {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::ConsoleRawText.on() {
         return html! { q { (text) } };
@@ -60,7 +60,7 @@ pub(crate) fn quote(text: &str) -> Markup {
 }
 
 /// Renders an error with its causes and its code.
-pub(crate) fn error(error: &Error) -> Markup {
+pub(crate) fn error(error: &Error) -> Html {
     html! {
         (capitalized(&message(&error.message)))
         @for cause in error.because.iter().take(3) { "; " (message(cause)) }
@@ -69,7 +69,7 @@ pub(crate) fn error(error: &Error) -> Markup {
 }
 
 /// Renders a principal's name. The last part stands out.
-pub(crate) fn name(name: &str) -> Markup {
+pub(crate) fn name(name: &str) -> Html {
     let name = short(name.strip_prefix("spiffe://").unwrap_or(name));
     let (prefix, last) = name
         .split_at_checked(name.rfind('/').map_or(0, |slash| slash + 1))
@@ -78,12 +78,12 @@ pub(crate) fn name(name: &str) -> Markup {
 }
 
 /// Renders a link to a principal's page.
-pub(crate) fn principal_link(full_name: &str) -> Markup {
+pub(crate) fn principal_link(full_name: &str) -> Html {
     labelled_principal_link(full_name, full_name)
 }
 
 /// Renders a link to a principal's page, with `label` as the name.
-pub(crate) fn labelled_principal_link(full_name: &str, label: &str) -> Markup {
+pub(crate) fn labelled_principal_link(full_name: &str, label: &str) -> Html {
     match full_name {
         "" => html! { b { "An unregistered client" } },
         _ => html! { a.name href=(Url::agent(full_name)) { (name(label)) } },
@@ -91,7 +91,7 @@ pub(crate) fn labelled_principal_link(full_name: &str, label: &str) -> Markup {
 }
 
 /// Renders what a request asked for. Only a valid path becomes a link, which leads to the console's own page about it.
-pub(crate) fn resource(action: &str, resource: &str) -> Markup {
+pub(crate) fn resource(action: &str, resource: &str) -> Html {
     match resource {
         "" | "(cluster)" => html! {},
         name if SpiffeId::parse(name).is_ok() => principal_link(name),

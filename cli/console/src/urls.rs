@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use maud::Render;
+use maud::{Output, ToHtml};
 
 /// The address of a page, with its query parameters. An empty parameter counts as missing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,9 +80,9 @@ impl fmt::Display for Url {
     }
 }
 
-impl Render for Url {
-    fn render_to(&self, buffer: &mut String) {
-        self.to_string().render_to(buffer);
+impl ToHtml for Url {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(self.to_string());
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::attention::Item;
 use symbolon_monitor::attention::agents::describe_duration;
 use symbolon_monitor::command::Command;
@@ -66,7 +66,7 @@ impl View<'_> {
     }
 
     /// Searches the audit logs, and renders the results. Until the search has finished, the script asks for them again.
-    pub(crate) async fn search(&self, query: Query, render: impl FnOnce(&Results) -> Markup) -> Markup {
+    pub(crate) async fn search(&self, query: Query, render: impl FnOnce(&Results) -> Html) -> Html {
         match self.part {
             RequestedPart::Whole => self.searches.forget(&self.url),
             RequestedPart::Live => return html! {},
@@ -99,17 +99,17 @@ impl View<'_> {
     }
 
     /// Renders a command, with the options that select this console's cluster.
-    pub(crate) fn command(&self, command: Command) -> Markup {
+    pub(crate) fn command(&self, command: Command) -> Html {
         commands::copy_button(command, &self.connection.options)
     }
 
     /// Renders a link to a principal's page, with its short name if that is unique.
-    pub(crate) fn short_principal_link(&self, name: &str) -> Markup {
+    pub(crate) fn short_principal_link(&self, name: &str) -> Html {
         text::labelled_principal_link(name, self.snapshot.name_for_commands(name))
     }
 
     /// Renders a time in UTC. The date is left out if it is today's.
-    pub(crate) fn time(&self, time_ms: u64) -> Markup {
+    pub(crate) fn time(&self, time_ms: u64) -> Html {
         match time_ms {
             0 => html! { span.quiet { "Never" } },
             _ => {
@@ -129,7 +129,7 @@ impl View<'_> {
 }
 
 /// Explains why something cannot be shown. `permission` is the policy action that it needs.
-pub(crate) fn unavailable(what: &str, permission: &str, error: &Error) -> Markup {
+pub(crate) fn unavailable(what: &str, permission: &str, error: &Error) -> Html {
     html! {
         "Cannot show " (what) ". "
         @if error.code == Code::Denied {
@@ -142,7 +142,7 @@ pub(crate) fn unavailable(what: &str, permission: &str, error: &Error) -> Markup
 }
 
 /// Explains why a source has no value: its request has failed, or has not been answered yet.
-pub(crate) fn missing<T>(what: &str, permission: &str, source: &Source<T>) -> Markup {
+pub(crate) fn missing<T>(what: &str, permission: &str, source: &Source<T>) -> Html {
     match source.error() {
         Some(error) => unavailable(what, permission, error),
         None => html! { "Waiting for the nodes to send " (what) "." },

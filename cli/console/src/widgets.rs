@@ -1,6 +1,6 @@
 //! The building blocks of pages: cards, tables, labels and links between the pages of a long list.
 
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use symbolon_monitor::text::with_thousands_separators;
 
 use crate::urls::Url;
@@ -18,9 +18,9 @@ pub(crate) enum Tone {
     Quiet,
 }
 
-impl Render for Tone {
-    fn render_to(&self, buffer: &mut String) {
-        buffer.push_str(match self {
+impl ToHtml for Tone {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(match self {
             Self::Good => "good",
             Self::Bad => "bad",
             Self::Warning => "warning",
@@ -33,11 +33,11 @@ impl Render for Tone {
 /// A state's name, with its colour.
 pub(crate) type Label = (&'static str, Tone);
 
-pub(crate) fn pill((word, tone): (&str, Tone)) -> Markup {
+pub(crate) fn pill((word, tone): (&str, Tone)) -> Html {
     html! { span class={ "pill " (tone) } { (word) } }
 }
 
-pub(crate) fn icon(name: &str) -> Markup {
+pub(crate) fn icon(name: &str) -> Html {
     html! { svg.icon aria-hidden="true" { use href={ "#icon-" (name) } {} } }
 }
 
@@ -46,27 +46,27 @@ pub(crate) fn number(number: impl TryInto<u64>) -> String {
 }
 
 /// Renders a card. `aside` stands to the right of its title.
-pub(crate) fn card(title: &str, aside: impl Render, body: Markup) -> Markup {
+pub(crate) fn card(title: &str, aside: impl ToHtml, body: Html) -> Html {
     html! { section.card { div.head { h2 { (title) } (aside) } (body) } }
 }
 
 /// Renders a card's padded content, such as a sentence and a command.
-pub(crate) fn inner(content: Markup) -> Markup {
+pub(crate) fn inner(content: Html) -> Html {
     html! { div.inner { (content) } }
 }
 
 /// Renders a card's content that consists of one sentence.
-pub(crate) fn sentence(text: impl Render) -> Markup {
+pub(crate) fn sentence(text: impl ToHtml) -> Html {
     inner(html! { p { (text) } })
 }
 
 /// Renders a message about something that is missing or wrong.
-pub(crate) fn notice(tone: Tone, title: &str, text: impl Render) -> Markup {
+pub(crate) fn notice(tone: Tone, title: &str, text: impl ToHtml) -> Html {
     html! { p.notice { b class=(tone) { (title) } " " (text) } }
 }
 
 /// Renders a table that scrolls sideways on a narrow screen.
-pub(crate) fn table(label: &str, headers: Markup, rows: Markup) -> Markup {
+pub(crate) fn table(label: &str, headers: Html, rows: Html) -> Html {
     html! {
         div.scroll tabindex="0" role="region" aria-label={ "Table: " (label) } {
             table { thead { tr { (headers) } } tbody { (rows) } }
@@ -75,13 +75,13 @@ pub(crate) fn table(label: &str, headers: Markup, rows: Markup) -> Markup {
 }
 
 /// Marks a part of a page that the script keeps up to date. `id` must be unique on the page.
-pub(crate) fn live(id: &str, content: Markup) -> Markup {
+pub(crate) fn live(id: &str, content: Html) -> Html {
     html! { div.live id=(id) data-live { (content) } }
 }
 
 /// Returns the rows on the page that the parameter `name` selects, and the links to the neighbouring pages. A page
 /// beyond the end shows the last one, because a list may shrink while it is open.
-pub(crate) fn paginate<'a, T>(rows: &'a [T], url: &Url, name: &str) -> (&'a [T], Markup) {
+pub(crate) fn paginate<'a, T>(rows: &'a [T], url: &Url, name: &str) -> (&'a [T], Html) {
     let page_count = rows.len().div_ceil(PAGE_ROWS).max(1);
     let page = url.get(name).parse::<usize>().unwrap_or(1).clamp(1, page_count);
     let start = (page - 1) * PAGE_ROWS;
@@ -99,14 +99,14 @@ pub(crate) fn paginate<'a, T>(rows: &'a [T], url: &Url, name: &str) -> (&'a [T],
 }
 
 /// Renders a labelled text field with the value that the parameter `name` has in `url`.
-pub(crate) fn text_field(url: &Url, name: &str, label: &str, placeholder: &str) -> Markup {
+pub(crate) fn text_field(url: &Url, name: &str, label: &str, placeholder: &str) -> Html {
     html! {
         label { (label) input name=(name) value=(url.get(name)) placeholder=(placeholder) spellcheck="false"; }
     }
 }
 
 /// Renders a labelled list of choices, each with a value and a text. The first is the default.
-pub(crate) fn select_field(url: &Url, name: &str, label: &str, choices: &[(&str, &str)]) -> Markup {
+pub(crate) fn select_field(url: &Url, name: &str, label: &str, choices: &[(&str, &str)]) -> Html {
     let current = url.get(name);
     html! {
         label {

@@ -394,7 +394,7 @@ fn follow_link(link: &str, query: &str, target: &Target) -> Result<String, DataR
             let default_port = if scheme == "http" { 80 } else { HTTPS_PORT };
             // Behind a load balancer, some servers name themselves with http.
             let is_target = |port| Target::parse(authority, port).as_ref() == Ok(target);
-            Some(path).filter(|_| is_target(default_port) || is_target(HTTPS_PORT))
+            (is_target(default_port) || is_target(HTTPS_PORT)).then_some(path)
         }
         None => Some(link.clone()),
     };

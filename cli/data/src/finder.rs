@@ -133,7 +133,7 @@ impl Program {
             .map(|(offset, _)| offset)
             .chain([text.len()])
             .collect();
-        let to_bytes = |(start, end)| Some(*offsets.get(start)?..*offsets.get(end)?).filter(|_| start <= end);
+        let to_bytes = |(start, end)| (start <= end).then_some(*offsets.get(start)?..*offsets.get(end)?);
         let ranges: Option<Vec<_>> = response.ranges.into_iter().map(to_bytes).collect();
         ranges.ok_or("returned a range outside its text; it must count code points")
     }

@@ -42,7 +42,7 @@ pub(crate) fn read(text: &str) -> Result<Object, Error> {
     }
     let versioned = data.as_ref().and_then(|data| {
         let metadata = data.object("metadata");
-        Some((data.object("data")?, metadata)).filter(|_| data.0.len() <= 2)
+        (data.0.len() <= 2).then_some((data.object("data")?, metadata))
     });
     let (fields, metadata) = match (versioned, data) {
         (Some((fields, metadata)), _) => (fields, metadata),

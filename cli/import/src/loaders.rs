@@ -55,7 +55,7 @@ impl Project {
         let source = |entry: walkdir::DirEntry| {
             let is_source = SOURCE_EXTENSIONS.contains(&entry.path().extension()?.to_str()?);
             let is_small = entry.file_type().is_file() && entry.metadata().ok()?.len() <= FILE_BYTES_MAX;
-            let text = std::fs::read_to_string(Some(entry.path()).filter(|_| is_source && is_small)?).ok()?;
+            let text = std::fs::read_to_string((is_source && is_small).then(|| entry.path())?).ok()?;
             let name = entry.path().strip_prefix(folder).ok()?.to_string_lossy().into_owned();
             (entry.depth() == 1 || text.contains("env")).then_some((name, text))
         };

@@ -338,7 +338,7 @@ impl Monitor {
     /// Follows the agents' behaviour, unless the viewer may not read the logs. Everything else is fetched first.
     async fn follow_behaviour(&self) -> Infallible {
         let Some((path, names)) = &self.baselines else {
-            return std::future::pending().await;
+            std::future::pending::<Infallible>().await
         };
         self.wait_until_active().await;
         sleep(BEHAVIOUR_DELAY).await;

@@ -173,7 +173,7 @@ impl Rules {
         let increment = |count: u64| (count < limit).then_some(count + 1);
         match self
             .requests_used
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, increment)
         {
             Ok(_) => Ok(()),
             Err(_) => Err(Refusal::RequestLimit {

@@ -310,7 +310,7 @@ async fn a_websocket_passes_both_ways_and_is_masked() {
 async fn requests_go_through_an_existing_proxy() {
     let company = World::new().await;
     let upstream = Upstream {
-        corporate_proxies: Matcher::builder().https(company.proxy.url()).build(),
+        corporate_proxies: Matcher::builder().https(company.proxy.url()).build_strict().unwrap(),
         ..Upstream::from_system(Roots::only(&company.api.root).store())
     };
     let bound = BoundService::new(

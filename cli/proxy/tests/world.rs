@@ -152,7 +152,7 @@ impl World {
         let upstream = Upstream {
             allows_loopback: false,
             network: Arc::clone(&network) as Arc<dyn Network>,
-            corporate_proxies: Matcher::builder().build(),
+            corporate_proxies: Matcher::builder().build_strict().unwrap(),
             roots,
             allowed_hosts: allowed_hosts.iter().map(|host| host.parse().unwrap()).collect(),
             blocks_other_hosts: closed,

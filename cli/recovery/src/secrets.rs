@@ -197,7 +197,7 @@ pub(crate) async fn plan(client: &Client, changes: &LostChanges, plan: &mut Plan
                                   undelete); destroy them once the rule set works";
                     plan.advise(path, advice);
                 }
-                let unreadable_paths = Some(&unreadable_paths[..]).filter(|_| !unreadable.is_cut_off);
+                let unreadable_paths = (!unreadable.is_cut_off).then_some(&unreadable_paths[..]);
                 let new_path = stored
                     .as_ref()
                     .filter(|stored| {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 use symbolon_baseline::limits::DAY_MS;
 use symbolon_cli_common::output::{printable, with_thousands_separators};
 
@@ -47,7 +47,7 @@ impl Page<'_> {
                     meta name="viewport" content="width=device-width";
                     meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'";
                     title { "Symbolon audit report, " (self.period) }
-                    style { (PreEscaped(include_str!("page.css"))) }
+                    style { (Html::from_already_escaped_const(include_str!("page.css"))) }
                 }
                 body { main {
                     h1 { "Symbolon audit report" }
@@ -73,7 +73,7 @@ impl Page<'_> {
         page.into_string()
     }
 
-    fn chart(&self) -> Markup {
+    fn chart(&self) -> Html {
         let (Some((first_day, _)), Some((last_day, _))) =
             (self.requests.first_key_value(), self.requests.last_key_value())
         else {
@@ -126,7 +126,7 @@ impl Page<'_> {
         }
     }
 
-    fn figures(&self) -> Markup {
+    fn figures(&self) -> Html {
         let Metrics {
             sprawl,
             rotation,
@@ -174,7 +174,7 @@ impl Page<'_> {
         html! { table { @for (label, value) in rows { tr { th scope="row" { (label) } td.short { (value) } } } } }
     }
 
-    fn method(&self) -> Markup {
+    fn method(&self) -> Html {
         html! {
             p {
                 "Each node records its decisions in a log of its own and signs it, and the other nodes cosign it. A secret is \
@@ -194,7 +194,7 @@ impl Page<'_> {
         }
     }
 
-    fn change_table(&self) -> Markup {
+    fn change_table(&self) -> Html {
         let count = self.changes.within(self.period).count();
         html! {
             @if count == 0 { p { "There was none in this period." } } @else {
@@ -215,7 +215,7 @@ impl Page<'_> {
     }
 }
 
-fn files() -> Markup {
+fn files() -> Html {
     let files = [
         (
             "use.csv",

@@ -70,7 +70,7 @@ pub(super) async fn request_before_expiry(
 ) -> Infallible {
     // Jobs get no approvals.
     let Some(mut permissions) = permissions.filter(|_| client.login().is_none()).cloned() else {
-        return pending().await;
+        pending::<Infallible>().await
     };
     let purpose = marked(purpose, EXTENSION_MARK);
     let mut requested = BTreeSet::new();

@@ -171,7 +171,7 @@ pub(super) async fn keep_renewed(
     restarts: Option<UnboundedSender<String>>,
 ) -> Infallible {
     let Some((mut certificate, permissions)) = certificate.zip(permissions.cloned()) else {
-        return pending().await;
+        pending::<Infallible>().await
     };
     let purpose = marked(purpose, RENEWAL_MARK);
     let mut renewal = certificate.renewer.start_renewal(permissions, Ok(Update::Certificate));

@@ -211,7 +211,7 @@ impl Leases {
         lost_roles: Option<UnboundedSender<String>>,
     ) -> Infallible {
         let Some(permissions) = permissions else {
-            return pending().await;
+            pending::<Infallible>().await
         };
         let renew = async |NamedLease { name, lease, .. }: &mut NamedLease| {
             let reason = lease

@@ -278,7 +278,7 @@ impl Tokens {
         purpose: &str,
     ) -> Infallible {
         let Some(permissions) = permissions.filter(|_| !self.files.is_empty()) else {
-            return pending().await;
+            pending::<Infallible>().await
         };
         let purpose = marked(purpose, RENEWAL_MARK);
         let files = self.files.iter();

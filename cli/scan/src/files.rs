@@ -55,7 +55,7 @@ pub(super) fn scan_files(
     private_paths: &[PathBuf],
     findings: &Findings,
 ) -> BTreeSet<PathBuf> {
-    let entry_or_warn = |entry: walkdir::Result<DirEntry>| {
+    let entry_or_warn = |entry: Result<DirEntry, walkdir::Error>| {
         let warn = |error: walkdir::Error| {
             findings.report_unreadable(
                 error.path().unwrap_or(Path::new("")),

@@ -129,11 +129,11 @@ pub(super) fn append(path: &Path, lines: &str) -> io::Result<()> {
         ));
     }
     // A crash or a full disk may have cut off a line. It is not removed, because a collector may have read it already.
-    let mut last_byte = [b'\n'];
+    let mut last_byte = *b"\n";
     if let Some(offset) = metadata.len().checked_sub(1) {
         output.read_at(&mut last_byte, offset)?;
     }
-    if last_byte != [b'\n'] {
+    if last_byte != *b"\n" {
         output.write_all(b"\n")?;
     }
     output.write_all(lines.as_bytes())?;

@@ -283,7 +283,7 @@ async fn check_nodes(client: &Client, settings: &Settings, results: &mut CheckRe
         };
         // Earlier builds report only log time. While that is stopped, every clock would seem wrong.
         let node_time_ms = match status.clock_ms {
-            0 => Some(status.log_time_ms).filter(|_| is_log_time_advancing),
+            0 => is_log_time_advancing.then_some(status.log_time_ms),
             clock_ms => Some(clock_ms),
         };
         // An unresponsive node delays the other nodes' answers here.

@@ -438,7 +438,7 @@ async fn install(
         }
     };
     // Without a sandbox, the service stores its position next to this file.
-    let config = Some(&settings.user_file).filter(|_| sandbox.is_none());
+    let config = sandbox.is_none().then_some(&settings.user_file);
     if config.is_some_and(|config| !config.exists()) {
         replace_file(&settings.user_file, b"", Readers::Owner)?;
     }

@@ -342,7 +342,7 @@ impl Scenario {
         let identity = self.world.path(&file);
         self.operators.insert(name, identity);
         // The identity on a lost laptop cannot be used for unsealing.
-        self.former_operators.extend(Some(old).filter(|_| !same_person));
+        self.former_operators.extend((!same_person).then_some(old));
     }
 
     /// Uses up disk space, which affects the node whose reserve is almost all of the free space.

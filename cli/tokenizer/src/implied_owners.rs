@@ -306,11 +306,10 @@ impl Planner<'_> {
             "url" | "uri" | "link" | "href" if is_new_set => id_in_link(value.as_text()?)?,
             _ => return None,
         };
-        Some(ImpliedOwner {
+        (self.keys.version() == KeyVersion::Two || self.keys.stores_people()).then(|| ImpliedOwner {
             id: id.to_owned(),
             evidence: Evidence::NestedPatient,
         })
-        .filter(|_| self.keys.version() == KeyVersion::Two || self.keys.stores_people())
     }
 
     /// Returns the owners of an object whose stated type, such as `prescriptions`, says that its `name` is no person's.

@@ -407,9 +407,10 @@ impl KnownValues {
         let is_new = self.searcher.is_none();
         let changed_people = std::mem::take(&mut self.changed_people);
         let mut searcher = self.searcher.take().unwrap_or_default();
-        let mut withheld_values = Some(std::mem::take(&mut self.withheld_values))
-            .filter(|_| !is_new)
-            .unwrap_or_default();
+        let mut withheld_values = std::mem::take(&mut self.withheld_values);
+        if is_new {
+            withheld_values.clear();
+        }
         let people: Vec<&KnownPerson> = match is_new {
             true => self
                 .people

@@ -55,13 +55,15 @@ pub(crate) fn find_with_other_punctuation<'a>(
     let ranges = parts.flat_map(move |part| {
         let starts = folded.text.match_indices(part.chars().next().unwrap_or_default());
         starts.filter_map(move |(start, _)| {
-            let rest = Some(&folded.text[start..]).filter(|_| !folded.text[..start].ends_with(continues_word))?;
+            let rest = (!folded.text[..start].ends_with(continues_word)).then_some(&folded.text[start..])?;
             let written = &rest[..length_of_same_letters(part, rest)?];
             let range = folded
                 .original(start..start + written.len())
                 .filter(|_| written != part)?;
             // "not able" is not Ms Notable, and "No BLE edema" is not about Mr Noble.
-            let range = Some(range).filter(|_| !written.starts_with("no ") && !written.starts_with("not "))?;
+            if written.starts_with("no ") || written.starts_with("not ") {
+                return None;
+            }
             let last_word = text[range.clone()].rsplit_once(' ').map(|(_, word)| word);
             last_word
                 .is_none_or(|word| !word.starts_with(char::is_lowercase))

@@ -80,7 +80,7 @@ impl<'v> UnclaimedId<'v> {
         );
         let words = || PATIENT_WORDS.into_iter().chain(CUSTOMER_WORDS);
         // This runs for most values, so it avoids the cost of normalizing their names.
-        let name_of_person = with_word_for_person_first(Some(column.trim_start_matches('_')).filter(|_| could_be_id)?);
+        let name_of_person = with_word_for_person_first(could_be_id.then(|| column.trim_start_matches('_'))?);
         let start = name_of_person.get(..3)?;
         words().find(|word| word[..3].eq_ignore_ascii_case(start))?;
         let letters = normalize(&name_of_person);

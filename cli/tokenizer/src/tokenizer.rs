@@ -565,7 +565,7 @@ impl Tokenizer {
             Kind::Alias if field.referenced_patient.as_deref().is_some_and(is_own_id) => {
                 // `self-prescribed` has no name.
                 let is_description = value.trim_start_matches('*').starts_with("self");
-                Some(ValueClass::Display).filter(|_| !is_description)?
+                (!is_description).then_some(ValueClass::Display)?
             }
             Kind::Person(PersonForm::Token) if value.contains(char::is_numeric) && !field.names_thing => {
                 ValueClass::Id(field.kind, name_checksum(&field.rule.field))

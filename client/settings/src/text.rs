@@ -45,11 +45,9 @@ pub fn has_byte_order_mark(bytes: &[u8]) -> bool {
 /// Decodes UTF-8 or UTF-16 text, without its byte-order mark. The text may hold a secret, so it is wiped when dropped.
 pub fn decode(bytes: &[u8]) -> Option<Zeroizing<String>> {
     let decode_utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units = bytes.chunks_exact(2);
-        let has_even_length = units.remainder().is_empty();
-        let units: Zeroizing<Vec<u16>> =
-            Zeroizing::new(units.filter_map(|pair| Some(unit(pair.try_into().ok()?))).collect());
-        has_even_length.then(|| String::from_utf16(&units).ok()).flatten()
+        let (pairs, remainder) = bytes.as_chunks();
+        let units: Zeroizing<Vec<u16>> = Zeroizing::new(pairs.iter().copied().map(unit).collect());
+        remainder.is_empty().then(|| String::from_utf16(&units).ok()).flatten()
     };
     let text = if let Some(rest) = bytes.strip_prefix(UTF16_LE_BOM) {
         decode_utf16(rest, u16::from_le_bytes)

@@ -313,7 +313,7 @@ struct HelperParts(Vec<Option<RepairPart>>);
 
 impl HelperParts {
     fn of(answer: &v1::Repaired, parts: &SecretBytes, dealing_count: usize) -> Option<Self> {
-        let mut chunks = parts.expose().chunks_exact(64);
+        let mut chunks = parts.expose().as_chunks::<64>().0.iter();
         let refused: BTreeSet<usize> = answer
             .refused
             .iter()

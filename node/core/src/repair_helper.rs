@@ -113,7 +113,7 @@ pub(crate) async fn repair(
         tokio::task::yield_now().await;
     }
     let secret = SecretBytes::fill(parts.len() * 64, |bytes| {
-        for (chunk, part) in bytes.chunks_exact_mut(64).zip(&parts) {
+        for (chunk, part) in bytes.as_chunks_mut::<64>().0.iter_mut().zip(&parts) {
             chunk.copy_from_slice(part.expose());
         }
     });

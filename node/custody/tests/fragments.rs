@@ -280,7 +280,7 @@ fn a_record_that_no_apply_would_write_is_a_fault_and_not_a_complaint() {
     type Corruption = fn(&mut VersionRecord);
     let fixture = SecretFixture::new();
     let corruptions: [(&str, Corruption); 8] = [
-        ("too few sealed fragments", |record| record.sealed.truncate(0)),
+        ("too few sealed fragments", |record| record.sealed.clear()),
         ("a short sealed fragment", |record| record.sealed[0].truncate(79)),
         ("a short session id", |record| record.session.truncate(31)),
         ("too few commitments", |record| record.commitments.truncate(2)),

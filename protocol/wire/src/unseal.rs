@@ -392,7 +392,11 @@ pub fn decode_request(frame: Vec<u8>) -> Result<(v1::UnsealRequest, Vec<Secret<P
     if parts.len() != message.parts.len() * PART_BYTES {
         return Err(FrameError::NotProtobuf);
     }
-    let parts = parts.chunks_exact(PART_BYTES).map(Secret::copy_from);
+    let parts = parts
+        .as_chunks::<PART_BYTES>()
+        .0
+        .iter()
+        .map(|part| Secret::copy_from(part));
     let parts = parts.collect::<Result<_, _>>().map_err(|_| FrameError::NotProtobuf)?;
     Ok((message, parts))
 }

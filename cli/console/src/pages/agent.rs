@@ -1,7 +1,7 @@
 //! The page about one agent or other principal.
 
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::Error;
 use symbolon_monitor::access::rules_with_actions;
 use symbolon_monitor::attention::agents::{EXPIRES_SOON_MS, describe_suspension};
@@ -65,7 +65,7 @@ pub(crate) async fn page(view: &View<'_>) -> Page {
     }
 }
 
-fn registration(view: &View<'_>, row: &Row<'_>) -> Markup {
+fn registration(view: &View<'_>, row: &Row<'_>) -> Html {
     let snapshot = &view.snapshot;
     inner(html! {
         @if snapshot.is_removed(row.name) {
@@ -103,7 +103,7 @@ fn registration(view: &View<'_>, row: &Row<'_>) -> Markup {
     })
 }
 
-fn commands(view: &View<'_>, row: &Row<'_>) -> Markup {
+fn commands(view: &View<'_>, row: &Row<'_>) -> Html {
     let name = view.snapshot.name_for_commands(row.name);
     let is_restricted = !view.snapshot.suspensions(row.name).is_empty();
     let mut commands = Vec::new();
@@ -140,7 +140,7 @@ fn commands(view: &View<'_>, row: &Row<'_>) -> Markup {
     })
 }
 
-fn permissions(view: &View<'_>, row: &Row<'_>) -> Markup {
+fn permissions(view: &View<'_>, row: &Row<'_>) -> Html {
     let Some(policies) = view.snapshot.policies.value() else {
         return sentence(missing("the policies", "readPolicy", &view.snapshot.policies));
     };
@@ -188,7 +188,7 @@ fn effect_label(rule: &Rule, now_ms: u64) -> Label {
 }
 
 /// Renders a policy's scope. One secret or one folder becomes a link.
-fn scope(description: &str) -> Markup {
+fn scope(description: &str) -> Html {
     let quoted = |prefix: &str| {
         description
             .strip_prefix(prefix)?
@@ -202,7 +202,7 @@ fn scope(description: &str) -> Markup {
     }
 }
 
-fn approvals(view: &View<'_>, name: &str) -> Markup {
+fn approvals(view: &View<'_>, name: &str) -> Html {
     let mut approvals = view.snapshot.approvals();
     approvals.retain(|(holder, _)| holder == name);
     let is_complete = view.snapshot.activity.value().is_some();
@@ -233,7 +233,7 @@ fn approvals(view: &View<'_>, name: &str) -> Markup {
     }
 }
 
-fn leases(view: &View<'_>, row: &Row<'_>) -> Markup {
+fn leases(view: &View<'_>, row: &Row<'_>) -> Html {
     if view.snapshot.activity.value().is_none() {
         return sentence(missing("leases", "readAudit", &view.snapshot.activity));
     }
@@ -257,7 +257,7 @@ fn leases(view: &View<'_>, row: &Row<'_>) -> Markup {
     }
 }
 
-async fn recent_requests(view: &View<'_>, name: &str) -> Markup {
+async fn recent_requests(view: &View<'_>, name: &str) -> Html {
     let query = Query {
         filter: Filter {
             agent: Some(name.to_owned()),

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::Snapshot;
 use symbolon_monitor::access::is_expired;
 use symbolon_monitor::activity::{Counts, PrincipalActivity};
@@ -156,7 +156,7 @@ pub(crate) fn page(view: &View<'_>) -> Page {
     Page::new(Section::Agents, "Agents", body)
 }
 
-fn next_to_expire(view: &View<'_>, rows: &[Row<'_>]) -> Markup {
+fn next_to_expire(view: &View<'_>, rows: &[Row<'_>]) -> Html {
     let expiries = rows.iter().filter_map(|row| Some((row.expires_ms()?, row.name)));
     let next = expiries
         .filter(|(expires_ms, _)| *expires_ms > view.snapshot.now_ms)
@@ -168,7 +168,7 @@ fn next_to_expire(view: &View<'_>, rows: &[Row<'_>]) -> Markup {
     }
 }
 
-pub(super) fn activity_table(view: &View<'_>, rows: &[Row<'_>]) -> Markup {
+pub(super) fn activity_table(view: &View<'_>, rows: &[Row<'_>]) -> Html {
     let shows_activity = view.snapshot.activity.value().is_some();
     let headers = html! {
         th { "Name" } th { "State" }
@@ -191,7 +191,7 @@ pub(super) fn activity_table(view: &View<'_>, rows: &[Row<'_>]) -> Markup {
     table("identities", headers, rows)
 }
 
-fn activity_cells(view: &View<'_>, row: &Row<'_>) -> Markup {
+fn activity_cells(view: &View<'_>, row: &Row<'_>) -> Html {
     let Some(activity) = row.activity else {
         return html! { td {} td {} td.number.quiet { "0" } td.number.quiet { "0" } td {} };
     };
@@ -206,7 +206,7 @@ fn activity_cells(view: &View<'_>, row: &Row<'_>) -> Markup {
     }
 }
 
-fn expiry(view: &View<'_>, row: &Row<'_>) -> Markup {
+fn expiry(view: &View<'_>, row: &Row<'_>) -> Html {
     let soon_ms = view.snapshot.now_ms.saturating_add(EXPIRES_SOON_MS);
     match row.expires_ms() {
         Some(expires_ms) if expires_ms < soon_ms => html! { span.warning { (view.relative_time(expires_ms)) } },

@@ -1,6 +1,6 @@
 //! The list of what needs attention.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::attention::{Item, Kind, Part};
 use symbolon_wire::Code;
 
@@ -21,7 +21,7 @@ pub(crate) fn page(view: &View<'_>) -> Page {
 }
 
 /// Renders a card with `items`, and names the checks that could not be made.
-pub(super) fn attention_card(view: &View<'_>, title: &str, items: &[Item], footer: Markup) -> Markup {
+pub(super) fn attention_card(view: &View<'_>, title: &str, items: &[Item], footer: Html) -> Html {
     let failures = view.snapshot.failures();
     let (denied, failed): (Vec<_>, Vec<_>) = failures.iter().partition(|(_, error)| error.code == Code::Denied);
     let topics = |failures: &[&(&str, _)]| failures.iter().map(|(topic, _)| *topic).collect::<Vec<_>>().join("; ");
@@ -52,7 +52,7 @@ pub(super) fn attention_card(view: &View<'_>, title: &str, items: &[Item], foote
     )
 }
 
-pub(super) fn list(view: &View<'_>, items: &[Item]) -> Markup {
+pub(super) fn list(view: &View<'_>, items: &[Item]) -> Html {
     html! {
         ul.items {
             @for item in items {
@@ -67,7 +67,7 @@ pub(super) fn list(view: &View<'_>, items: &[Item]) -> Markup {
     }
 }
 
-fn description(view: &View<'_>, item: &Item) -> Markup {
+fn description(view: &View<'_>, item: &Item) -> Html {
     // Warnings that `symbolon status` prints too start in lower case.
     let format = |position: usize, words: &str| match position {
         0 => text::capitalized(&text::message(words)),
@@ -117,7 +117,7 @@ fn label(kind: Kind) -> Label {
 }
 
 /// Says which requests figures and items leave out.
-pub(super) fn coverage(view: &View<'_>) -> Markup {
+pub(super) fn coverage(view: &View<'_>) -> Html {
     let Some(activity) = view.snapshot.activity.value() else {
         return html! {};
     };

@@ -1,7 +1,7 @@
 //! The page that searches the audit logs.
 
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::search::{Query, Results};
 use symbolon_monitor::text::format_timestamp;
 
@@ -23,7 +23,7 @@ pub(super) fn parse_query(view: &View<'_>) -> Result<Query, Box<Page>> {
 }
 
 /// Returns the page with the filters, followed by `content`.
-pub(super) fn form_page(view: &View<'_>, status: StatusCode, content: Markup) -> Page {
+pub(super) fn form_page(view: &View<'_>, status: StatusCode, content: Html) -> Page {
     let body = html! { (audit_form::form(&view.url)) (content) };
     Page {
         status,
@@ -53,7 +53,7 @@ pub(crate) async fn page(view: &View<'_>) -> Page {
 }
 
 /// Renders the link to the matches that the limit has left out.
-fn earlier(view: &View<'_>, results: &Results) -> Markup {
+fn earlier(view: &View<'_>, results: &Results) -> Html {
     let times = results.requests.iter().map(|request| request.earliest_ms);
     // The oldest millisecond may have further requests, so it is searched again, unless that makes no progress.
     let until_ms = times

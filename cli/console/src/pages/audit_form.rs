@@ -1,6 +1,6 @@
 //! The filters of the audit page: their form, their meaning, and the command that does the same.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::command::Command;
 use symbolon_monitor::search::{Filter, Query, action_names};
 use symbolon_monitor::text::parse_past;
@@ -28,7 +28,7 @@ const OPTIONS: [(&str, &str); 8] = [
     ("limit", "--limit"),
 ];
 
-pub(super) fn form(url: &Url) -> Markup {
+pub(super) fn form(url: &Url) -> Html {
     let decisions = [("", "Any"), ("allowed", "Allowed"), ("refused", "Not allowed")];
     html! {
         form.card.filters action="/audit" {

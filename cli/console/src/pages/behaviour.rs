@@ -1,6 +1,6 @@
 //! The part of an agent's page about its usual behaviour and its anomalies.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::attention::agents::explain_anomaly;
 use symbolon_monitor::baselines::{Baseline, Status};
 use symbolon_monitor::text::format_count;
@@ -21,7 +21,7 @@ fn label(status: Status) -> Label {
     }
 }
 
-pub(super) fn summary(view: &View<'_>, name: &str) -> Markup {
+pub(super) fn summary(view: &View<'_>, name: &str) -> Html {
     const TITLE: &str = "Usual behaviour";
     let snapshot = &view.snapshot;
     let Some(behaviour) = snapshot.behaviour.value() else {
@@ -59,7 +59,7 @@ pub(super) fn summary(view: &View<'_>, name: &str) -> Markup {
     card(TITLE, pill(label(baseline.status)), body)
 }
 
-fn facts(baseline: &Baseline) -> Markup {
+fn facts(baseline: &Baseline) -> Html {
     let list = |items: Vec<String>| {
         text::short(&if items.is_empty() {
             "None".to_owned()

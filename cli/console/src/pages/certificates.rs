@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::text;
 use crate::view::{View, missing};
 use crate::widgets::{Tone, paginate, pill, sentence, table};
 
 /// Renders the unexpired certificates of `holder`, or of everybody. Overdue ones come first, then those that expire next.
-pub(super) fn list(view: &View<'_>, holder: Option<&str>) -> Markup {
+pub(super) fn list(view: &View<'_>, holder: Option<&str>) -> Html {
     let snapshot = &view.snapshot;
     let Some(all) = snapshot.certificates.value() else {
         return sentence(missing("the certificates", "readPolicy", &snapshot.certificates));

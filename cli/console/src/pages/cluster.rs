@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::Snapshot;
 use symbolon_monitor::attention::Kind;
 use symbolon_monitor::nodes::{NodeLocation, leader, lost_nodes, serving_count};
@@ -32,7 +32,7 @@ impl Node<'_> {
         Some((total - status.fragments_missing, total))
     }
 
-    fn progress_text(&self) -> Markup {
+    fn progress_text(&self) -> Html {
         html! {
             @if let Some((present, total)) = self.repair_progress() {
                 small { (number(present)) " of " (number(total)) " fragments" }
@@ -77,7 +77,7 @@ fn nodes(snapshot: &Snapshot) -> Vec<Node<'_>> {
 }
 
 /// Renders the ring of nodes beside their states.
-pub(super) fn summary(view: &View<'_>) -> Markup {
+pub(super) fn summary(view: &View<'_>) -> Html {
     let nodes = nodes(&view.snapshot);
     let share = |node: &Node<'_>| match node.repair_progress() {
         Some((present, total)) => (present as f64 / total as f64).min(0.99),
@@ -126,7 +126,7 @@ pub(crate) fn page(view: &View<'_>) -> Page {
     Page::new(Section::Cluster, "Cluster", body)
 }
 
-fn node_table(view: &View<'_>) -> Markup {
+fn node_table(view: &View<'_>) -> Html {
     let headers = html! {
         th { "Node" } th { "State" } th { "Address" } th { "Version" } th { "Key storage" } th { "Last backup" }
         th.number { "Applied entries" } th.number { "Audit entries" }
@@ -152,7 +152,7 @@ fn node_table(view: &View<'_>) -> Markup {
     table("nodes", headers, rows)
 }
 
-fn operators(view: &View<'_>) -> Markup {
+fn operators(view: &View<'_>) -> Html {
     let Some(operators) = view.snapshot.operators.value() else {
         return sentence(missing("the operators", "readStatus", &view.snapshot.operators));
     };
@@ -167,7 +167,7 @@ fn operators(view: &View<'_>) -> Markup {
     })
 }
 
-fn policy_files(view: &View<'_>) -> Markup {
+fn policy_files(view: &View<'_>) -> Html {
     let Some(policies) = view.snapshot.policies.value() else {
         return card(
             "Policies",

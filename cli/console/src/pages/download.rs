@@ -2,7 +2,7 @@
 
 use http::header::CONTENT_DISPOSITION;
 use http::{HeaderValue, StatusCode};
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::search::{Query, Search};
 
 use super::audit::{form_page, parse_query};
@@ -18,7 +18,7 @@ const REQUESTS_MAX: usize = 20_000;
 /// Returns the lines that `audit search -o jsonl` prints. A file cannot carry a warning, so if it would be incomplete,
 /// this returns a page that says why.
 pub(crate) async fn file(view: &View<'_>) -> Result<Response, Box<Page>> {
-    let refuse = |status, content: Markup| Box::new(form_page(view, status, card("Download", "", inner(content))));
+    let refuse = |status, content: Html| Box::new(form_page(view, status, card("Download", "", inner(content))));
     if !view.is_whole_page() {
         return Err(refuse(StatusCode::OK, html! {}));
     }

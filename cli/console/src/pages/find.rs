@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::secrets::PathIndex;
 use symbolon_monitor::text::format_count;
 use symbolon_wire::path::Path;
@@ -64,7 +64,7 @@ impl Finder {
         index
     }
 
-    async fn path_matches(&self, view: &View<'_>, query: &str, needle: &str) -> Markup {
+    async fn path_matches(&self, view: &View<'_>, query: &str, needle: &str) -> Html {
         let index = self.index(view).await;
         let matches: Vec<&String> = index
             .paths
@@ -125,7 +125,7 @@ async fn exact_match(view: &View<'_>, query: &str) -> Option<Url> {
         .then(|| Url::folder(path))
 }
 
-fn agent_matches(view: &View<'_>, needle: &str) -> Markup {
+fn agent_matches(view: &View<'_>, needle: &str) -> Html {
     let mut rows = agents::rows(&view.snapshot);
     rows.retain(|row| row.matches(needle));
     let (rows, page_links) = paginate(&rows, &view.url, "agents");

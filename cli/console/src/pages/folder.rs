@@ -1,6 +1,6 @@
 //! The secrets and folders in one folder.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::Error;
 use symbolon_monitor::command::Command;
 use symbolon_wire::path::Path;
@@ -16,7 +16,7 @@ use crate::widgets::{card, icon, inner, sentence, text_field};
 const NAMES_PER_PAGE: u32 = 300;
 
 /// Renders a path in which each folder is a link.
-pub(super) fn breadcrumbs(path: &str) -> Markup {
+pub(super) fn breadcrumbs(path: &str) -> Html {
     let Ok(path) = Path::parse(path) else {
         return html! { (text::short(path)) };
     };
@@ -60,7 +60,7 @@ pub(crate) async fn page(view: &View<'_>) -> Page {
     }
 }
 
-fn failure(error: &Error) -> Markup {
+fn failure(error: &Error) -> Html {
     inner(html! {
         p { (unavailable("this folder", "list", error)) }
         @if error.code == symbolon_wire::Code::Denied {
@@ -70,7 +70,7 @@ fn failure(error: &Error) -> Markup {
 }
 
 /// Renders links to secrets and folders, each given as its path and its label. A folder's path ends with a slash.
-pub(super) fn path_list<'a>(paths: impl Iterator<Item = (String, &'a str)>) -> Markup {
+pub(super) fn path_list<'a>(paths: impl Iterator<Item = (String, &'a str)>) -> Html {
     html! {
         ul.paths {
             @for (path, label) in paths {
@@ -86,7 +86,7 @@ pub(super) fn path_list<'a>(paths: impl Iterator<Item = (String, &'a str)>) -> M
     }
 }
 
-fn names(view: &View<'_>, folder: &str, listing: &ListReply) -> Markup {
+fn names(view: &View<'_>, folder: &str, listing: &ListReply) -> Html {
     let prefix = if folder.is_empty() {
         String::new()
     } else {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::activity::{Activity, Counts, INTERVAL_MS, WINDOW_MS};
 use symbolon_monitor::attention::{self, Kind};
 use symbolon_monitor::command::Command;
@@ -40,7 +40,7 @@ pub(crate) fn page(view: &View<'_>) -> Page {
     Page::new(Section::Overview, "Overview", body)
 }
 
-fn needs_attention(view: &View<'_>) -> Markup {
+fn needs_attention(view: &View<'_>) -> Html {
     // This is normal for `symbolon dev`. The cluster card mentions it.
     let items = view.select_attention_items(|item| item.kind != Kind::Development);
     let (shown, omitted) = attention::shortlist(items);
@@ -50,12 +50,12 @@ fn needs_attention(view: &View<'_>) -> Markup {
     attention_card(view, "Needs attention", &shown, footer)
 }
 
-fn figure(title: &str, content: Option<(String, Markup)>) -> Markup {
+fn figure(title: &str, content: Option<(String, Html)>) -> Html {
     let (value, detail) = content.unwrap_or_else(|| ("–".to_owned(), html! { "not available" }));
     html! { div { h2 { (title) } strong { (value) } small { (detail) } } }
 }
 
-fn figures(view: &View<'_>) -> Markup {
+fn figures(view: &View<'_>) -> Html {
     let snapshot = &view.snapshot;
     let activity = snapshot.activity.value();
     let approvals = snapshot.shows_approvals().then(|| {
@@ -77,7 +77,7 @@ fn figures(view: &View<'_>) -> Markup {
     }
 }
 
-fn identity_figure(view: &View<'_>, activity: &Activity) -> (String, Markup) {
+fn identity_figure(view: &View<'_>, activity: &Activity) -> (String, Html) {
     let totals = activity.principals.values().map(|principal| principal.total());
     let active_count = totals.filter(|total| total.requests > total.denied).count();
     let detail = match view.snapshot.principals.value() {
@@ -87,7 +87,7 @@ fn identity_figure(view: &View<'_>, activity: &Activity) -> (String, Markup) {
     (number(active_count), detail)
 }
 
-fn lease_figure(activity: &Activity, now_ms: u64) -> (String, Markup) {
+fn lease_figure(activity: &Activity, now_ms: u64) -> (String, Html) {
     let leases = activity
         .principals
         .values()
@@ -100,7 +100,7 @@ fn lease_figure(activity: &Activity, now_ms: u64) -> (String, Markup) {
     (number(databases.len()), html! { (detail) })
 }
 
-fn request_figure(activity: Option<&Activity>, now_ms: u64) -> Markup {
+fn request_figure(activity: Option<&Activity>, now_ms: u64) -> Html {
     const TITLE: &str = "Requests in 15 minutes";
     let Some(activity) = activity else {
         return figure(TITLE, None);
@@ -134,7 +134,7 @@ fn clock_time(time_ms: u64) -> String {
     format_timestamp(time_ms).get(11..16).unwrap_or_default().to_owned()
 }
 
-fn latest_decisions(view: &View<'_>) -> Markup {
+fn latest_decisions(view: &View<'_>) -> Html {
     let Some(activity) = view.snapshot.activity.value() else {
         return sentence(missing("the audit logs", "readAudit", &view.snapshot.activity));
     };
@@ -159,7 +159,7 @@ fn latest_decisions(view: &View<'_>) -> Markup {
     }
 }
 
-fn active_agents(view: &View<'_>) -> Markup {
+fn active_agents(view: &View<'_>) -> Html {
     let mut rows = agents::rows(&view.snapshot);
     agents::sort(&mut rows, "last");
     let all = html! { a href="/agents" { "All" @if view.snapshot.principals.value().is_some() { " " (number(rows.len())) } } };

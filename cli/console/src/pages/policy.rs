@@ -1,7 +1,7 @@
 //! The source text of one policy file.
 
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::Policies;
 use symbolon_monitor::text::printable;
 use symbolon_policy::PolicyRef;
@@ -17,7 +17,7 @@ pub(super) fn file_url(file: &str) -> Url {
 }
 
 /// Renders a link to the line on which a policy begins.
-pub(super) fn link(policy: &PolicyRef) -> Markup {
+pub(super) fn link(policy: &PolicyRef) -> Html {
     html! {
         a href={ (file_url(&policy.file)) "#line-" (policy.line) } { (text::short(&policy.id)) }
         small { (text::short(&policy.file)) ":" (policy.line) }
@@ -25,7 +25,7 @@ pub(super) fn link(policy: &PolicyRef) -> Markup {
 }
 
 /// Renders the `when` and `unless` clauses of a policy, as its author wrote them.
-pub(super) fn condition(view: &View<'_>, policy: &PolicyRef) -> Markup {
+pub(super) fn condition(view: &View<'_>, policy: &PolicyRef) -> Html {
     let source = view
         .snapshot
         .policies

@@ -1,6 +1,6 @@
 //! Renders requests from the audit logs.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::request::{LoggedRequest, Outcome};
 use symbolon_monitor::search::{Gap, Group, Results};
 use symbolon_wire::Code;
@@ -52,25 +52,25 @@ pub(super) fn reason(view: &View<'_>, request: &LoggedRequest) -> String {
     text::message(&reason)
 }
 
-fn decision(view: &View<'_>, request: &LoggedRequest) -> Markup {
+fn decision(view: &View<'_>, request: &LoggedRequest) -> Html {
     let (word, tone) = outcome_label(request);
     html! { span class=(tone) { (word) } small { (reason(view, request)) } }
 }
 
 /// Renders a client's stated purpose. For a signed change, the entry has the node's description instead.
-fn purpose(request: &LoggedRequest) -> Markup {
+fn purpose(request: &LoggedRequest) -> Html {
     match request.source.is_empty() {
         true => html! { small { (text::short(&request.purpose)) } },
         false => text::quote(&request.purpose),
     }
 }
 
-fn target(request: &LoggedRequest) -> Markup {
+fn target(request: &LoggedRequest) -> Html {
     html! { (text::short(&request.action)) " " (text::resource(&request.action, &request.resource)) }
 }
 
 /// Renders the results of a search as a table, and names the logs that it did not cover.
-pub(super) fn results_table(view: &View<'_>, results: &Results, empty_message: &str) -> Markup {
+pub(super) fn results_table(view: &View<'_>, results: &Results, empty_message: &str) -> Html {
     html! {
         @if !results.groups.is_empty() {
             (group_table(view, &results.groups))
@@ -83,7 +83,7 @@ pub(super) fn results_table(view: &View<'_>, results: &Results, empty_message: &
     }
 }
 
-fn request_table(view: &View<'_>, results: &Results) -> Markup {
+fn request_table(view: &View<'_>, results: &Results) -> Html {
     let headers = html! { th { "Time" } th { "Who" } th { "Request" } th { "Stated purpose" } th { "Decision" } th { "Node:entry" } };
     let rows = html! {
         @for request in &results.requests {
@@ -100,7 +100,7 @@ fn request_table(view: &View<'_>, results: &Results) -> Markup {
     table("requests", headers, rows)
 }
 
-fn group_table(view: &View<'_>, groups: &[Group]) -> Markup {
+fn group_table(view: &View<'_>, groups: &[Group]) -> Html {
     let headers = html! {
         th { "Who" } th { "Request" } th { "Stated purpose" } th { "Decision" }
         th.number { "Count" } th.number { "First" } th.number { "Last" }
@@ -126,7 +126,7 @@ fn group_table(view: &View<'_>, groups: &[Group]) -> Markup {
 }
 
 /// Describes each log that a search has not covered completely.
-pub(super) fn gaps(results: &Results) -> Vec<Markup> {
+pub(super) fn gaps(results: &Results) -> Vec<Html> {
     let incomplete = results.gaps.iter().map(|(node, gap)| match gap {
         Gap::Failed(error) => html! { "The log of node " (node) " was not searched completely. " (text::error(error)) },
         Gap::Archived => html! {

@@ -1,6 +1,6 @@
 //! The page about rotated secrets and certificates: what is due, and what blocks it.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::Error;
 use symbolon_monitor::attention::Kind;
 use symbolon_monitor::command::Command;
@@ -31,7 +31,7 @@ pub(crate) async fn page(view: &View<'_>) -> Page {
     }
 }
 
-async fn rotations(view: &View<'_>) -> Markup {
+async fn rotations(view: &View<'_>) -> Html {
     let mut rotations = match view.fetch(view.cluster.rotations()).await {
         Ok(rotations) => rotations,
         Err(error) => return sentence(unavailable("the rotations", "list", &error)),
@@ -62,8 +62,9 @@ async fn rotations(view: &View<'_>) -> Markup {
     html! { (table("rotated secrets", headers, rows)) (page_links) }
 }
 
-fn row(view: &View<'_>, path: &Path, summary: &Result<StoredSummary, Error>) -> Markup {
-    let unknown = |explanation: Markup| html! { td.wrap colspan="4" { (pill(("Unknown", Tone::Quiet))) small { (explanation) } } };
+fn row(view: &View<'_>, path: &Path, summary: &Result<StoredSummary, Error>) -> Html {
+    let unknown =
+        |explanation: Html| html! { td.wrap colspan="4" { (pill(("Unknown", Tone::Quiet))) small { (explanation) } } };
     html! {
         tr {
             td.wrap { (text::resource("read", path.as_str())) }
@@ -84,7 +85,7 @@ fn row(view: &View<'_>, path: &Path, summary: &Result<StoredSummary, Error>) -> 
     }
 }
 
-fn state(view: &View<'_>, path: &Path, summary: &RotationSummary) -> Markup {
+fn state(view: &View<'_>, path: &Path, summary: &RotationSummary) -> Html {
     let run = || Some(Command::new("rotation run").operand(path.as_str()));
     let (label, explanation, command) = match summary.state(view.snapshot.cluster_times()) {
         RotationState::Scheduled => (("Scheduled", Tone::Good), "", None),

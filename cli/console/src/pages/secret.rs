@@ -1,7 +1,7 @@
 //! The page about one secret: its versions, who may read it, and who did.
 
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use symbolon_monitor::Error;
 use symbolon_monitor::access::{Verdict, is_expired, map_allowed};
 use symbolon_monitor::command::Command;
@@ -58,7 +58,7 @@ pub(crate) async fn page(view: &View<'_>) -> Page {
     }
 }
 
-fn versions(view: &View<'_>, path: &str, metadata: &Result<MetadataReply, Error>) -> Markup {
+fn versions(view: &View<'_>, path: &str, metadata: &Result<MetadataReply, Error>) -> Html {
     let metadata = match metadata {
         Ok(metadata) => metadata,
         Err(error) if error.code == Code::NotFound => {
@@ -98,7 +98,7 @@ fn version_state(version: &VersionInfo, latest: u64, now_ms: u64) -> Label {
     }
 }
 
-fn commands(view: &View<'_>, path: &str) -> Markup {
+fn commands(view: &View<'_>, path: &str) -> Html {
     let commands = [
         Command::new("get").operand(path).flag("--reveal"),
         Command::new("put").operand(path),
@@ -108,7 +108,7 @@ fn commands(view: &View<'_>, path: &str) -> Markup {
     inner(html! { @for command in commands { (view.command(command)) } })
 }
 
-fn readers(view: &View<'_>, path: &str) -> Markup {
+fn readers(view: &View<'_>, path: &str) -> Html {
     let snapshot = &view.snapshot;
     let (Some(policies), Some(principals)) = (snapshot.policies.value(), snapshot.principals.value()) else {
         return sentence(match snapshot.policies.value() {
@@ -162,7 +162,7 @@ fn access_label(view: &View<'_>, path: &str, principal: Option<&Principal>, verd
     }
 }
 
-async fn reads(view: &View<'_>, path: &str) -> Markup {
+async fn reads(view: &View<'_>, path: &str) -> Html {
     let period = view.url.trimmed("since").unwrap_or(DEFAULT_PERIOD);
     let every_read = Url::new("/audit")
         .with("path", path)

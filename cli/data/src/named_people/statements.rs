@@ -61,7 +61,7 @@ pub(super) fn only_table(statement: &str) -> Option<&str> {
         compile(r#"(?is)^\s*select\b.*?\bfrom\s+(?:\S+\.)?["`\[]?(\w+)["`\]]?(?:\s+(?:as\s+)?\w+)?\s*(,)?"#)
     });
     let parts = TABLE.captures(statement).filter(|parts| parts.get(2).is_none())?;
-    Some(parts.get(1)?.as_str()).filter(|_| count_words(statement, &["from", "join"]) == 1)
+    (count_words(statement, &["from", "join"]) == 1).then_some(parts.get(1)?.as_str())
 }
 
 /// Returns `statement` with a space in place of each comment of SQL.
@@ -158,9 +158,10 @@ pub(super) fn in_statement(statement: &str, request: &Value, rules: &Rules, ids:
                 _ if let Some(name) = item.strip_prefix("%(") => named_value(request, name.trim_end_matches(")s")),
                 _ if item.starts_with(['$', ':', '@', '?']) => value_of_placeholder(request, &item[1..]),
                 // In SQL, double quotes are usually around the name of a column.
-                _ if item.starts_with('"') && is_sql => Some(&literal).filter(|_| item.contains(char::is_numeric)),
-                _ => Some(&literal)
-                    .filter(|_| item.starts_with(|sign: char| sign.is_ascii_digit() || "'\"".contains(sign))),
+                _ if item.starts_with('"') && is_sql => item.contains(char::is_numeric).then_some(&literal),
+                _ => item
+                    .starts_with(|sign: char| sign.is_ascii_digit() || "'\"".contains(sign))
+                    .then_some(&literal),
             };
             match value {
                 Some(value) => add_values(value, &mut named),

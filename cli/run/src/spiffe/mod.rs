@@ -234,7 +234,7 @@ impl WorkloadApi {
 /// Answers the clients of `api`, if there is one, for as long as the command runs.
 pub(super) async fn serve(api: Option<&WorkloadApi>, permissions: Option<&Rights>) -> Infallible {
     let Some((api, permissions)) = api.zip(permissions) else {
-        return pending().await;
+        pending::<Infallible>().await
     };
     tokio::select! {
         never = api.accept_connections() => never,
