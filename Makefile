@@ -57,6 +57,7 @@ build: setup-build
 # All programs and tests in one build, so that dependencies are compiled once. These programs can lie, for the tests that
 # find it out, and do so only when told; `make build` makes programs that cannot.
 sabotaged: setup
+	@scripts/check-versions
 	cargo build --workspace --lib --bins --tests --target-dir target/sabotaged
 
 # What finds defects quickly. The package that is tried is made of the programs at hand.

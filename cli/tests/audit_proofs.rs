@@ -1,6 +1,5 @@
 //! Tests receipts and proofs against real nodes. Both this build and `docs/verify_audit.py` verify them; the script was
-//! written only from the formats in `docs/specs/`. The tests need `symbolon-node`, and python3 with the package
-//! `cryptography` (see scripts/setup).
+//! written only from the formats in `docs/specs/`. The tests need `symbolon-node`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -19,6 +18,17 @@ permit(principal in Group::"bots", action == Action::"read", resource in Folder:
 
 /// The time within which the design promises that a decision is anchored.
 const ANCHOR_DEADLINE: Duration = Duration::from_secs(10);
+
+/// The verifier of proofs that shares no code with this build.
+pub(crate) const VERIFIER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/verify_audit.py");
+
+/// Returns the path of a Python interpreter that has the package which [`VERIFIER`] needs.
+pub(crate) fn verifier_python() -> String {
+    let mut installer = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/python-clients"));
+    let output = installer.arg("cryptography").output().unwrap();
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    text(&output.stdout).trim().to_owned()
+}
 
 struct World {
     cluster: Cluster,
@@ -96,13 +106,9 @@ impl World {
 
     /// Checks a file with `docs/verify_audit.py` against the genesis hash `genesis`.
     fn verify_with_python_and_genesis(&self, genesis: &str, name: &str) -> Output {
-        let script = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/verify_audit.py");
-        let mut command = Command::new("python3");
-        command.arg("-B").arg(script).arg(self.path(name)).arg(genesis);
-        let output = command.output().unwrap();
-        let is_module_missing = text(&output.stderr).contains("ModuleNotFoundError");
-        assert!(!is_module_missing, "run scripts/setup: {}", text(&output.stderr));
-        output
+        let mut command = Command::new(verifier_python());
+        command.args(["-B", VERIFIER]).arg(self.path(name)).arg(genesis);
+        command.output().unwrap()
     }
 
     /// Asserts that both verifiers reject the proof file and report the rejection.

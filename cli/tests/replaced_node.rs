@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use symbolon_devcluster::Spec;
 use symbolon_devcluster::limits::READY_TIMEOUT;
 
+use crate::audit_proofs::{VERIFIER, verifier_python};
 use crate::console::Console;
 use crate::leases::ChildGuard;
 use crate::live::eventually;
@@ -111,8 +112,8 @@ async fn a_new_node_takes_the_place_of_a_burnt_one() {
     for proof in ["before.proof", "read.proof", "again.proof", "new.proof"] {
         world.ok(&["audit", "verify", "--proof", proof]);
         let (_, genesis) = world.cluster.endpoint().split_once("?genesis=").unwrap();
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/verify_audit.py");
-        world.expect_output(0, &format!("python3 -B {script} {proof} {genesis}"), "proven");
+        let command = format!("{} -B {VERIFIER} {proof} {genesis}", verifier_python());
+        world.expect_output(0, &command, "proven");
     }
     let writes = world.expect_exit(0, "symbolon audit search prod --action write -o jsonl");
     assert_eq!(count_writes(&writes), 3, "{writes}");

@@ -11,9 +11,9 @@ fn main() -> Result<(), String> {
         let source = format!("shims/{shim}.c");
         println!("cargo::rerun-if-changed={source}");
         let library = PathBuf::from(&out).join(format!("{shim}.so"));
-        let status = Command::new("clang")
+        let status = Command::new("gcc")
             .args([
-                "-std=gnu17",
+                "-std=gnu23",
                 "-O2",
                 "-Wall",
                 "-Wextra",
@@ -26,9 +26,11 @@ fn main() -> Result<(), String> {
             .arg(&source)
             .args(["-ldl", "-lpthread"])
             .status()
-            .map_err(|error| format!("clang cannot be run: {error}; install it with scripts/setup"))?;
+            .map_err(|error| format!("gcc cannot be run: {error}; install GCC 16 or newer"))?;
         if !status.success() {
-            return Err(format!("{source} does not compile"));
+            return Err(format!(
+                "{source} does not compile; it is written in C23, for GCC 16 or newer"
+            ));
         }
         println!(
             "cargo::rustc-env=SYMBOLON_SHIM_{}={}",

@@ -211,7 +211,7 @@ test("a bundle says how to leave the package out", async () => {
 test("the examples in the manual have the right types, and run", async () => {
   const blocks = readFileSync(`${ROOT}/docs/sdk/nodejs.md`, "utf8").matchAll(/```ts\n(.*?)```/gs);
   writeFileSync("example.mts", [...blocks].map(([, code]) => code).join("\n"));
-  const options = ["--strict", "--module", "node16", "--target", "es2022", "--types", "node", "example.mts"];
+  const options = ["--strict", "--module", "nodenext", "--target", "es2025", "--types", "node", "example.mts"];
   await execute(`${WORK}/node_modules/.bin/tsc`, options).catch((error) => assert.fail(error.stdout));
   const { stdout } = await execute(process.execPath, ["example.mjs"], { env: { ...process.env, SYMBOLON_IDENTITY: `${WORK}/example` } });
   assert.ok(stdout.includes("<Secret prod/stripe/key v1>") && !stdout.includes(KEY), stdout);

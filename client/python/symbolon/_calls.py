@@ -15,12 +15,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from . import _native
 from .errors import SymbolonError, UsageError, _from_description
-
-T = TypeVar("T")
 
 # How often a waiting call checks that it is still in its own process. With gevent, a fork copies waiting calls.
 _FORK_CHECK_SECONDS = 1
@@ -34,7 +32,7 @@ _encode = json.JSONEncoder(allow_nan=False).encode
 
 
 @dataclass
-class Call(Generic[T]):
+class Call[T]:
     """A request, and the function that turns its result and its values into what the caller gets."""
 
     request: dict[str, Any]
@@ -54,7 +52,7 @@ class Call(Generic[T]):
         return self.convert(outcome["ok"], values)
 
 
-def checked(function: Callable[..., T], *arguments: object) -> T:
+def checked[T](function: Callable[..., T], *arguments: object) -> T:
     """Calls a native function, and raises its failure as one of our errors."""
     try:
         return function(*arguments)
@@ -86,7 +84,7 @@ def _start_notice_thread(process: int) -> None:
         while not threading.Event().wait(_NOTICE_SECONDS) and os.getpid() == process:
             _log_notices()
 
-    # Python 3.12 starts no thread during its shutdown. Calls still log the notices.
+    # Python starts no thread during its shutdown. Calls still log the notices.
     with suppress(RuntimeError):
         threading.Thread(target=keep_logging, name="symbolon-notices", daemon=True).start()
 
@@ -107,7 +105,7 @@ def _wait_until_readable(socket: int, seconds: float) -> None:
     poller.poll(seconds * 1000)
 
 
-def run(session: _native.Session, call: Call[T]) -> T:
+def run[T](session: _native.Session, call: Call[T]) -> T:
     """Makes a call, and blocks until it has finished. An exception from a signal handler cancels it."""
     # Each call has its own queue, because a signal handler may make another one while this one waits.
     queue, socket = checked(_native.Queue.open)
@@ -132,7 +130,7 @@ def run(session: _native.Session, call: Call[T]) -> T:
 class _Dispatcher:
     """Hands results to the tasks of one event loop. It exists only while one of them waits."""
 
-    by_loop: dict[asyncio.AbstractEventLoop, "_Dispatcher"] = {}
+    by_loop: dict[asyncio.AbstractEventLoop, _Dispatcher] = {}
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.queue, self.socket = checked(_native.Queue.open)
@@ -158,7 +156,7 @@ class _Dispatcher:
             os.close(self.socket)
 
 
-async def run_async(session: _native.Session, call: Call[T]) -> T:
+async def run_async[T](session: _native.Session, call: Call[T]) -> T:
     """Makes a call. Cancelling the task cancels it."""
     loop = asyncio.get_running_loop()
     dispatcher = _Dispatcher.by_loop.get(loop) or _Dispatcher(loop)

@@ -4,17 +4,13 @@ import builtins
 import inspect
 import os
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Concatenate, ParamSpec, TypeVar, cast
+from typing import Any, Concatenate, Self, cast
 
 from . import _native, _requests
 from ._calls import Call, run
 from ._requests import Duration
 from ._resources import Lease, Watch
 from ._values import Metadata, Secret, Token, Version
-
-P = ParamSpec("P")
-T = TypeVar("T")
-C = TypeVar("C", bound="ClientBase")
 
 
 class ClientBase:
@@ -62,7 +58,7 @@ def _default_session() -> _native.Session:
     return session
 
 
-def on_default_client(kind: type[C], method: Callable[Concatenate[C, P], T]) -> Callable[P, T]:
+def on_default_client[C: ClientBase, **P, T](kind: type[C], method: Callable[Concatenate[C, P], T]) -> Callable[P, T]:
     """Turns a method into a function that uses the default settings. Those are read at the first call."""
 
     client = kind.__new__(kind)
@@ -86,7 +82,7 @@ def on_default_client(kind: type[C], method: Callable[Concatenate[C, P], T]) -> 
 class Client(ClientBase):
     """A client with its own settings. Threads may share it, and it keeps working in a forked child."""
 
-    def __enter__(self: C) -> C:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

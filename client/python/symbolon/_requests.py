@@ -5,7 +5,7 @@ import math
 import os
 import sys
 from collections.abc import Iterable, Mapping
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from . import _native
@@ -75,8 +75,8 @@ def is_under_fake() -> bool:
 
 
 def _time(milliseconds: int) -> datetime:
-    latest = datetime.max.replace(microsecond=0, tzinfo=timezone.utc)
-    return datetime.fromtimestamp(min(milliseconds / 1000, latest.timestamp()), timezone.utc)
+    latest = datetime.max.replace(microsecond=0, tzinfo=UTC)
+    return datetime.fromtimestamp(min(milliseconds / 1000, latest.timestamp()), UTC)
 
 
 def is_reference(value: object) -> bool:
@@ -207,7 +207,7 @@ def settable_variables(folder: str) -> Call[dict[str, str]]:
 
 def token(audience: str, purpose: str, wait: Duration | None) -> Call[Token]:
     def convert(claims: dict[str, Any], values: list[_native.Value]) -> Token:
-        return Token(audience, claims["subject"], datetime.fromtimestamp(claims["expires"], timezone.utc), values[0])
+        return Token(audience, claims["subject"], datetime.fromtimestamp(claims["expires"], UTC), values[0])
 
     return Call(request("token", audience, purpose, wait), convert)
 

@@ -43,7 +43,7 @@ class _WatchBase:
 class Watch(_WatchBase):
     """An iterator over the changes since the watch was started."""
 
-    def __iter__(self) -> "Watch":
+    def __iter__(self) -> Watch:
         return self
 
     def __next__(self) -> Change:
@@ -52,7 +52,7 @@ class Watch(_WatchBase):
             raise StopIteration
         return change
 
-    def __enter__(self) -> "Watch":
+    def __enter__(self) -> Watch:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -62,7 +62,7 @@ class Watch(_WatchBase):
 class AsyncWatch(_WatchBase):
     """An async iterator over the changes since the watch was started. Cancelling a wait loses no change."""
 
-    def __aiter__(self) -> "AsyncWatch":
+    def __aiter__(self) -> AsyncWatch:
         return self
 
     async def __anext__(self) -> Change:
@@ -71,7 +71,7 @@ class AsyncWatch(_WatchBase):
             raise StopAsyncIteration
         return change
 
-    async def __aenter__(self) -> "AsyncWatch":
+    async def __aenter__(self) -> AsyncWatch:
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -139,7 +139,7 @@ class Lease(_LeaseBase):
             raise
         self._forget()
 
-    def __enter__(self) -> "Lease":
+    def __enter__(self) -> Lease:
         return self
 
     def __exit__(self, _kind: object, pending: BaseException | None, _traceback: object) -> None:
@@ -161,7 +161,7 @@ class AsyncLease(_LeaseBase):
             raise
         self._forget()
 
-    async def __aenter__(self) -> "AsyncLease":
+    async def __aenter__(self) -> AsyncLease:
         return self
 
     async def __aexit__(self, _kind: object, pending: BaseException | None, _traceback: object) -> None:

@@ -100,10 +100,10 @@ class Secret:
 
     __format__ = __add__ = __radd__ = __reduce_ex__ = _refuse
 
-    def __copy__(self) -> "Secret":
+    def __copy__(self) -> Secret:
         return self
 
-    def __deepcopy__(self, _: object) -> "Secret":
+    def __deepcopy__(self, _: object) -> Secret:
         return self
 
 

@@ -3,7 +3,7 @@
 import builtins
 import os
 from collections.abc import AsyncIterator, Generator, Iterable, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from . import _native, _requests
 from ._calls import Call, run_async
@@ -35,10 +35,8 @@ __all__ = [
     "watch",
 ]
 
-R = TypeVar("R", Lease, Watch)
 
-
-class _Opening(Generic[R]):
+class _Opening[R: (Lease, Watch)]:
     """A lease or a watch that is opened by `await`, or by `async with`."""
 
     def __init__(self, session: _native.Session, call: Call[R]) -> None:
@@ -68,7 +66,7 @@ class _OpeningWatch(_Opening[Watch]):
 class Client(ClientBase):
     """A client with its own settings. Any event loop may use it, and it keeps working in a forked child."""
 
-    async def __aenter__(self) -> "Client":
+    async def __aenter__(self) -> Client:
         return self
 
     async def __aexit__(self, *_: object) -> None:

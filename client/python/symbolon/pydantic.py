@@ -230,7 +230,7 @@ def _with_references(
     ]
 
 
-def _complete_sources(owner: type["Settings"], names_folder: bool) -> None:
+def _complete_sources(owner: type[Settings], names_folder: bool) -> None:
     """Wraps the `settings_customise_sources` of a class, because an override may not call that of `Settings`.
 
     The folder is added if the class `names_folder` itself, and only rearranges pydantic's own sources. Any other
@@ -239,7 +239,7 @@ def _complete_sources(owner: type["Settings"], names_folder: bool) -> None:
     hook = "settings_customise_sources"
     own = vars(owner).get(hook)
 
-    def customise(cls: type["Settings"], *arguments: Any, **options: Any) -> tuple[PydanticBaseSettingsSource, ...]:
+    def customise(cls: type[Settings], *arguments: Any, **options: Any) -> tuple[PydanticBaseSettingsSource, ...]:
         override = own.__get__(None, cls) if own else getattr(super(owner, cls), hook)
         chosen = tuple(override(*arguments, **options))
         sources = _with_references(chosen, cls._symbolon_client)

@@ -41,7 +41,7 @@ class FakeCluster:
         for path, value in (secrets or {}).items():
             self.put(path, value)
 
-    def install(self) -> "FakeCluster":
+    def install(self) -> FakeCluster:
         """Makes it answer all calls, until `uninstall`. A `with` block does both."""
         self._fake.install()
         self._count(is_installed=True)
@@ -52,7 +52,7 @@ class FakeCluster:
         self._fake.uninstall()
         self._count(is_installed=False)
 
-    def __enter__(self) -> "FakeCluster":
+    def __enter__(self) -> FakeCluster:
         return self.install()
 
     def __exit__(self, *_: object) -> None:

@@ -114,7 +114,7 @@ class Calls(unittest.TestCase):
         for tokens in [{"SYMBOLON_TOKENS": str(WORK / "pod")}, job]:
             source = """
                 import os, warnings
-                # From Python 3.12 on, every fork of a process with threads causes this warning.
+                # Every fork of a process with threads causes this warning.
                 warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning)
                 symbolon.get("prod/shop/stripe_key")
                 if os.fork() == 0:

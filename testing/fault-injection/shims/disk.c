@@ -58,14 +58,14 @@ static void begin(void) {
     snprintf(notes, sizeof notes, "%s", getenv("SYMBOLON_DISK_NOTES") ? getenv("SYMBOLON_DISK_NOTES") : "");
     journal = (int)syscall(SYS_openat, AT_FDCWD, file, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
     if (kind && number) {
-        at = strtoull(number, NULL, 10);
+        at = strtoull(number, nullptr, 10);
         fault = !strcmp(kind, "stop")     ? STOP
                 : !strcmp(kind, "eio")    ? EIO_ONCE
                 : !strcmp(kind, "enospc") ? FULL
                 : !strcmp(kind, "flip")   ? FLIP
                                           : NONE;
     }
-    if (getenv("SYMBOLON_DISK_SEED")) seed = strtoull(getenv("SYMBOLON_DISK_SEED"), NULL, 10);
+    if (getenv("SYMBOLON_DISK_SEED")) seed = strtoull(getenv("SYMBOLON_DISK_SEED"), nullptr, 10);
 }
 
 static void enter(void) {
@@ -82,9 +82,9 @@ static void leave(void) {
 #define REAL(name) ((__typeof__(&name))real(#name))
 static void *real(const char *name) { return dlsym(RTLD_NEXT, name); }
 
-/* The path below the folder, or NULL. */
+/* The path below the folder, or nullptr. */
 static const char *below(const char *path) {
-    if (strncmp(path, root, root_length) || (path[root_length] && path[root_length] != '/')) return NULL;
+    if (strncmp(path, root, root_length) || (path[root_length] && path[root_length] != '/')) return nullptr;
     return path[root_length] ? path + root_length + 1 : "";
 }
 
@@ -94,17 +94,17 @@ static const char *watched(int folder, const char *path, char *absolute) {
         snprintf(absolute, PATH_MAX, "%s", path);
     } else if (folder == AT_FDCWD) {
         char here[PATH_MAX];
-        if (!getcwd(here, sizeof here)) return NULL;
+        if (!getcwd(here, sizeof here)) return nullptr;
         snprintf(absolute, PATH_MAX, "%.2000s/%.2000s", here, path);
     } else if (folder >= 0 && folder < DESCRIPTORS && paths[folder]) {
         snprintf(absolute, PATH_MAX, "%.2000s/%.2000s", paths[folder], path);
     } else {
-        return NULL;
+        return nullptr;
     }
     return below(absolute);
 }
 
-static int is_watched(int fd) { return fd >= 0 && fd < DESCRIPTORS && paths[fd] != NULL; }
+static int is_watched(int fd) { return fd >= 0 && fd < DESCRIPTORS && paths[fd] != nullptr; }
 
 static int is_notes(int fd) { return is_watched(fd) && *notes && !strcmp(paths[fd], notes); }
 
@@ -147,7 +147,7 @@ static int fails(int takes_room) {
 }
 
 static int refuse(int error) {
-    record('E', 0, changes - 1, strerror(error), "", NULL, 0);
+    record('E', 0, changes - 1, strerror(error), "", nullptr, 0);
     leave();
     errno = error;
     return -1;
@@ -163,7 +163,7 @@ static int opened(int folder, const char *path, int flags, mode_t mode) {
         fd = (int)syscall(SYS_openat, folder, path, flags, mode);
         if (fd >= 0 && fd < DESCRIPTORS) {
             free(paths[fd]);
-            paths[fd] = note ? strdup(absolute) : NULL;
+            paths[fd] = note ? strdup(absolute) : nullptr;
         }
         leave();
         return fd;
@@ -175,8 +175,8 @@ static int opened(int folder, const char *path, int flags, mode_t mode) {
     if (fd >= 0 && fd < DESCRIPTORS) {
         free(paths[fd]);
         paths[fd] = strdup(absolute);
-        if (created) record('C', inode_of(fd), 0, name, "", NULL, 0);
-        if (cut) record('F', inode_of(fd), 0, "", "", NULL, 0);
+        if (created) record('C', inode_of(fd), 0, name, "", nullptr, 0);
+        if (cut) record('F', inode_of(fd), 0, "", "", nullptr, 0);
     }
     leave();
     return fd;
@@ -199,7 +199,7 @@ int openat64(int folder, const char *path, int flags, ...) { MODE(flags) return 
 static void forget(int fd) {
     if (is_watched(fd)) {
         free(paths[fd]);
-        paths[fd] = NULL;
+        paths[fd] = nullptr;
     }
 }
 
@@ -266,10 +266,10 @@ static int synced(int fd, int data_only) {
         return (int)syscall(data_only ? SYS_fdatasync : SYS_fsync, fd);
     }
     if ((error = fails(0))) {
-        record('!', inode_of(fd), 0, "", "", NULL, 0);
+        record('!', inode_of(fd), 0, "", "", nullptr, 0);
         return refuse(error);
     }
-    record('S', inode_of(fd), 0, "", "", NULL, 0);
+    record('S', inode_of(fd), 0, "", "", nullptr, 0);
     leave();
     return 0;
 }
@@ -282,7 +282,7 @@ static int cut(int fd, off_t length) {
     enter();
     if (is_watched(fd) && (error = fails(0))) return refuse(error);
     result = (int)syscall(SYS_ftruncate, fd, length);
-    if (is_watched(fd) && !result) record('F', inode_of(fd), (uint64_t)length, "", "", NULL, 0);
+    if (is_watched(fd) && !result) record('F', inode_of(fd), (uint64_t)length, "", "", nullptr, 0);
     leave();
     return result;
 }
@@ -297,7 +297,7 @@ static int reserved(int fd, int mode, off_t offset, off_t length) {
     if (is_watched(fd) && (error = fails(1))) return refuse(error);
     result = (int)syscall(SYS_fallocate, fd, mode, offset, length);
     if (is_watched(fd) && !result && !fstat(fd, &found))
-        record('F', found.st_ino, (uint64_t)found.st_size, "", "", NULL, 0);
+        record('F', found.st_ino, (uint64_t)found.st_size, "", "", nullptr, 0);
     leave();
     return result;
 }
@@ -314,7 +314,7 @@ static int moved(const char *from, const char *to, int links) {
     if (both && (error = fails(1))) return refuse(error);
     result = links ? (int)syscall(SYS_linkat, AT_FDCWD, from, AT_FDCWD, to, 0)
                    : (int)syscall(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0);
-    if (both && !result) record(links ? 'L' : 'R', inode_at(two), 0, source, target, NULL, 0);
+    if (both && !result) record(links ? 'L' : 'R', inode_at(two), 0, source, target, nullptr, 0);
     leave();
     return result;
 }
@@ -329,7 +329,7 @@ static int removed(int folder, const char *path, int flags) {
     const char *name = watched(folder, path, absolute);
     if (name && (error = fails(0))) return refuse(error);
     result = (int)syscall(SYS_unlinkat, folder, path, flags);
-    if (name && !result) record('U', 0, 0, name, "", NULL, 0);
+    if (name && !result) record('U', 0, 0, name, "", nullptr, 0);
     leave();
     return result;
 }
@@ -346,7 +346,7 @@ int mkdir(const char *path, mode_t mode) {
     int there = name && inode_at(absolute);
     if (name && !there && (error = fails(1))) return refuse(error);
     result = (int)syscall(SYS_mkdirat, AT_FDCWD, path, mode);
-    if (name && !result) record('M', inode_at(absolute), 0, name, "", NULL, 0);
+    if (name && !result) record('M', inode_at(absolute), 0, name, "", nullptr, 0);
     leave();
     return result;
 }
@@ -358,7 +358,7 @@ static void perhaps_flip(int fd, void *data, ssize_t length) {
     if (fault == FLIP && now == at) {
         uint64_t bit = (seed * 0x9e3779b97f4a7c15u >> 16) % ((uint64_t)length * 8);
         ((unsigned char *)data)[bit / 8] ^= (unsigned char)(1u << bit % 8);
-        record('B', inode_of(fd), bit, "", "", NULL, 0);
+        record('B', inode_of(fd), bit, "", "", nullptr, 0);
     }
 }
 

@@ -21,7 +21,7 @@
 #include <unistd.h>
 
 typedef unsigned long word;
-typedef word (*function)();
+typedef void (*function)(void);
 
 enum { FUNCTIONS = 68, TOKEN_INFO = 6, CREATE_OBJECT = 20, FIND_INIT = 26, SIGN_INIT = 42, SIGN = 43, WRAP = 60, UNWRAP = 61 };
 enum { CKR_OK = 0, CKR_GENERAL_ERROR = 5, CKR_DEVICE_REMOVED = 0x32 };
@@ -51,7 +51,7 @@ static int beside(const char *suffix, char *text, size_t room) {
     snprintf(path, sizeof path, "%s.%s", conf, suffix);
     FILE *file = fopen(path, "r");
     if (!file) return 0;
-    int read = fgets(text, (int)room, file) != NULL;
+    int read = fgets(text, (int)room, file) != nullptr;
     fclose(file);
     if (read) text[strcspn(text, "\n")] = 0;
     return read;
@@ -72,24 +72,27 @@ static word before(void) {
     word refused = before();       \
     if (refused) return refused;
 
+/* The function at `index` of the module behind, with the type of `model`. */
+#define BEHIND(index, model) ((typeof(model) *)behind->functions[index])
+
 static word token_info(word slot, void *info) {
     BEFORE
-    return behind->functions[TOKEN_INFO](slot, info);
+    return BEHIND(TOKEN_INFO, token_info)(slot, info);
 }
 
 static word find_init(word session, struct attribute *template, word count) {
     BEFORE
-    return behind->functions[FIND_INIT](session, template, count);
+    return BEHIND(FIND_INIT, find_init)(session, template, count);
 }
 
 static word sign_init(word session, struct mechanism *mechanism, word key) {
     BEFORE
-    return behind->functions[SIGN_INIT](session, mechanism, key);
+    return BEHIND(SIGN_INIT, sign_init)(session, mechanism, key);
 }
 
 static word sign(word session, unsigned char *data, word length, unsigned char *signature, word *signed_length) {
     BEFORE
-    word result = behind->functions[SIGN](session, data, length, signature, signed_length);
+    word result = BEHIND(SIGN, sign)(session, data, length, signature, signed_length);
     if (!result && signature && *signed_length && told("lie")) signature[*signed_length - 1] ^= 1;
     return result;
 }
@@ -97,7 +100,7 @@ static word sign(word session, unsigned char *data, word length, unsigned char *
 static word wrap(word session, struct mechanism *mechanism, word wrapping, word key, unsigned char *wrapped,
                  word *length) {
     BEFORE
-    word result = behind->functions[WRAP](session, mechanism, wrapping, key, wrapped, length);
+    word result = BEHIND(WRAP, wrap)(session, mechanism, wrapping, key, wrapped, length);
     if (!result && wrapped && *length && told("lie")) wrapped[*length - 1] ^= 1;
     return result;
 }
@@ -110,7 +113,7 @@ static word another(word session, struct attribute *template, word count, word *
     memset(value, 0x5a, sizeof value);
     memcpy(all, template, count * sizeof *template);
     all[count] = (struct attribute){CKA_VALUE, value, sizeof value};
-    return behind->functions[CREATE_OBJECT](session, all, count + 1, key);
+    return BEHIND(CREATE_OBJECT, another)(session, all, count + 1, key);
 }
 
 static word unwrap(word session, struct mechanism *mechanism, word wrapping, unsigned char *wrapped, word length,
@@ -120,7 +123,7 @@ static word unwrap(word session, struct mechanism *mechanism, word wrapping, uns
     BEFORE
     snprintf(swaps, sizeof swaps, "swap %lu", unwrapped++);
     if (told(swaps)) return another(session, template, count, key);
-    return behind->functions[UNWRAP](session, mechanism, wrapping, wrapped, length, template, count, key);
+    return BEHIND(UNWRAP, unwrap)(session, mechanism, wrapping, wrapped, length, template, count, key);
 }
 
 static word function_list(struct list **list) {
@@ -131,8 +134,8 @@ static word function_list(struct list **list) {
 word C_GetFunctionList(struct list **list) {
     char module[4096];
     if (!behind) {
-        void *library = beside("module", module, sizeof module) ? dlopen(module, RTLD_NOW | RTLD_LOCAL) : NULL;
-        word (*get)(struct list **) = library ? (word (*)(struct list **))dlsym(library, "C_GetFunctionList") : NULL;
+        void *library = beside("module", module, sizeof module) ? dlopen(module, RTLD_NOW | RTLD_LOCAL) : nullptr;
+        word (*get)(struct list **) = library ? (word (*)(struct list **))dlsym(library, "C_GetFunctionList") : nullptr;
         if (!get || get(&behind)) return CKR_GENERAL_ERROR;
         ours = *behind;
         ours.functions[3] = (function)function_list;
