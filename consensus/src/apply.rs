@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use crate::chain::{self, ChainValue};
 use crate::entry::{AppliedState, kind_and_bytes};
 use crate::limits::{APPLY_BYTES_MAX, APPLY_ENTRIES_MAX, CHUNK_BYTES_MAX, RECORDS_PER_YIELD};
-use crate::log::FaultCell;
+use crate::log::{FaultCell, LogAdapter};
 use crate::machine::{Committed, Fatal, StateMachine};
 use crate::progress::Progress;
 use crate::record_cache::RecordCache;
@@ -33,6 +33,7 @@ pub(crate) struct StateAdapter {
     /// The application's state machine, to which committed log entries are applied. Only one task uses it. The lock is
     /// there to make the type `Sync`.
     machine: Mutex<Box<dyn StateMachine>>,
+    log: LogAdapter,
     chain_start: ChainValue,
     /// The position up to which the log has been applied, or `None` before the first entry.
     applied: Option<AppliedState>,
@@ -93,8 +94,7 @@ pub(crate) struct OpenArgs {
     pub(crate) fault: Arc<FaultCell>,
     pub(crate) chain_start: ChainValue,
     pub(crate) incarnation: u64,
-    /// The ids of two Raft log entries: the last one that was purged, and the newest one.
-    pub(crate) log: LogState<TypeConfig>,
+    pub(crate) log: LogAdapter,
 }
 
 impl StateAdapter {
@@ -131,11 +131,12 @@ impl StateAdapter {
         let adapter = Self {
             shared: Arc::new(shared),
             machine: Mutex::new(machine),
+            log,
             chain_start,
             applied,
             record_cache: RecordCache::default(),
         };
-        adapter.load_snapshots(&log)?;
+        adapter.load_snapshots(&adapter.log.state())?;
         Ok((adapter, marks_receiver))
     }
 
@@ -524,6 +525,7 @@ impl RaftStateMachine<TypeConfig> for StateAdapter {
             while batch.len() < APPLY_ENTRIES_MAX && bytes < APPLY_BYTES_MAX {
                 let Some(next) = entries.next().await else { break };
                 let (entry, responder) = next?;
+                let entry = self.log.with_payload(entry)?;
                 bytes = bytes.saturating_add(payload_bytes(&entry));
                 batch.push(entry);
                 responders.push(responder);

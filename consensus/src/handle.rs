@@ -214,7 +214,7 @@ impl Consensus {
             fault: Arc::clone(&fault),
             chain_start: chain::start(&settings.cluster, &settings.genesis_hash),
             incarnation: settings.incarnation,
-            log: log.state(),
+            log: log.clone(),
         })?;
         let weak_state = state.weak_shared_state();
 
@@ -229,6 +229,7 @@ impl Consensus {
             guard: Arc::clone(&guard),
             gate: Arc::clone(&gate),
             call_timeout: settings.call_timeout,
+            heartbeat_interval: settings.heartbeat,
             leader_claim_limit: crate::network::leader_claim_limit(),
         };
 
@@ -264,9 +265,14 @@ impl Consensus {
         let signal = Arc::clone(&leader_changed);
         // The task exits when openraft stops.
         tokio::spawn(async move {
-            // These metrics change only with the leader and the term, not with each entry.
+            let mut last_leadership = None;
+            // These metrics also change with each message from the leader.
             while metrics.changed().await.is_ok() {
-                signal.notify_waiters();
+                let metrics = metrics.borrow_watched();
+                let leadership = Some((metrics.vote, metrics.state, metrics.current_leader));
+                if std::mem::replace(&mut last_leadership, leadership) != leadership {
+                    signal.notify_waiters();
+                }
             }
         });
 
@@ -632,7 +638,7 @@ impl Consensus {
     /// Stops the member and waits until it no longer uses its store. The store closes when the last clones of this
     /// handle and of the store are dropped.
     pub async fn shutdown(&self) {
-        if let Err(error) = self.inner.raft.shutdown().await {
+        if let Err(error) = self.inner.raft.try_shutdown().await {
             tracing::error!(%error, "the consensus task panicked");
         }
         // openraft does not wait for its replication tasks, which hold the log and so the store open.

@@ -19,7 +19,13 @@ use crate::limits::APPEND_BYTES_MAX;
 use crate::progress::{Progress, Sample, UnappliedEntry};
 use crate::storage::{Durability, LogOp, Slot, Storage, StoreFault};
 use crate::tail::Tail;
-use crate::types::{Entry, LogId, NOBODY, TypeConfig, Vote};
+use crate::types::{Entry, EntryPayload, KIND_BLANK, LogId, NOBODY, Payload, TypeConfig, Vote};
+
+/// Stands for a payload that is only in the log. No application's entry has this kind.
+const OMITTED_PAYLOAD: Payload = Payload {
+    kind: KIND_BLANK,
+    bytes: bytes::Bytes::new(),
+};
 
 /// The Raft log that openraft reads and writes. Clones share it.
 #[derive(Clone)]
@@ -195,6 +201,23 @@ impl LogAdapter {
             .collect()
     }
 
+    /// Returns `entry` with its payload, if [`RaftLogReader::entries_stream`] has left that out.
+    pub(crate) fn with_payload(&self, entry: Entry) -> Result<Entry, io::Error> {
+        if !matches!(&entry.payload, EntryPayload::Normal(payload) if *payload == OMITTED_PAYLOAD) {
+            return Ok(entry);
+        }
+        let index = entry.log_id.index;
+        let stored = self.read(index, index.saturating_add(1), APPEND_BYTES_MAX);
+        let stored = stored.and_then(|entries| {
+            let same_entry = entries.into_iter().find(|stored| stored.log_id == entry.log_id);
+            same_entry.ok_or(StoreFault::Corrupt {
+                what: "committed log entry",
+                kind: 0,
+            })
+        });
+        stored.map_err(|fault| self.shared.fault.record(fault))
+    }
+
     /// Reads all entries in the range, whatever their size.
     fn read_all(&self, from: u64, until: u64) -> Result<Vec<Entry>, StoreFault> {
         let mut entries: Vec<Entry> = Vec::new();
@@ -209,6 +232,13 @@ impl LogAdapter {
             entries.extend(group);
         }
     }
+}
+
+fn without_payload(mut entry: Entry) -> Entry {
+    if let EntryPayload::Normal(payload) = &mut entry.payload {
+        *payload = OMITTED_PAYLOAD;
+    }
+    entry
 }
 
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
@@ -245,12 +275,13 @@ impl RaftLogReader<TypeConfig> for LogAdapter {
         R: RangeBounds<u64> + Clone + Debug + Send,
     {
         let (from, until) = bounds(&range);
-        // Group by group, so that catching up on a long log takes no more memory than a short one.
+        // openraft collects the whole stream before it applies any entry, and the range can have gigabytes. So the entries
+        // are read group by group, and the state machine reads each payload again.
         let groups = stream::unfold((self.clone(), from), move |(log, from)| async move {
             match log.read(from, until, APPEND_BYTES_MAX) {
                 Ok(entries) => {
                     let next = entries.last()?.log_id.index.saturating_add(1);
-                    let group: Vec<_> = entries.into_iter().map(Ok).collect();
+                    let group: Vec<_> = entries.into_iter().map(without_payload).map(Ok).collect();
                     Some((group, (log, next)))
                 }
                 Err(fault) => Some((vec![Err(log.shared.fault.record(fault))], (log, until))),

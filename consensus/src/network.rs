@@ -42,6 +42,8 @@ pub(crate) struct Network {
     pub(crate) gate: Arc<AdmissionGate>,
     /// Timeout of one exchange other than a vote; votes have openraft's shorter timeouts.
     pub(crate) call_timeout: Duration,
+    /// The time between two heartbeats.
+    pub(crate) heartbeat_interval: Duration,
     /// The limit on how often each other member may claim that a leader with a later Raft term exists.
     pub(crate) leader_claim_limit: RateLimit,
 }
@@ -59,7 +61,15 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             guard: Arc::clone(&self.guard),
             gate: Arc::clone(&self.gate),
             call_timeout: self.call_timeout,
+            heartbeat_timeout: None,
             leader_claim_limit: self.leader_claim_limit.clone(),
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &()) -> Peer {
+        Peer {
+            heartbeat_timeout: Some(self.heartbeat_interval),
+            ..self.new_client(target, node).await
         }
     }
 }
@@ -74,6 +84,8 @@ pub(crate) struct Peer {
     guard: Arc<dyn SnapshotGuard>,
     gate: Arc<AdmissionGate>,
     pub(crate) call_timeout: Duration,
+    /// If this connection carries heartbeats, how long each may take. openraft sends the next one only afterwards.
+    heartbeat_timeout: Option<Duration>,
     pub(crate) window: SendWindow,
     leader_claim_limit: RateLimit,
 }
@@ -94,17 +106,27 @@ impl Peer {
         }
     }
 
+    /// Makes a call whose reply is useless after `timeout`. The transport's own timeout would also end its connection.
+    async fn urgent_call(&self, kind: RPCTypes, request: &Request, timeout: Duration) -> Result<Reply, RpcFailure> {
+        let reply = tokio::time::timeout(timeout, self.call(kind, request, self.call_timeout.max(timeout))).await;
+        reply.map_err(|_| self.timed_out(kind, timeout))?
+    }
+
     fn to_rpc_failure(&self, action: RPCTypes, timeout: Duration, error: &TransportError) -> RpcFailure {
         match error {
             TransportError::Unreachable { .. } => to_unreachable(error),
             TransportError::Broken { .. } => RPCError::Network(NetworkError::new(error)),
-            TransportError::Timeout { .. } => RPCError::Timeout(Timeout {
-                action,
-                id: self.node,
-                target: self.target,
-                timeout,
-            }),
+            TransportError::Timeout { .. } => self.timed_out(action, timeout),
         }
+    }
+
+    fn timed_out(&self, action: RPCTypes, timeout: Duration) -> RpcFailure {
+        RPCError::Timeout(Timeout {
+            action,
+            id: self.node,
+            target: self.target,
+            timeout,
+        })
     }
 
     async fn request_vote(
@@ -130,7 +152,7 @@ impl Peer {
         } else {
             Request::Vote(ballot)
         };
-        match self.call(RPCTypes::Vote, &request, option.hard_ttl()).await? {
+        match self.urgent_call(RPCTypes::Vote, &request, option.hard_ttl()).await? {
             Reply::Vote { vote, granted, last } => {
                 let granted = granted && (is_pre_vote || vote == rpc.vote);
                 // In an election, openraft goes on counting grants after an answer has raised its vote, and if they
@@ -282,7 +304,11 @@ impl Peer {
             commit: rpc.leader_commit,
             entries: rpc.entries,
         };
-        match self.call(RPCTypes::AppendEntries, &request, self.call_timeout).await? {
+        let reply = match self.heartbeat_timeout {
+            Some(timeout) => self.urgent_call(RPCTypes::AppendEntries, &request, timeout).await,
+            None => self.call(RPCTypes::AppendEntries, &request, self.call_timeout).await,
+        };
+        match reply? {
             Reply::Append(AppendReply::Done) => Ok(Ok(last)),
             // openraft trusts these replies. It would stop on a conflict before the first entry, or on a 'higher' vote
             // that is not higher.
@@ -395,6 +421,7 @@ mod tests {
             guard: Arc::new(NoSnapshots),
             gate: Arc::new(AdmissionGate::new_open()),
             call_timeout: CALL_TIMEOUT,
+            heartbeat_timeout: None,
             leader_claim_limit: leader_claim_limit(),
         }
     }
@@ -424,6 +451,30 @@ mod tests {
                 tokio::time::timeout(timeout, transfer)
                     .map(move |reply| reply.map_err(|_| TransportError::Broken { to })),
             )
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_heartbeat_gives_up_before_the_transport_does() {
+        let link = || SharedLink {
+            bytes_per_ms: 1000,
+            active_calls: 0.into(),
+            most_calls: 0.into(),
+        };
+        for heartbeat_timeout in [None, Some(Duration::from_millis(50))] {
+            let peer = Peer {
+                transport: Arc::new(link()),
+                heartbeat_timeout,
+                ..peer(Reply::Accepted)
+            };
+            let heartbeat = AppendEntriesRequest {
+                vote: Vote::new_committed(1, 1),
+                prev_log_id: None,
+                entries: Vec::new(),
+                leader_commit: None,
+            };
+            let reply = peer.append(heartbeat).await;
+            assert_eq!(matches!(reply, Err(RPCError::Timeout(_))), heartbeat_timeout.is_some());
         }
     }
 

@@ -2,14 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::future::Future;
+use std::io;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::StorageError;
+use futures::TryStreamExt;
+use openraft::storage::RaftLogStorageExt;
 use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{RaftLogReader, StorageError};
 
 use crate::apply::{OpenArgs, StateAdapter};
+use crate::entry::kind_and_bytes;
 use crate::frame::{AppendReply, Ballot, Malformed, Refusal, Reply, Request};
 use crate::log::{FaultCell, LogAdapter};
 use crate::snapshot::StateRootHasher;
@@ -58,7 +62,7 @@ where
                 fault,
                 chain_start: [0; 32],
                 incarnation: 0,
-                log: log.state(),
+                log: log.clone(),
             })?;
             Ok::<_, Fatal>((log, state))
         };
@@ -75,9 +79,29 @@ where
 pub async fn storage_suite<G: Send + Sync>(
     open: impl Fn() -> (G, Arc<dyn Storage>) + Send + Sync,
 ) -> Result<(), String> {
-    Suite::test_all(Builder(open, PhantomData))
-        .await
-        .map_err(|error| error.to_string())
+    let builder = Builder(open, PhantomData);
+    let (_guard, log, _state) = builder.build().await.map_err(|error| error.to_string())?;
+    check_omitted_payload(log).await.map_err(|error| error.to_string())?;
+    Suite::test_all(builder).await.map_err(|error| error.to_string())
+}
+
+/// Checks that openraft gets an entry without its payload for applying, and that the payload can be read again.
+async fn check_omitted_payload(mut log: LogAdapter) -> Result<(), io::Error> {
+    let entry = Entry {
+        log_id: log_id(1, 0),
+        payload: EntryPayload::Normal(Payload {
+            kind: KIND_APPLICATION,
+            bytes: vec![7; 1 << 20].into(),
+        }),
+    };
+    log.blocking_append([entry.clone()]).await.map_err(io::Error::other)?;
+    let streamed: Vec<Entry> = log.entries_stream(..).await.try_collect().await?;
+    match &*streamed {
+        [only] if kind_and_bytes(&only.payload).1.is_empty() && log.with_payload(only.clone())? == entry => Ok(()),
+        _ => Err(io::Error::other(
+            "an entry has kept its payload, or has lost it for good",
+        )),
+    }
 }
 
 /// Decodes a request as a member does, and encodes it again: for fuzzing.
