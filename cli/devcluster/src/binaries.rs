@@ -61,11 +61,11 @@ fn search_directories() -> Vec<PathBuf> {
     let own_directory = env::current_exe()
         .ok()
         .and_then(|exe| exe.parent().map(Path::to_path_buf));
-    // A test runs from `deps/` of the build folder, but finished programs are in the target folder of the checkout.
+    // A test runs from below `PROFILE/build` in the build folder, but finished programs are in the target folder of the checkout.
     let target = env::var_os("CARGO_MANIFEST_DIR").and_then(|package| target_directory(Path::new(&package)));
-    let profile = own_directory
-        .as_deref()
-        .filter(|folder| folder.ends_with("deps"))
+    let mut ancestors = own_directory.iter().flat_map(|folder| folder.ancestors());
+    let profile = ancestors
+        .find(|folder| folder.ends_with("build"))
         .and_then(Path::parent);
     let profile = profile.and_then(Path::file_name).map(PathBuf::from);
     let in_target = target.zip(profile).map(|(target, profile)| target.join(profile));
