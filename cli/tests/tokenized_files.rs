@@ -432,3 +432,49 @@ async fn an_erasure_keeps_to_its_id_and_outlasts_a_new_person_field() {
     let change = "symbolon data add wards new.csv --replace --rule mrn=person --yes";
     world.expect_output(2, change, "cannot become a person field");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_user_a_contact_and_the_family_of_a_germ_do_not_pass_for_the_person() {
+    let world = World::with_a_bot().await;
+    let shown = world.expect_exit(
+        0,
+        r#"echo '{"id":1,"name":"Ann Jones","dob":"1980-05-15","diagnosis":"B20","contact":null,"user_id":null}' > sample.json
+        symbolon data add empty sample.json --store --yes >/dev/null && symbolon data hide empty sample.json &&
+        symbolon data erase empty 1 --yes >/dev/null &&
+        sed 's/"user_id":null/"user_id":55/; s/B20/I10/' sample.json | symbolon data hide empty -"#,
+    );
+    assert!(shown.contains("B20") && !shown.contains("I10"), "{shown}");
+    let shown = world.expect_exit(
+        0,
+        r"printf 'chart,name,dob,contact\nA1,Ann Jones,1980-05-15,jones@example.org\n' > charts.csv
+        printf 'chart,family,comment\nA1,Enterobacteriaceae,Phoned Ann Jones\n' > cultures.csv
+        symbolon data add charts charts.csv --rule 'chart=person keep' --yes >/dev/null &&
+        symbolon data hide charts charts.csv",
+    );
+    assert!(shown.contains("A1") && !shown.contains("jones"), "{shown}");
+    let shown = world.expect_exit(
+        0,
+        "symbolon data add germs cultures.csv --rule 'chart=person keep' --yes >/dev/null && symbolon data hide germs cultures.csv",
+    );
+    assert!(shown.contains("A1") && !shown.contains("Jones"), "{shown}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_parent_and_a_removed_list_are_reported() {
+    let world = World::with_a_bot().await;
+    let preview = world.expect_exit(
+        0,
+        r#"echo '{"patients":[{"patient_id":1,"name":"Ann Jones","status":"new","psychiatry":{"status":"open"}},
+            {"patient_id":2,"name":"Bob Ray"}],"tariffs":[{"amount":10},{"amount":20}]}' > export.json
+        symbolon data add export export.json --rule psychiatry=remove --store --yes"#,
+    );
+    assert!(
+        preview.contains("psychiatry") && !preview.contains("psychiatry.status"),
+        "{preview}"
+    );
+    world.expect_output(
+        0,
+        "symbolon data erase export 1 --yes && symbolon data hide export export.json 2>&1 >/dev/null",
+        "records that were left out: tariffs",
+    );
+}

@@ -478,14 +478,19 @@ async fn show_rules(
                 && field.value_in(&examples).is_none()
                 && sample.fields().iter().any(|other| other.name == rule.field)
         };
-        let rule = field.rule(rules).filter(|rule| !is_for_namesake(rule));
+        let removes_parent = |rule: &&Rule| rule.spelling == "remove" && field.is_removed_with_parent(rule, rules);
+        let own_rule = || field.rule(rules).filter(|rule| !is_for_namesake(rule));
+        let rule_of_parent = rules.iter().find(removes_parent);
+        let rule = rule_of_parent.or_else(own_rule);
         let mut name = rule.map_or(&field.name, |rule| &rule.field).clone();
         // The user must see every field that is kept.
         if listed.contains(&name) && !sample.is_fhir && rule.is_some_and(Rule::keeps_values) {
             name = field.qualified_name();
         }
         if listed.insert(name.clone()) {
-            let example = field.value_in(&examples).filter(|_| rule.is_some() || sample.is_fhir);
+            let example = field
+                .value_in(&examples)
+                .filter(|_| rule_of_parent.is_none() && (rule.is_some() || sample.is_fhir));
             let default_kind = if example.is_some() { "(FHIR)" } else { "(no rule)" };
             rows.push(row(
                 &name,

@@ -14,6 +14,7 @@ use crate::RuleSet;
 /// Adds rules for the fields of `sample` that have none. `own_rules` are those of the command line.
 pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rules: &[Rule]) -> Result<(), Error> {
     let has_chosen_person = own_rules.iter().any(Rule::names_person);
+    sample.dismiss_empty_people();
     for question in sample.person_questions() {
         let person = match sample
             .reference_to_people(&question, rules)
@@ -75,12 +76,26 @@ pub(crate) fn add_proposed_rules(sample: &mut Sample, rules: &mut Rules, own_rul
             Guess::Kind(kind) => kind,
             Guess::Ambiguous(kinds) => choose_date_format(&name, &kinds)?,
         };
+        // Without a first name beside it, this is the family of a germ or a drug. It must not pass for the person's name.
+        let is_family = field.qualified_name().eq_ignore_ascii_case("family");
+        let kind = match kind == "name" && is_family && !sample.has_beside(field, &["name", "birthday"]) {
+            true => "alias".to_owned(),
+            false => kind,
+        };
         let name = if field.is_id_of_staff() || field.rule(&earlier_rules).is_some() {
             field.qualified_name()
         } else {
             name
         };
-        let kind = match kind.starts_with("person") && !has_same_ids(&name, rules)? {
+        // Beside a person field, a column `contact` has an address or somebody else.
+        let people = || earlier_rules.iter().filter(|rule| rule.names_person());
+        let is_other = ["contact", "user"].contains(&&*name.to_lowercase())
+            && people().next().is_some()
+            && !people().any(|rule| {
+                rule.is_plain_person_id() && !sample.has_beside(field, &["birthday"])
+                    || rule.field.to_lowercase().starts_with(&name.to_lowercase())
+            });
+        let kind = match kind.starts_with("person") && (is_other || !has_same_ids(&name, rules)?) {
             true => kind.replacen("person", "id", 1),
             false => kind,
         };

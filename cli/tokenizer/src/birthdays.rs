@@ -23,7 +23,7 @@ static DATE: LazyLock<Regex> = LazyLock::new(|| {
         r"\d\d?(?:st|nd|rd|th|\.)?",
     );
     crate::compile(&format!(
-        r"(?-u)\d{{1,4}}(?:[-/_]|\. ?| [-/] )\d\d?(?:[-/_]|\. ?| [-/] )\d{{1,4}}|\d{{8}}|\d{{6}}|\d{{4}}[ /-]{month}[ /-]\d\d?|{day}[ /_-]?(?:of )?{month},?[ /_-]?'?\d{{2,4}}|{month} \d\d? {TIME} \d{{4}}|{month}[ /_-]*(?:the )?{day}[, /_-]+(?:\d{{4}}|'?\d\d)|\d{{4}} \d\d \d\d|\d\d? \d\d? \d{{4}}|\d{{4}}(?u:[年년]) ?\d\d?(?u:[月월]) ?\d\d?(?u:[日일]?)"
+        r"(?-u)\d{{1,4}}(?:[-/_]|\. ?| [-/] )\d\d?(?:[-/_]|\. ?| [-/] )\d{{1,4}}|\d{{8}}|\d{{6}}|\d{{4}}[ /-]{month}[ /-]\d\d?|{day}[ /_-]?(?:of )?{month},?[ /_-]?'?\d{{2,4}}|{month} \d\d? {TIME} \d{{4}}|{month}[ /_-]*(?:the )?{day}[, /_-]+(?:\d{{4}}|'?\d\d)|\d{{4}} \d\d \d\d|\d{{4}}, ?\d\d?, ?\d\d?|\d\d? \d\d? \d{{4}}|\d{{4}}(?u:[年년]) ?\d\d?(?u:[月월]) ?\d\d?(?u:[日일]?)"
     ))
 });
 
@@ -68,6 +68,19 @@ impl Numbers {
         self.day_and_month == other.day_and_month
             && (self.year == other.year || lacks_century && self.year % 100 == other.year % 100)
     }
+}
+
+/// A day without its century, and with its day and its month in either order.
+pub(crate) type Day = (u32, [u32; 2]);
+
+/// Returns the position and the day of each date in a folded `text`.
+pub(crate) fn find_days(text: &str) -> impl Iterator<Item = (Range<usize>, Day)> {
+    // A date can begin inside another match.
+    let dates = std::iter::successors(DATE.find(text), |date| DATE.find_at(text, date.start() + 1));
+    dates.filter_map(|date| {
+        let numbers = Numbers::parse(date.as_str())?;
+        Some((date.range(), (numbers.year % 100, numbers.day_and_month)))
+    })
 }
 
 /// Returns the days that `birthday` may mean, if it is a Unix time, a time in UTC, or six digits that may begin with the year.

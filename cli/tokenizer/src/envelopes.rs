@@ -403,13 +403,17 @@ impl Planner<'_> {
                 && !fields.has_personal_name
                 && !self.has_named_owner()
         };
+        let is_author = || {
+            const AUTHORS: [&str; 5] = ["createdby", "exportedby", "generatedby", "printedby", "updatedby"];
+            AUTHORS.contains(&&*normalize(place.name))
+        };
         let is_institution = || INSTITUTIONS.contains(&&*normalize(place.name));
         self.keys.version() == KeyVersion::Two
             && fields.has_only_plain_id()
             && !fields.has_birthday
             && !fields.has_unclaimed_patient()
             && (place.person.is_some() && (is_staff() || is_topic())
-                || place.is_beside_people && (is_institution() || is_listed_thing())
+                || place.is_beside_people && (is_institution() || is_listed_thing() || is_author())
                 || is_beside_person()
                 || is_listed_staff()
                 || is_position())

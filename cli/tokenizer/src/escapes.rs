@@ -14,8 +14,10 @@ const NON_BREAKING: [char; 4] = ['\u{a0}', '\u{202f}', '\u{2011}', '\u{2013}'];
 
 /// The tags with which search engines mark a match, even inside a word.
 pub(crate) const HIGHLIGHTS: [&str; 4] = ["<em>", "</em>", "<mark>", "</mark>"];
-/// The tags that count as such only inside a word, because ordinary markup has them too.
-const BOLD_TAGS: [&str; 4] = ["<b>", "</b>", "<strong>", "</strong>"];
+/// The elements that count as such only inside a word, because ordinary markup has them too.
+const INLINE_ELEMENTS: [&str; 7] = ["b", "strong", "span", "i", "u", "font", "hit"];
+/// The length in bytes of the longest such tag, with its attributes.
+const TAG_BYTES_MAX: usize = 200;
 
 /// A text without its escapes, with the way back to the original.
 pub(crate) struct UnescapedText {
@@ -51,8 +53,12 @@ impl UnescapedText {
 
     fn decode_layer(original: &str) -> Option<Self> {
         let may_have_escape = |byte| b"\\%&\x1b".contains(&byte);
-        let has_highlight =
-            || original.contains('<') && HIGHLIGHTS.iter().chain(&BOLD_TAGS).any(|tag| original.contains(tag));
+        let has_highlight = || {
+            original.match_indices(['<', '*']).any(|(start, _)| {
+                let (before, rest) = original.split_at(start);
+                skip_highlight(before, rest).is_some()
+            })
+        };
         if !original.bytes().any(may_have_escape)
             && !has_highlight()
             && (original.is_ascii() || !original.contains(NON_BREAKING))
@@ -64,14 +70,7 @@ impl UnescapedText {
         let mut rest = original;
         while let Some(first) = rest.chars().next() {
             let offset = (original.len() - rest.len()) as u32;
-            let skip_bold_tag = || {
-                let after = BOLD_TAGS.iter().find_map(|tag| rest.strip_prefix(tag))?;
-                (text.ends_with(char::is_alphabetic) && after.starts_with(char::is_lowercase)).then_some(after)
-            };
-            if let Some(after) = skip_colour(rest)
-                .or_else(|| HIGHLIGHTS.iter().find_map(|tag| rest.strip_prefix(tag)))
-                .or_else(skip_bold_tag)
-            {
+            if let Some(after) = skip_colour(rest).or_else(|| skip_highlight(&text, rest)) {
                 rest = after;
                 continue;
             }
@@ -100,6 +99,20 @@ impl UnescapedText {
     pub(crate) fn original(&self, range: Range<usize>) -> Option<Range<usize>> {
         Some(*self.offsets.get(range.start)? as usize..*self.offsets.get(range.end)? as usize)
     }
+}
+
+/// Skips the markup at the start of `text` with which a search engine marks a match. It follows the text `before`.
+fn skip_highlight<'a>(before: &str, text: &'a str) -> Option<&'a str> {
+    let skip_tag = || {
+        let tag = text.strip_prefix('<')?;
+        let length = tag.bytes().take(TAG_BYTES_MAX).position(|byte| byte == b'>')?;
+        let element = tag[..length].trim_start_matches('/').split(' ').next()?;
+        INLINE_ELEMENTS.contains(&element).then(|| &tag[length + 1..])
+    };
+    HIGHLIGHTS.iter().find_map(|tag| text.strip_prefix(tag)).or_else(|| {
+        let after = text.strip_prefix("**").or_else(skip_tag)?;
+        (before.ends_with(char::is_alphabetic) && after.starts_with(char::is_lowercase)).then_some(after)
+    })
 }
 
 /// Skips the code with which a terminal changes the colour, or clears the rest of the line.

@@ -228,7 +228,11 @@ pub(crate) fn is_plain_name(name: &str) -> bool {
 /// Returns whether `rule` keeps the personal field `name` only because of its last word, as `code` does for `postal.code`.
 pub(crate) fn is_kept_by_accident(name: &str, rule: &Rule) -> bool {
     let kind_of = |name: &str| kind_by_name(&normalize(name));
-    rule.keeps_values() && kind_of(&rule.field) == Some("keep") && kind_of(name).is_some_and(|kind| kind != "keep")
+    // `Unit #` is a record number.
+    let is_number = name.trim_end().ends_with('#') && !rule.field.ends_with('#');
+    rule.keeps_values()
+        && kind_of(&rule.field) == Some("keep")
+        && (is_number || kind_of(name).is_some_and(|kind| kind != "keep"))
 }
 
 pub(crate) fn kind_by_name(name: &str) -> Option<&'static str> {

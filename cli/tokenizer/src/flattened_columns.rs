@@ -1,7 +1,10 @@
 //! Reads the heading of a column that is the path of a nested field, such as `ward.name` or `subject.reference`.
 
 use crate::envelopes::{has_things, is_named_thing, is_type_of_other_range};
-use crate::field_names::{has_own_ids, is_foreign_key, is_role_of_subject, is_word_for_patient, precedes_person};
+use crate::field_names::{
+    has_own_ids, is_foreign_key, is_role_of_subject, is_word_for_patient, is_word_for_relative, precedes_person,
+};
+use crate::field_words::field_words;
 use crate::keys::KeyVersion;
 use crate::name_owners::{is_name_of_other, is_nested_name_of_other, is_unknown_parent};
 use crate::rules::Rule;
@@ -41,6 +44,24 @@ pub(crate) fn is_id_of_user(column: &str) -> bool {
 /// Returns whether an id is like `participant.id`, and so may say whom its row is about.
 pub(crate) fn is_id_of_subject(column: &str) -> bool {
     parent_of(column).is_some_and(|role| is_role_of_subject(role) && !has_own_ids(role) && !precedes_person(role))
+}
+
+/// Returns whether an id is like `spouse.id` or `children.0.id`.
+pub(crate) fn is_id_of_relative(column: &str) -> bool {
+    parent_of(column).is_some_and(is_word_for_relative)
+}
+
+/// Returns whether a column has one id of a list of patients, as `patients[0].id`, `patient_ids.0` and `patient2_id` do.
+pub(crate) fn is_id_of_listed_patient(column: &str) -> bool {
+    // In `hl7_patient_id` and `patient_id2`, the digit is no position.
+    let (_, rest) = column.split_once("atient").unwrap_or_default();
+    if !rest.contains(char::is_numeric)
+        || rest.trim_end_matches(char::is_numeric).ends_with(['d', 'D']) && rest.ends_with(char::is_numeric)
+    {
+        return false;
+    }
+    let words = field_words(&column.replace(char::is_numeric, " "));
+    matches!(&*words, [.., noun, last] if (last == "id" || last == "ids") && ["patient", "patients"].contains(&&**noun))
 }
 
 /// Returns whether a column with the `rule` for a name may have another one than that of its row's person.

@@ -17,6 +17,7 @@ use crate::known_values::{AMBIGUOUS_ID, KnownValues};
 use crate::notices::NoticeKind;
 use crate::numbers::{digit_groups, digits_of, without_country_code};
 use crate::patterns::{could_be_amount, find_labelled_names, find_patterns};
+use crate::related_people::RelatedPerson;
 use crate::rules::{Kind, PersonForm};
 use crate::stand_ins::StandInWriter;
 use crate::text::{Finding, Replacement, disjoint, find_through_escapes, splice, widen};
@@ -160,10 +161,14 @@ impl<'a> StandInWriter<'a> {
         };
         if let Some(related) = &field.related_people {
             let others = related.beside(person.map(|person| person.token()));
+            let spellings_of = |other: &RelatedPerson| {
+                let [written, usual] = other.spellings;
+                [written, usual, known_values.with_other_spelling(usual).unwrap_or(usual)]
+            };
             let are_known = others
                 .iter()
-                .all(|other| !other.is_relative || other.spellings.iter().any(is_known));
-            let mut tokens: Vec<_> = others.iter().flat_map(|other| other.spellings).collect();
+                .all(|other| !other.is_relative || spellings_of(other).iter().any(is_known));
+            let mut tokens: Vec<_> = others.into_iter().flat_map(spellings_of).collect();
             tokens.dedup();
             return (tokens.into(), are_known);
         }
@@ -231,7 +236,11 @@ impl<'a> StandInWriter<'a> {
         self.tokenizer.known_values.prepare_for_anyone()?;
         let findings = find_through_escapes(text, |text| {
             let mut findings = self.tokenizer.known_values.find_for_anyone(text);
-            findings.extend(self.tokenizer.known_values.find_birthdays_near(text, &findings));
+            findings.extend(
+                self.tokenizer
+                    .known_values
+                    .find_values_near(text, &findings, &self.tokenizer.keys),
+            );
             // A real number that is also a stand-in could mean two people, so its token stands for neither.
             for Finding { range, replacement, .. } in &mut findings {
                 let digits =
@@ -342,8 +351,9 @@ impl<'a> StandInWriter<'a> {
     /// Remembers a kept `text` such as "St. Louis encephalitis", a part of which a prompt would otherwise lose.
     pub(crate) fn remember_shown_text(&mut self, text: &str) {
         let shown_texts = &mut self.tokenizer.shown_texts;
-        if text.len() <= SHOWN_TEXT_BYTES_MAX && text.contains([' ', '_', '-', '/']) && shown_texts.get(text).is_none()
-        {
+        let has_parts = text.contains([' ', '_', '-', '/'])
+            || text.starts_with(char::is_alphabetic) && text.ends_with(char::is_numeric);
+        if text.len() <= SHOWN_TEXT_BYTES_MAX && has_parts && shown_texts.get(text).is_none() {
             shown_texts.insert(text.to_owned(), (), text.len() + size_of::<String>());
         }
     }
@@ -355,7 +365,8 @@ impl<'a> StandInWriter<'a> {
         let is_id = matches!(
             finding.replacement,
             Replacement::Field(Kind::Id | Kind::IntegerId | Kind::Person(_) | AMBIGUOUS_ID, _)
-        ) && (found.len() <= KEPT_DIGITS_MAX && is_number(found) || found.chars().all(char::is_alphabetic))
+        ) && (found.len() <= KEPT_DIGITS_MAX && (is_number(found) || digits_of(found) == found)
+            || found.chars().all(char::is_alphabetic))
             || found.contains("://");
         if !self.lookups.is_from_program || !is_id && !self.tokenizer.known_values.is_possible_term(found) {
             return false;

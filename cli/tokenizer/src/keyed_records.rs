@@ -1,10 +1,11 @@
 //! Finds the people of a map whose keys are their ids, as in `{"patients": {"7": {…}}}`.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::dates::is_date;
 use crate::document::{MemberName, Part};
-use crate::envelopes::{has_subjects, has_things, is_wrapper};
+use crate::envelopes::{has_subjects, has_things, is_group_of_people, is_type_of_other_range, is_wrapper};
 use crate::field_names::{has_own_ids, is_word_for_people, personal_kind, precedes_person};
 use crate::field_words::field_words;
 use crate::implied_owners::Evidence;
@@ -96,6 +97,26 @@ impl<'a> Planner<'a> {
         };
         (name, Part::record([person], record))
     }
+}
+
+/// Returns the names of the maps among `members` that mostly have the keys of a map such as `patients` beside them.
+pub(crate) fn maps_with_keys_of_people(members: &[(String, Value)]) -> HashSet<String> {
+    let maps = members.iter().filter_map(|(name, value)| match value {
+        Value::Object(entries) => Some((name, entries)),
+        _ => None,
+    });
+    let (people, others): (Vec<_>, Vec<_>) = maps.partition(|(name, _)| is_group_of_people(name));
+    let keys = people
+        .iter()
+        .flat_map(|(_, entries)| entries.iter().map(|(key, _)| key));
+    let ids: HashSet<&String> = keys.filter(|key| key.contains(char::is_numeric)).collect();
+    let has_same_keys = |entries: &[(String, Value)]| {
+        2 * entries.iter().filter(|(key, _)| ids.contains(key)).count() >= entries.len().max(1)
+    };
+    let others = others
+        .into_iter()
+        .filter(|(name, entries)| has_same_keys(entries) && !is_type_of_other_range(name));
+    others.map(|(name, _)| name.clone()).collect()
 }
 
 /// Returns the word that says what the keys of a map are: `patients` for that name or `patientsById`, and `patient` for

@@ -54,6 +54,11 @@ impl KnownPerson {
         names.map(|(_, name)| name.as_str())
     }
 
+    pub(crate) fn birthdays(&self) -> impl Iterator<Item = &str> {
+        let birthdays = self.values.iter().filter(|(class, _)| *class == ValueClass::Birthday);
+        birthdays.map(|(_, birthday)| birthday.as_str())
+    }
+
     pub(crate) fn replacement(&self, class: ValueClass) -> Replacement {
         match class {
             ValueClass::Number => Replacement::Field(Kind::Number, None),

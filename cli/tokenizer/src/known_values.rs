@@ -1,10 +1,10 @@
 //! Remembers the values in people's records, in order to find them in free text.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::birthdays::find_birthday;
+use crate::birthdays::{Day, find_birthday, find_days};
 use crate::csv::SEPARATORS;
 use crate::keys::{Person, PersonToken};
 use crate::known_person::{KnownPerson, NAME_WORDS_MAX, VALUE_CHARS_MIN, is_code_or_date, is_initial};
@@ -36,7 +36,7 @@ const SEARCHED_PEOPLE_MAX: usize = 2 * MEMORY_BYTES / (4 * ENTRY_OVERHEAD_BYTES)
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// The number of a person's first values that are also found with other punctuation. They are from their own record.
-const REGROUPED_VALUES_MAX: usize = 32;
+pub(crate) const REGROUPED_VALUES_MAX: usize = 32;
 /// The number of changed people from which it is cheaper to start the search for everyone's values again.
 const CHANGED_PEOPLE_MAX: usize = 20_000;
 /// Stands for the kind of a value that is both a person's id and that of something else.
@@ -47,6 +47,8 @@ pub(crate) struct KnownValues {
     people: Recent<PersonToken, KnownPerson>,
     /// The ids of people's other FHIR resources, and of things without a person. They are so many that they would displace the names.
     resource_ids: Recent<PersonToken, KnownPerson>,
+    /// For the usual spelling of an id, the person whose own record spells it differently.
+    spellings: Recent<PersonToken, PersonToken>,
     /// The latest towns and displays of several words, which the name of a diagnosis can have too.
     possible_terms: Recent<String, ()>,
     /// Everyone's distinctive values. Those of `changed_people` are added when they are needed.
@@ -56,6 +58,8 @@ pub(crate) struct KnownValues {
     changed_people: HashSet<PersonToken>,
     /// The values in the searcher that only erased or denied people have.
     withheld_values: HashSet<String>,
+    /// The birthdays of the people in the searcher.
+    birthdays: HashMap<Day, BTreeSet<PersonToken>>,
 }
 
 impl KnownValues {
@@ -63,16 +67,19 @@ impl KnownValues {
         Self {
             people: Recent::new(MEMORY_BYTES),
             resource_ids: Recent::new(MEMORY_BYTES / 2),
+            spellings: Recent::new(MEMORY_BYTES),
             possible_terms: Recent::new(MEMORY_BYTES / 12),
             searcher: None,
             searcher_bytes_max: MEMORY_BYTES,
             changed_people: HashSet::new(),
             withheld_values: HashSet::new(),
+            birthdays: HashMap::new(),
         }
     }
 
     pub(crate) fn enlarge(&mut self) {
         self.people.capacity = LARGE_MEMORY_BYTES;
+        self.spellings.capacity = LARGE_MEMORY_BYTES;
     }
 
     pub(crate) fn is_enlarged(&self) -> bool {
@@ -154,6 +161,17 @@ impl KnownValues {
         let weight = value_bytes.sum::<usize>() + 4 * ENTRY_OVERHEAD_BYTES;
         people.insert(token, known, weight);
         towns.into_iter().for_each(|town| self.remember_possible_term(town));
+    }
+
+    /// Notes that `usual` is the token for the usual spelling of the id of `person`.
+    pub(crate) fn remember_spelling(&mut self, person: PersonToken, usual: PersonToken) {
+        // A person with values weighs more, and so is forgotten first.
+        self.spellings.insert(usual, person, 4 * ENTRY_OVERHEAD_BYTES);
+    }
+
+    /// Returns the person whose id has the spelling with the token `usual` as its usual one.
+    pub(crate) fn with_other_spelling(&self, usual: PersonToken) -> Option<PersonToken> {
+        self.spellings.get(&usual).copied()
     }
 
     /// Notes a town or a display that stays in a prompt if it is a part of a kept text.
@@ -411,19 +429,22 @@ impl KnownValues {
         if is_new {
             withheld_values.clear();
         }
-        let people: Vec<&KnownPerson> = match is_new {
+        let people: Vec<(&PersonToken, &KnownPerson)> = match is_new {
             true => self
                 .people
-                .values()
+                .iter()
                 .take(SEARCHED_PEOPLE_MAX)
-                .chain(self.resource_ids.values())
+                .chain(self.resource_ids.iter())
                 .collect(),
             false => changed_people
                 .iter()
-                .flat_map(|token| self.entries_of(*token))
+                .flat_map(|token| self.entries_of(*token).map(move |known| (token, known)))
                 .collect(),
         };
-        for known in people {
+        let mut birthdays = Vec::new();
+        for (token, known) in people {
+            let days = known.birthdays().flat_map(find_days);
+            birthdays.extend(days.map(|(_, day)| (day, *token)));
             for (class, value) in known.distinctive_values() {
                 let own_replacement = match class {
                     // An identifier gets the stand-in of its field, so that a model can match it with the record.
@@ -449,7 +470,11 @@ impl KnownValues {
         }
         self.withheld_values = withheld_values;
         if is_new {
+            self.birthdays.clear();
             self.searcher_bytes_max = MEMORY_BYTES.max(2 * searcher.bytes);
+        }
+        for (day, token) in birthdays {
+            self.birthdays.entry(day).or_default().insert(token);
         }
         self.searcher.insert(searcher).prepare()
     }
@@ -517,33 +542,14 @@ impl KnownValues {
         findings
     }
 
-    /// Finds the birthdays of the people whose values the `findings` are, near those. Elsewhere, such a date may be another
-    /// person's stand-in.
-    pub(crate) fn find_birthdays_near(&self, text: &str, findings: &[Finding]) -> Vec<Finding> {
-        const DISTANCE_BYTES: usize = 500;
-        let (mut birthdays, mut searched) = (Vec::new(), HashSet::new());
-        for Finding { range, replacement, .. } in findings.iter().take(REPLACEMENTS_MAX) {
-            let Replacement::Field(_, Some(person)) = replacement else {
-                continue;
-            };
-            let block = range.start / DISTANCE_BYTES;
-            let known = self.people.get(&person.token());
-            let Some(known) = known.filter(|_| searched.insert((person.token(), block))) else {
-                continue;
-            };
-            let start = text.floor_char_boundary(block.saturating_sub(1) * DISTANCE_BYTES);
-            let nearby = FoldedText::new(&text[start..text.floor_char_boundary((block + 2) * DISTANCE_BYTES)]);
-            for (class, value) in known.values.iter().filter(|(class, _)| *class == ValueClass::Birthday) {
-                let ranges = find_birthday(value, &nearby.text).filter_map(|range| nearby.original(range));
-                birthdays.extend(
-                    ranges.map(|range| Finding::new(start + range.start..start + range.end, known.replacement(*class))),
-                );
-            }
-            if birthdays.len() > REPLACEMENTS_MAX {
-                break;
-            }
-        }
-        birthdays
+    /// Returns what is known of `person`.
+    pub(crate) fn of_person(&self, person: PersonToken) -> Option<&KnownPerson> {
+        self.people.get(&person)
+    }
+
+    /// Returns the people who may have been born on `day`, as of the last [`Self::prepare_for_anyone`].
+    pub(crate) fn born_on(&self, day: Day) -> impl Iterator<Item = PersonToken> {
+        self.birthdays.get(&day).into_iter().flatten().copied()
     }
 
     /// Returns whether `name` is only a part of that of `person`, and the text `after` it continues with another surname. Ana

@@ -34,6 +34,7 @@ mod markup;
 mod moved_dates;
 mod name_matches;
 mod name_owners;
+mod nearby_values;
 mod notices;
 mod numbers;
 mod ordinary_words;

@@ -1,4 +1,4 @@
-//! Remembers the dates that were moved inside notes. A program that edits a note would store them as if they were real.
+//! Remembers the dates that were moved inside notes, and birthdays. A program that edits a record would store them as if they were real.
 
 use std::ops::Range;
 
@@ -37,6 +37,19 @@ impl MovedDates {
                 self.0.insert(format!("{after}>{date}"), (), 1);
             }
         }
+    }
+
+    /// Remembers the stand-in of the birthday of the person with this `id`.
+    pub(crate) fn remember_birthday(&mut self, id: &str, shown: &str) {
+        self.0.insert(format!("{id}={shown}"), (), 1);
+    }
+
+    /// Returns whether `text` is that stand-in, with or without a time of day.
+    pub(crate) fn is_birthday(&self, id: &str, text: &str) -> bool {
+        let mut forms = [text]
+            .into_iter()
+            .chain(find_iso_dates(text).map(|date| &text[date]).take(1));
+        forms.any(|date| self.0.get(&format!("{id}={date}")).is_some())
     }
 
     /// Returns whether `text` repeats a passage around such a date, or one that has lost a value. That of a short note has fewer letters.

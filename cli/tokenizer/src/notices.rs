@@ -35,8 +35,10 @@ pub enum NoticeKind {
     PartialDate,
     /// The value may repeat another person's short value that the program has written, or equal it by chance.
     PossibleEcho,
-    /// The value is a kept number that equals an id or a phone number of its person.
+    /// The value is a kept number, code or URL that has a known value of its person.
     KnownNumber,
+    /// The value is a list that is as long as one that has lost a record.
+    Unpaired,
     /// The field is a FHIR modifier that cannot be kept. Without it, its resource could mean the opposite.
     Modified,
     /// The record needs a stored key, but this field does not say whose.
@@ -98,7 +100,8 @@ impl NoticeKind {
                 "moved years or months from their last day, so they can seem to follow a death or another date within them"
             }
             Self::PossibleEcho => "removed values that may repeat a name or an id that the program has written",
-            Self::KnownNumber => "removed numbers that equal an id or a phone number of their patient",
+            Self::KnownNumber => "removed numbers, codes and systems that have a known value of their patient",
+            Self::Unpaired => "removed lists that may pair by position with records that were left out",
             Self::Modified => "left out resources that could mean something else without",
             Self::Unidentified => "left out records whose person cannot be identified by",
             Self::Rounded => {

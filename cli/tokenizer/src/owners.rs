@@ -9,9 +9,9 @@ use crate::envelopes::{
     is_wrapper, stated_type, type_among,
 };
 use crate::field_names::{
-    has_fixed_format, has_only_staff, is_foreign_key, is_label_of_item, is_plain_name, is_subject_of_record,
-    is_word_for_person, is_word_for_relative, kind_of_parent, kind_of_people, names_own_birthday, personal_kind,
-    precedes_person, stem_of,
+    has_fixed_format, has_only_staff, is_foreign_key, is_label_of_item, is_other_role, is_plain_name,
+    is_subject_of_record, is_word_for_person, is_word_for_relative, kind_of_parent, kind_of_people, names_own_birthday,
+    personal_kind, precedes_person, stem_of,
 };
 use crate::field_words::{ends_with_word, field_words, has_id_abbreviation};
 use crate::implied_owners::{Evidence, ImpliedOwner};
@@ -314,8 +314,16 @@ impl<'a> Planner<'a> {
                 .person
                 .and_then(|person| self.people.get(person))
                 .is_some_and(|(_, id)| fields.named_ids.iter().any(|(other, _)| other == id));
+        // A rule that keeps the people's ids must not show the login of their account, or the number of their insurance.
+        let would_keep_other_id = self.keys.version() == KeyVersion::Two
+            && place.has_certain_person
+            && (is_other_role(place.name) || place.name.eq_ignore_ascii_case("member"))
+            && !fields.has_birthday
+            && fields.has_only_plain_id()
+            && fields.own_ids.iter().any(|(_, rule)| rule.keeps_values());
         let owners = self.find_owners(fields, is_owned, implied_owner)?;
         Some(Owners {
+            has_record_ids: owners.has_record_ids || would_keep_other_id,
             is_thing: owners.is_thing || is_thing,
             has_doubtful_names: owners.has_doubtful_names || is_of_relative,
             ..owners

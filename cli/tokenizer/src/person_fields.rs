@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use crate::dates::Shift;
 use crate::envelopes::{has_things, is_named_thing, is_type_wrapper};
-use crate::field_names::{
-    is_foreign_key, is_plain_name, is_subject_of_record, is_word_for_relative, personal_kind, precedes_person,
-};
+use crate::field_names::{is_foreign_key, is_plain_name, is_subject_of_record, personal_kind, precedes_person};
 use crate::field_words::has_id_abbreviation;
-use crate::flattened_columns::{is_id_of_other_range, is_id_of_role, is_id_of_subject, is_id_of_user, without_wrapper};
+use crate::flattened_columns::{
+    is_id_of_listed_patient, is_id_of_other_range, is_id_of_relative, is_id_of_role, is_id_of_subject, is_id_of_user,
+    without_wrapper,
+};
 use crate::implied_owners::Evidence;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, PersonToken, is_integer_stand_in, is_name_token};
@@ -173,6 +174,9 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 }
                 fields.unclaimed_ids.push(unclaimed);
             }
+            if is_id_of_listed_patient(name) {
+                fields.listed_ids.extend(single_id(value));
+            }
             if rule.is_none_or(|rule| rule.kind == Kind::Remove) {
                 fields.unruled_names.push(name);
             }
@@ -261,10 +265,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                     fields.own_ids.insert(position, (id, rule));
                 }
                 false if is_own_key(&rule.field, Some(rule), version) && !precedes_person(name) => {
-                    let is_relative = name
-                        .rsplit_once('.')
-                        .is_some_and(|(parent, _)| is_word_for_relative(parent));
-                    fields.listed_ids.extend(is_relative.then_some(id));
+                    fields.listed_ids.extend(is_id_of_relative(name).then_some(id));
                     if fields.inner_ids.is_empty() && is_id_of_other_range(name) {
                         fields.id_of_other_range = Some(name);
                     }

@@ -18,6 +18,7 @@ use crate::field_names::{
 };
 use crate::implied_owners::{Evidence, ImpliedOwner, people_in_framework};
 use crate::json::{Value, is_identifier};
+use crate::keyed_records::maps_with_keys_of_people;
 use crate::keys::{KeyVersion, Keys, PersonToken};
 use crate::links::leads_to_page;
 use crate::name_owners::{
@@ -25,6 +26,7 @@ use crate::name_owners::{
 };
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::person_fields::{PersonFields, is_labelled_id, is_own_key};
+use crate::person_ids::is_person_id;
 use crate::rules::{FieldPath, Kind, PersonForm, Rule, Rules};
 use crate::value_classes::ValueClass;
 
@@ -105,6 +107,8 @@ pub(crate) struct Place<'a> {
     pub(crate) may_be_value: bool,
     /// Whether the value stands beside a member such as `patients`.
     pub(crate) is_beside_people: bool,
+    /// Whether the value is a map with the same keys as that member.
+    pub(crate) has_keys_of_people: bool,
     pub(crate) failure: Option<Failure>,
     /// Whether an enclosing object is certainly the record of its person.
     pub(crate) has_certain_person: bool,
@@ -492,6 +496,11 @@ impl<'a> Planner<'a> {
             && (is_wrapped_person || has_subjects(place.name));
         let is_beside_people = !place.is_fhir && members.iter().any(|(name, _)| is_group_of_people(name));
 
+        let maps_by_person = match is_beside_people && self.keys.stores_people() {
+            true => maps_with_keys_of_people(&members),
+            false => Default::default(),
+        };
+
         let is_among_things =
             place.is_among_things || place.is_item && self.outer_owner.as_ref().is_some_and(ImpliedOwner::has_things);
 
@@ -571,6 +580,7 @@ impl<'a> Planner<'a> {
                         || is_among_people && has_name && !is_word_for_person(&name) && !is_wrapper(&name) && value.is_array()),
                 may_be_value: !has_field_names && place.rule.is_some(),
                 is_beside_people,
+                has_keys_of_people: maps_by_person.contains(&name),
                 failure: match !place.is_fhir && is_error_member(&name) {
                     true => Some(Failure::Details),
                     false => place.failure.or(is_failure.then_some(Failure::Status)),
@@ -628,6 +638,9 @@ impl<'a> Planner<'a> {
                 Some(_) => self.plan_element(value, member_place),
                 None => self.plan(value, member_place),
             };
+            if place.has_keys_of_people && self.appearances.len() == start.1 && is_person_id(&name) {
+                part = Part::record([self.add_person(&name)], part);
+            }
             // An entry of a map by ids is like an item of a list, and must not depend on the people of the others.
             if !has_field_names
                 && member_place.person.is_none()

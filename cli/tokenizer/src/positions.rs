@@ -8,6 +8,7 @@ use crate::dates::Shift;
 use crate::document::{Field, MemberName, Part};
 use crate::json::Value;
 use crate::keys::Person;
+use crate::notices::NoticeKind;
 use crate::person_fields::is_named_id;
 use crate::rules::Kind;
 use crate::stand_ins::{MissingKey, StandInWriter};
@@ -113,7 +114,9 @@ impl<'a> StandInWriter<'a> {
     /// Returns what remains of such a list, which may have this `name`: nothing, or if lists keep their positions, all but
     /// the items of the missing people.
     pub(crate) fn render_unpaired_list(&mut self, list: &Part, name: Option<&str>) -> Option<Value> {
-        self.tokenizer.notices.add_removed(name.unwrap_or("(unnamed)"));
+        let name = name.unwrap_or("(unnamed)");
+        self.tokenizer.notices.add(NoticeKind::Unpaired, name);
+        self.tokenizer.notices.add_removed(name);
         let (Part::Array { items, .. }, true) = (list, self.tokenizer.keeps_positions()) else {
             return None;
         };

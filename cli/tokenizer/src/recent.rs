@@ -59,8 +59,11 @@ impl<K: Eq + Hash, V> Recent<K, V> {
         self.newer.insert(key, (value, weight));
     }
 
-    pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
-        self.newer.values().chain(self.older.values()).map(|(value, _)| value)
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.newer
+            .iter()
+            .chain(&self.older)
+            .map(|(key, (value, _))| (key, value))
     }
 }
 
@@ -76,6 +79,6 @@ mod tests {
             recent.insert(1_000, (), 1);
         }
         assert!((86..95).chain([1_000]).all(|key| recent.get(&key).is_some()));
-        assert!(recent.values().count() <= 20);
+        assert!(recent.iter().count() <= 20);
     }
 }

@@ -7,7 +7,7 @@ use crate::field_names::{is_word_for_relative, refers_to_relative};
 use crate::keys::PersonToken;
 use crate::person_ids::{ids_in_cell, is_person_id, is_placeholder_id, usual_spelling};
 use crate::planner::Planner;
-use crate::rules::{Kind, PersonForm};
+use crate::rules::{Kind, PersonForm, Rules};
 
 /// The number of other people whose values are looked for in a note outside FHIR.
 const RELATED_PEOPLE_MAX: usize = 16;
@@ -85,6 +85,12 @@ impl Planner<'_> {
             }
         }
     }
+}
+
+/// Returns whether the `rules` have a field for the id of a relative.
+pub(crate) fn has_relatives(rules: &Rules) -> bool {
+    let mut fields = rules.iter().map(|rule| &rule.field);
+    fields.any(|field| refers_to_relative(field) || is_word_for_relative(field))
 }
 
 /// Returns the first ids of other people among `fields`, one beyond the limit, each with whether it is a relative's.

@@ -399,7 +399,8 @@ impl IssuedStandIns {
         #[cfg(feature = "sabotage")]
         let original = original.or_else(|| {
             self.originals
-                .values()
+                .iter()
+                .map(|(_, original)| original)
                 .find(|_| symbolon_sabotage::Bug::ForeignTokenRestored.on())
         });
         let original = original.ok_or_else(|| Error::UnknownToken(token.to_owned()))?;

@@ -37,7 +37,9 @@ impl Planner<'_> {
             .filter_map(|(name, rule)| is_other_id(name, rule.as_ref()?).then_some(name))
             .collect();
         // A heading or a footer can have a name in any column.
-        if let Some(rule) = person_column.filter(|_| is_caption(&values, rules) || has_labels(&values, rules)) {
+        if let Some(rule) = person_column
+            .filter(|_| is_caption(&values, rules) || is_footer(&values, rules) || has_labels(&values, rules))
+        {
             self.leave_out(NoticeKind::Unidentified, &rule.field);
             return self.finish(Part::LeftOut, layout);
         }
@@ -115,6 +117,25 @@ fn is_caption(values: &[Value], rules: &[Option<Arc<Rule>>]) -> bool {
         text.contains(' ') && !could_be_id()
     };
     values.len() > 2 && texts.next().is_some_and(has_words) && texts.next().is_none()
+}
+
+/// Returns whether a row is like `Total for Ann Smith,,,100` or `"SMITH,ANN",,,`, with words where an id would be kept.
+fn is_footer(values: &[Value], rules: &[Option<Arc<Rule>>]) -> bool {
+    const CELLS_MAX: usize = 2;
+    const LETTERS_MIN: usize = 5;
+    let cells = values.iter().zip(rules);
+    let cells = || {
+        cells
+            .clone()
+            .filter_map(|(value, rule)| Some((value.as_text().filter(|text| !text.is_empty())?, rule)))
+    };
+    let has_words = |(text, rule): (&str, &Option<Arc<Rule>>)| {
+        rule.as_ref()
+            .is_some_and(|rule| rule.kind == Kind::Person(PersonForm::Keep))
+            && text.trim().contains([' ', ','])
+            && text.matches(char::is_alphabetic).count() >= LETTERS_MIN
+    };
+    values.len() > CELLS_MAX && cells().nth(CELLS_MAX).is_none() && cells().any(has_words)
 }
 
 /// Returns whether a row is like `Patient:,Ann Smith,DOB:,1980-05-15`, the title of a further export.

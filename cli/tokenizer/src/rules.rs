@@ -439,6 +439,20 @@ impl Rules {
         self.have_kind(Kind::Person(PersonForm::Integer))
     }
 
+    /// Returns whether any field gets an integer as its stand-in.
+    pub fn have_integer_stand_ins(&self) -> bool {
+        self.have_person_integers() || self.have_kind(Kind::IntegerId)
+    }
+
+    /// Returns whether a field of this `name` may get one.
+    pub fn have_integer_stand_in(&self, name: &str) -> bool {
+        let kind = self.for_column(name).map(|rule| rule.kind);
+        matches!(
+            kind,
+            Some(Kind::IntegerId | Kind::OtherPerson | Kind::Person(PersonForm::Integer))
+        )
+    }
+
     /// Returns whether the rules move both birthdays and other dates.
     pub fn have_ages(&self) -> bool {
         self.is_fhir || self.have_kind(Kind::Date(Shift::Birthday)) && self.have_kind(Kind::Date(Shift::Earlier))

@@ -293,6 +293,12 @@ impl<'a> StandInWriter<'a> {
 
     /// Notes what matters if a request has `stand_in`. It was given out at `position`, if it can be turned back.
     fn prepare_for_requests(&mut self, field: &Field, stand_in: &Scalar, position: usize) {
+        if field.kind == Kind::Date(Shift::Birthday)
+            && stand_in.as_str() != field.value.as_str()
+            && let Some((_, id)) = field.person.and_then(|person| self.ids.get(person))
+        {
+            self.tokenizer.moved_dates.remember_birthday(id, stand_in.as_str());
+        }
         let json_type = match &field.value {
             _ if !matches!(
                 field.rule.kind,
@@ -503,17 +509,19 @@ impl<'a> StandInWriter<'a> {
     /// hospital's own code.
     fn is_known_number(&self, field: &Field, person: &Person) -> bool {
         let value = field.value.canonical();
-        let may_be_number = match field.value {
+        let may_have_value = match field.value {
             Scalar::Literal(_) => value.bytes().all(|byte| byte.is_ascii_digit()),
-            Scalar::Text(_) => is_long_local_code(field),
+            Scalar::Text(_) => is_long_local_code(field) || field.rule.field == "system" && has_own_part(value),
         };
-        may_be_number
-            && value.len() >= COUNTER_DIGITS_MAX
-            && !self
-                .tokenizer
-                .known_values
-                .find_for_person(person.token(), value, Kind::Term)
-                .is_empty()
+        may_have_value && value.len() >= COUNTER_DIGITS_MAX && self.has_known_value(value, person)
+    }
+
+    /// Returns whether `text` has an id, a number or two words of a name of `person`.
+    fn has_known_value(&self, text: &str, person: &Person) -> bool {
+        let known_values = &self.tokenizer.known_values;
+        !known_values
+            .find_for_person(person.token(), text, Kind::Term)
+            .is_empty()
     }
 
     /// Returns whether `field` has such a code, and the numbers of `person` may have been forgotten.
@@ -634,6 +642,12 @@ impl<'a> StandInWriter<'a> {
     fn reference(&mut self, field: &Field, person: Option<&Arc<Person>>) -> Option<String> {
         let text = field.value.as_str();
         if let Some(reference) = Reference::parse(text) {
+            // A personal health record has a server for each person.
+            if has_own_part(reference.prefix)
+                && person.is_some_and(|person| self.has_known_value(reference.prefix, person))
+            {
+                return None;
+            }
             let token = match (reference.prefix, &field.referenced_patient) {
                 ("urn:uuid:", _) => return Some(self.tokenizer.keys.uuid(reference.id)),
                 ("urn:oid:", _) => return Some(self.tokenizer.keys.oid(reference.id)),
@@ -725,11 +739,17 @@ impl<'a> StandInWriter<'a> {
     }
 }
 
-/// Returns whether `field` has a hospital's own code that could be a record number.
+/// Returns whether `field` has a hospital's own code that could be a record number, an email address or the name of a file.
 fn is_long_local_code(field: &Field) -> bool {
     let value = field.value.canonical();
     field.has_local_code
         && field.rule.field == "code"
         && value.len() >= COUNTER_DIGITS_MAX
-        && value.contains(char::is_numeric)
+        && value.contains(|sign: char| sign.is_numeric() || "@_. ".contains(sign))
+}
+
+/// Returns whether a URL has a query, or a segment with several digits that may be an id. An OID has none.
+fn has_own_part(url: &str) -> bool {
+    let may_be_id = |segment: &str| !segment.contains('.') && segment.matches(char::is_numeric).nth(1).is_some();
+    url.contains('?') || url.split('/').skip(3).any(may_be_id)
 }

@@ -13,6 +13,7 @@ use crate::document::{Document, Field, Layout, Part};
 use crate::echoes::{Echoes, OpenRequest, RestoredValue};
 use crate::envelopes::Failure;
 use crate::fhir::VERSION_ELEMENTS;
+use crate::field_words::field_words;
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::Value;
 use crate::keys::{KeyVersion, Keys, Person, PersonToken};
@@ -22,10 +23,11 @@ use crate::moved_dates::MovedDates;
 use crate::name_owners::NamePart;
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::numbers::digits_of;
-use crate::person_ids::is_person_id;
+use crate::person_ids::{is_person_id, usual_spelling};
 use crate::planner::Planner;
 use crate::reader::Record;
 use crate::recent::Recent;
+use crate::related_people::has_relatives;
 use crate::rules::{Kind, PersonForm, Rule, Rules};
 use crate::stand_ins::{MissingKey, StandInWriter};
 use crate::value_classes::{ValueClass, name_checksum};
@@ -138,6 +140,8 @@ pub struct Tokenizer {
     pub(crate) serves_prompts: bool,
     /// Whether free text is shown only if more than one part of its person's name is known.
     pub(crate) needs_full_names: bool,
+    /// Whether a rule is for a field such as `mother_id`, which may spell an id differently than its own record.
+    has_relatives: bool,
     pub(crate) known_values: KnownValues,
     /// Whether some of those values are nobody's only because their person's key was not released.
     has_seen_denial: bool,
@@ -162,6 +166,7 @@ impl Tokenizer {
     pub fn new(rules: Rules, keys: Keys, serves_prompts: bool) -> Self {
         Self {
             needs_full_names: rules.may_show_only_given_name() && keys.version() == KeyVersion::Two,
+            has_relatives: has_relatives(&rules),
             rules,
             keys,
             serves_prompts,
@@ -182,6 +187,7 @@ impl Tokenizer {
     /// Continues with a new version of the rules and the keys.
     pub fn update(&mut self, rules: Rules, keys: Keys) {
         self.needs_full_names = rules.may_show_only_given_name() && keys.version() == KeyVersion::Two;
+        self.has_relatives = has_relatives(&rules);
         (self.rules, self.keys, self.columns) = (rules, keys, Default::default());
     }
 
@@ -252,6 +258,17 @@ impl Tokenizer {
     /// Returns whether `text` repeats a passage of a note in which a date was moved.
     pub fn has_moved_date_in(&self, text: &str) -> bool {
         self.moved_dates.appear_in(text)
+    }
+
+    /// Returns whether `field` is for birthdays.
+    pub fn has_birthday_in(&self, field: &str) -> bool {
+        let rule = self.rules.for_column(field);
+        rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Birthday))
+    }
+
+    /// Returns whether `text` was shown as the birthday of the person with this `id`, and so is false.
+    pub fn is_moved_birthday(&self, id: &str, text: &str) -> bool {
+        self.moved_dates.is_birthday(id, text)
     }
 
     /// Returns the name and the value of each kept element in the FHIR resource that a program is about to write.
@@ -498,6 +515,13 @@ impl Tokenizer {
             };
             let is_thing =
                 first.person.is_none() && values.iter().all(|(class, _)| matches!(class, ValueClass::Id(..)));
+            if let Some((token, id)) =
+                id.filter(|_| self.has_relatives && values.iter().any(|(class, _)| class.is_name()))
+                && let Some(usual) = usual_spelling(id)
+            {
+                self.known_values
+                    .remember_spelling(*token, self.keys.person_token(&usual));
+            }
             self.known_values.remember(token, person, values.into_iter(), is_thing);
             if person.is_none() && first.person.is_some() {
                 self.known_values.withhold(token);
@@ -573,6 +597,8 @@ impl Tokenizer {
             Kind::Alias | Kind::Id | Kind::Person(_) if field.names_thing || is_word() => return None,
             // Notion has the id `title`, which is also a keyword of JSON schemas.
             Kind::Id if ["title", "name", "type", "description"].contains(&value) => return None,
+            // The keys of a lookup table are ordinary words, as in `smoking_status_id: never`.
+            Kind::Id if value.chars().all(char::is_alphabetic) && is_key_of_lookup(&field.rule.field) => return None,
             Kind::Alias => ValueClass::of_alias(&field.rule.field),
             // In FHIR, the identifiers of many results must not displace the patient's own.
             Kind::Id | Kind::IntegerId | Kind::Person(PersonForm::Token | PersonForm::Integer) => ValueClass::Id(
@@ -586,11 +612,20 @@ impl Tokenizer {
     }
 }
 
+/// Returns whether a field such as `status_id` refers to a list of choices.
+fn is_key_of_lookup(field: &str) -> bool {
+    const CHOICES: &str = "category class frequency kind laterality level method outcome priority reason result role route \
+                           severity side site state status type unit";
+    let is_choice = |word: &String| CHOICES.split(' ').any(|choice| choice == word);
+    matches!(&*field_words(field), [.., noun, last] if last == "id" && is_choice(noun))
+}
+
 /// Returns the part of a value that is looked for in text. A reference can describe its patient, as in `Ann Lee with asthma`.
 fn searched_part(field: &Field) -> &str {
     let value = field.value.canonical();
     let parts = value
         .split_once(" with ")
+        .or_else(|| value.split_once(", the "))
         .filter(|_| field.is_display() && field.referenced_patient.is_some());
     parts.map_or(value, |(name, _)| name)
 }

@@ -10,6 +10,10 @@ fn the_id_of_a_user_or_a_visit_does_not_bring_an_erased_person_back() {
         let mut run = Run::with_keys(rules("id=person; name=name; dob=birthday; code=keep"), true, version);
         run.release("3");
         assert!(run.hide("id,dob,user.id,code\n3,1980-05-15,3,B20\n").contains("B20"));
+        assert!(
+            run.hide("id,dob,hl7_patient_id,code\n3,1980-05-15,7,B20\n")
+                .contains("B20")
+        );
         for table in [
             "id,dob,user.id,code\n7,1980-05-15,3,B20\n",
             "id,dob,member.id,code\n3,1980-05-15,7,B20\n",
@@ -23,6 +27,12 @@ fn the_id_of_a_user_or_a_visit_does_not_bring_an_erased_person_back() {
             "id,subject.reference,code\n3,Patient/7,B20\n",
             "id,relationships.patient.data.id,code\n3,7,B20\n",
             "id,patient_id.value,code\n3,7,B20\n",
+            "id,patients.0.id,code\n3,7,B20\n",
+            "id,patients[0].id,patients[1].id,code\n3,3,7,B20\n",
+            "id,patients/1/id,code\n3,7,B20\n",
+            "id,patient_ids.0,code\n3,7,B20\n",
+            "id,patient2Id,code\n3,7,B20\n",
+            "id,dob,children.0.id,code\n3,1980-05-15,7,B20\n",
         ] {
             assert!(!run.hide(table).contains("B20"), "{table}");
         }

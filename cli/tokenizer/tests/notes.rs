@@ -701,14 +701,16 @@ fn a_note_keeps_a_prescribed_drug_and_an_answer_in_place_of_a_phone_number() {
 
 #[test]
 fn a_relatives_id_can_be_in_a_list_in_another_spelling_or_kept() {
-    for (kinds, id) in [
-        ("id=person; mother_id=person other", "3;1"),
-        ("id=person; mother_id=person other", "001"),
-        ("id=person keep; mother_id=keep", "1"),
+    for (kinds, own_id, id) in [
+        ("id=person; mother_id=person other", "1", "3;1"),
+        ("id=person; mother_id=person other", "1", "001"),
+        ("id=person; mother_id=person other", "001", "1"),
+        ("id=person; mother_id=person other", "001", "01"),
+        ("id=person keep; mother_id=keep", "1", "1"),
     ] {
         let mut run = Run::with_keys(rules(&format!("{kinds}; name=name; note=text")), false, KeyVersion::Two);
         let shown = run.hide(&format!(
-            "id,mother_id,name,note\n1,,Eve Stone,well\n2,{id},Tim Ray,Eve came\n"
+            "id,mother_id,name,note\n{own_id},,Eve Stone,well\n2,{id},Tim Ray,Eve came\n"
         ));
         assert!(blank(&shown).ends_with(",_ came\n"), "{shown}");
     }

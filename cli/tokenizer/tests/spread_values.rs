@@ -70,3 +70,26 @@ fn a_time_in_a_note_loses_its_summer_offset() {
         );
     }
 }
+
+#[test]
+fn a_highlight_inside_a_name_does_not_hide_it() {
+    let mut run = Run::new("id=person; name=name; note=text");
+    for note in [
+        r#"<span class="hit">Kow</span>alski came"#,
+        r#"Kow<span class="hit">alski</span> came"#,
+        "**Kow**alski came",
+        "Ko<u>wal</u>ski came",
+    ] {
+        let shown = run.json(&json!({"id": 7, "name": "Ann Kowalski", "note": note}));
+        let shown = blank(shown["note"].as_str().unwrap());
+        assert!(
+            !shown.contains("Ko") && !shown.contains("ski") && shown.ends_with(" came"),
+            "{shown}"
+        );
+    }
+    let note = "<i>E. coli</i>s and 2**n stay";
+    assert_eq!(
+        run.json(&json!({"id": 7, "name": "Ann Kowalski", "note": note}))["note"],
+        note
+    );
+}

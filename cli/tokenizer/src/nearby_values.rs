@@ -1,0 +1,109 @@
+//! Finds the values in a prompt that count only near their person's name or id: birthdays, and identifiers with other
+//! punctuation. Elsewhere, such a date may be another person's stand-in.
+
+use std::collections::{BTreeSet, HashSet};
+use std::ops::Range;
+
+use crate::REPLACEMENTS_MAX;
+use crate::birthdays::{find_birthday, find_days};
+use crate::keys::{Keys, PersonToken};
+use crate::known_person::KnownPerson;
+use crate::known_values::{KnownValues, REGROUPED_VALUES_MAX};
+use crate::text::{Finding, FoldedText, Replacement, words};
+use crate::value_classes::ValueClass;
+use crate::value_forms::find_with_other_separators;
+
+/// The length of the blocks into which a text is divided. A value is near a name in its own block or in a neighbouring one.
+const BLOCK_BYTES: usize = 500;
+/// The length from which a word with digits may be a kept id, and is no day or dose.
+const KEPT_ID_BYTES_MIN: usize = 3;
+/// The number of people who are tried for one date. More share only a placeholder such as 1900-01-01.
+const PEOPLE_PER_DAY_MAX: usize = 64;
+
+impl KnownValues {
+    /// Finds such values, near the `findings` for names and ids.
+    pub(crate) fn find_values_near(&self, text: &str, findings: &[Finding], keys: &Keys) -> Vec<Finding> {
+        let named_people = findings.iter().filter_map(|finding| match &finding.replacement {
+            Replacement::Field(_, Some(person)) => Some((finding.range.start / BLOCK_BYTES, person.token())),
+            _ => None,
+        });
+        let mut places: BTreeSet<(usize, PersonToken)> = named_people.collect();
+        places.extend(self.people_beside_their_birthdays(text, keys));
+        let mut values = Vec::new();
+        for (block, person) in places {
+            let Some(known) = self.of_person(person) else { continue };
+            let window = around(text, block);
+            let in_text = |(range, class): (Range<usize>, ValueClass)| {
+                Finding::new(
+                    window.start + range.start..window.start + range.end,
+                    known.replacement(class),
+                )
+            };
+            values.extend(find_values(known, &text[window.clone()]).into_iter().map(in_text));
+            if values.len() > REPLACEMENTS_MAX {
+                break;
+            }
+        }
+        values
+    }
+
+    /// Returns the people whose birthday is near their name or their id, each with its block. No finding says whose that is
+    /// if they have a namesake, were erased, or keep their id.
+    fn people_beside_their_birthdays(&self, text: &str, keys: &Keys) -> Vec<(usize, PersonToken)> {
+        let folded = FoldedText::new(text);
+        let days = find_days(&folded.text).filter_map(|(range, day)| Some((folded.original(range)?.start, day)));
+        let days = days
+            .map(|(start, day)| (start / BLOCK_BYTES, day))
+            .filter(|(_, day)| self.born_on(*day).next().is_some());
+        let days = Vec::from_iter(BTreeSet::from_iter(days));
+        let mut people = Vec::new();
+        for days in days.chunk_by(|first, second| first.0 == second.0) {
+            let Some((block, _)) = days.first() else { continue };
+            let window = &text[around(text, *block)];
+            let folded = FoldedText::new(window);
+            let nearby_words: HashSet<&str> = words(&folded.text).collect();
+            let ids = window.split(|sign: char| !sign.is_alphanumeric() && sign != '-');
+            let ids: HashSet<&str> = ids
+                .filter(|id| id.len() >= KEPT_ID_BYTES_MIN && id.contains(char::is_numeric))
+                .collect();
+            let nearby_people: HashSet<PersonToken> = ids.into_iter().map(|id| keys.person_token(id)).collect();
+            let has_name = |known: &KnownPerson| {
+                let own_words: HashSet<&str> = known.names().flat_map(words).collect();
+                own_words.intersection(&nearby_words).nth(1).is_some()
+            };
+            let is_named = |person| nearby_people.contains(&person) || self.of_person(person).is_some_and(has_name);
+            let candidates = days
+                .iter()
+                .flat_map(|(_, day)| self.born_on(*day).take(PEOPLE_PER_DAY_MAX));
+            people.extend(
+                candidates
+                    .filter(|person| is_named(*person))
+                    .map(|person| (*block, person)),
+            );
+        }
+        people
+    }
+}
+
+/// Returns the range of `block` and its neighbours in `text`.
+fn around(text: &str, block: usize) -> Range<usize> {
+    text.floor_char_boundary(block.saturating_sub(1) * BLOCK_BYTES)..text.floor_char_boundary((block + 2) * BLOCK_BYTES)
+}
+
+/// Finds the birthdays of one person in `text`, and their identifiers with other punctuation.
+fn find_values(known: &KnownPerson, text: &str) -> Vec<(Range<usize>, ValueClass)> {
+    let folded = FoldedText::new(text);
+    let birthdays = known
+        .birthdays()
+        .flat_map(|birthday| find_birthday(birthday, &folded.text));
+    let birthdays = birthdays.filter_map(|range| Some((folded.original(range)?, ValueClass::Birthday)));
+    let identifiers = known
+        .values
+        .iter()
+        .filter(|(class, _)| matches!(class, ValueClass::Id(..)));
+    let identifiers = identifiers.take(REGROUPED_VALUES_MAX).flat_map(|(class, value)| {
+        let ranges = find_with_other_separators(value, &folded.text);
+        ranges.filter_map(|range| Some((folded.whole_words(range)?, *class)))
+    });
+    birthdays.chain(identifiers).collect()
+}

@@ -1,0 +1,91 @@
+//! A rule that keeps a value does not show a personal one that has got into its place.
+
+use serde_json::json;
+use symbolon_tokenizer::{FHIR_RULES, KeyVersion, Rules};
+
+use crate::{Run, rules};
+
+#[test]
+fn a_heading_or_a_total_is_no_kept_id() {
+    let mut run = Run::new("id=person keep; ward=keep; amount=keep");
+    let shown = run.hide(
+        "id,ward,amount\n\"JONES,ANN\",,\nAB 1001,,7\n1001 Total,,157\nTotal for Ann Jones,,100\nDora Lee (DOB 1980-05-15),3,\n",
+    );
+    assert_eq!(shown, "id,ward,amount\nAB 1001,,7\n");
+}
+
+#[test]
+fn a_kept_id_is_not_that_of_an_account_or_an_insurance() {
+    let mut run = Run::with_keys(rules("id=person keep; dob=birthday"), false, KeyVersion::Two);
+    let shown = run.json(&json!({
+        "id": 78, "dob": "1981-05-15", "user": {"id": "bob@example.org"}, "insurance": {"member": {"id": "W123456789"}},
+    }));
+    assert_eq!(shown["id"], 78);
+    assert!(
+        !shown.to_string().contains("bob@") && !shown.to_string().contains("W123456789"),
+        "{shown}"
+    );
+}
+
+#[test]
+fn a_contact_or_a_referrer_can_still_be_an_erased_person() {
+    let mut run = Run::with_keys(
+        rules("id=person keep; dob=birthday; last_name=name; code=keep"),
+        true,
+        KeyVersion::Two,
+    );
+    run.release("1001");
+    let erased = json!({"id": 1002, "last_name": "Ray", "code": "B20"});
+    let patient = json!({"id": 1001, "dob": "1981-05-15", "contacts": [erased]});
+    for document in [patient.clone(), json!({"patients": [patient], "referred_by": erased})] {
+        assert!(!run.hide(&document.to_string()).contains("B20"), "{document}");
+    }
+}
+
+#[test]
+fn a_column_with_a_number_sign_is_not_kept_like_its_word() {
+    let table = "patient_id,Unit #\n7,M000123456\n";
+    assert!(!Run::new("patient_id=person; unit=keep").hide(table).contains("M000"));
+    assert!(Run::new("patient_id=person; Unit #=keep").hide(table).contains("M000"));
+}
+
+#[test]
+fn a_tag_a_system_and_the_base_of_a_reference_lose_the_patients_values() {
+    let mut run = Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), false, KeyVersion::Two);
+    let tags = ["Ann_Jones.pdf", "ann.jones@example.org", "follow_up"];
+    let tags = tags.map(|code| json!({"system": "https://clinic.example/tags", "code": code}));
+    let patient = run.json(&json!({
+        "resourceType": "Patient", "id": "778812345", "name": [{"family": "Jones", "given": ["Ann"]}],
+        "telecom": [{"system": "email", "value": "ann.jones@example.org"}], "meta": {"tag": tags},
+    }));
+    let condition = run.json(&json!({
+        "resourceType": "Condition", "subject": {"reference": "Patient/778812345", "display": "Ann Jones, the patient"},
+        "identifier": [{"system": "https://hub.example/summary?pid=778812345", "value": "4"}],
+        "encounter": {"reference": "https://phr.example/members/778812345/fhir/Encounter/4"},
+        "note": [{"text": "in the morning"}],
+    }));
+    let shown = format!("{patient} {condition}").to_lowercase();
+    assert!(!shown.contains("jones") && !shown.contains("778812345"), "{shown}");
+    assert!(
+        shown.contains("follow_up") && shown.contains("in the morning"),
+        "{shown}"
+    );
+}
+
+#[test]
+fn a_second_map_by_patient_loses_an_erased_one_and_the_author_of_an_export_is_nobody() {
+    let fields = "id=person; patient_id=person; name=name; last_name=name; diagnosis=keep";
+    let mut run = Run::with_keys(rules(fields), true, KeyVersion::Two);
+    run.release("1002");
+    let shown = run.json(&json!({
+        "patients": {"1001": {"patient_id": 1001, "name": "Ann Jones"}, "1002": {"patient_id": 1002, "name": "Bob Ray"}},
+        "diagnoses": {"1001": {"diagnosis": "B20"}, "1002": {"diagnosis": "I10"}},
+    }));
+    assert!(
+        !shown.to_string().contains("B20") && shown.to_string().contains("I10"),
+        "{shown}"
+    );
+    let patients = [1001, 1002].map(|id| json!({"id": id, "last_name": "Ray", "diagnosis": "I10"}));
+    let shown = run.json(&json!({"created_by": {"id": 1, "last_name": "Admin"}, "patients": patients}));
+    assert_eq!(shown["patients"].as_array().unwrap().len(), 1);
+}
