@@ -579,3 +579,79 @@ async fn a_name_goes_only_into_a_note_that_is_known_to_be_its_persons() {
         assert!(api.take_requests().contains("Smith"), "{body}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shown_birthday_and_the_integer_of_another_run_are_not_stored() {
+    let world = World::with_rule_set(
+        "--key prod/clinic --rule 'doctor_id=id integer' --rule code=keep --rule dob=birthday --rule id=person",
+    )
+    .await;
+    let (api, agent) = start_writer(&world);
+    api.respond(JSON_HEAD, br#"{"id":77,"dob":"1980-05-15","doctor_id":8}"#);
+    let shown = agent.curl("$clinic/patients/77");
+    let patient: Value = serde_json::from_str(&shown[shown.find('{').unwrap()..=shown.rfind('}').unwrap()]).unwrap();
+    let birthday = patient["dob"].as_str().unwrap();
+    let stale_id = 428_191_000_124_101_u64;
+    let id = patient["id"].to_string().replace('"', "'");
+    for (body, expected) in [
+        (
+            json!({"id": patient["id"], "dob": birthday}),
+            ["403", "repeats the birthday"],
+        ),
+        (
+            json!({"sql": format!("UPDATE patients SET dob = '{birthday}' WHERE id = {id}")}),
+            ["403", "repeats the birthday"],
+        ),
+        (json!({"dob": birthday}), ["200", "OK"]),
+        (json!({"doctor_id": stale_id}), ["403", "has not given out"]),
+        (
+            json!({"sql": format!("DELETE FROM visits WHERE doctor_id <> {stale_id}")}),
+            ["403", "has not given out"],
+        ),
+        (
+            json!({"dob": "1990-01-02", "doctor_id": patient["doctor_id"], "code": stale_id}),
+            ["200", "OK"],
+        ),
+    ] {
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        agent.expect("--json @body.json $clinic/patients", expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_reaches_no_procedure_and_no_patched_field_of_an_unknown_person() {
+    let world = World::with_rule_set(
+        "--key prod/clinic --rule covid-19-result=keep --rule status=keep --rule patient_id=person",
+    )
+    .await;
+    let (api, agent) = start_writer(&world);
+    api.respond(JSON_HEAD, br#"{"patient_id":"77","name":"Smith"}"#);
+    let patient = agent.curl("$clinic/patients/77");
+    let name = after(&patient, r#""name":""#);
+    for (method, body, reason) in [
+        ("PATCH", json!({"covid-19-result": name}), "show unchanged"),
+        ("PATCH", json!({"visit-0-status": name}), "show unchanged"),
+        ("PATCH", json!({"remark": name}), "whose record it is"),
+        (
+            "POST",
+            json!({"sql": format!("SELECT * FROM set_status(9, '{name}')")}),
+            "which column",
+        ),
+        (
+            "POST",
+            json!({"sql": format!("{{call set_status(9, '{name}')}}")}),
+            "which column",
+        ),
+        (
+            "POST",
+            json!({"sql": format!("-- save\nCALL set_status(9, '{name}')")}),
+            "which column",
+        ),
+    ] {
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        agent.expect(
+            &format!("-X {method} --json @body.json $clinic/visits/9"),
+            ["403", reason],
+        );
+    }
+}

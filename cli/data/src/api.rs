@@ -127,6 +127,8 @@ impl ApiFilter {
         }
         let mut origin = Origin::new(&self.issued, !matches!(head.method, Method::GET | Method::HEAD));
         origin.path = head.uri.path().to_owned();
+        // Unlike POST, these methods never search.
+        origin.unsafe_fields.notes.are_stored = matches!(head.method, Method::PUT | Method::PATCH);
         self.session.check_no_prompt(&origin.path, &body).map_err(forbidden)?;
         self.session.check_no_mcp(&body).map_err(forbidden)?;
         let (uri, link) = self.restore_address(target, head, &mut origin)?;

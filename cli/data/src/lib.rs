@@ -26,6 +26,7 @@ mod rule_set;
 mod rule_set_folders;
 pub mod seen;
 mod session;
+mod stale_integers;
 mod update_expressions;
 mod write_conditions;
 mod write_scripts;

@@ -48,6 +48,8 @@ pub struct Origin {
     pub(crate) restored: Vec<RestoredValue>,
     /// Those values, and the ids in a link that the request follows.
     pub(crate) restored_texts: BTreeSet<String>,
+    /// The numbers in the request that have the form of an integer stand-in.
+    pub(crate) possible_stand_ins: BTreeSet<String>,
     /// The searches for those values in the response.
     pub(crate) echoes: Vec<OpenRequest>,
     topic: OnceLock<Topic>,

@@ -1,21 +1,25 @@
 //! The checks that a request to an API or a tool must pass, so that it neither stores a false value nor gives away a real one.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::json::Members;
 use symbolon_cli_common::output::printable;
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{KeyVersion, Rules, ids_in_cell, is_integer_stand_in};
+use symbolon_tokenizer::{KeyVersion, RestoredValue, Rules, ids_in_cell, is_integer_stand_in, unescape};
 
 use crate::named_people::PEOPLE_MAX;
 use crate::prompts::PROMPT_PATHS;
 use crate::session::refused;
+use crate::stale_integers::possible_stand_ins;
 use crate::written_notes::NoteRisk;
 use crate::{Origin, Session, SharedStandIns};
 
 impl Session {
     /// Notes a field of `json` that must not be stored, if the request can write.
     pub(crate) fn check_fields(&self, origin: &mut Origin, json: &str) -> Result<(), symbolon_tokenizer::Error> {
+        self.note_possible_stand_ins(origin, &unescape(json));
         if !origin.may_write {
             return Ok(());
         }
@@ -29,9 +33,38 @@ impl Session {
     /// Does the same for a query or a form, and for the path.
     pub(crate) fn check_parameters(&self, origin: &mut Origin, form: &str) {
         let path = origin.path.clone();
+        self.note_possible_stand_ins(origin, &path);
+        for (name, value) in form_urlencoded::parse(form.as_bytes()) {
+            self.note_possible_stand_ins(origin, &format!("{name} {value}"));
+        }
         if let Some(mut checker) = origin.field_checker(&self.tokenizer.lock()) {
             checker.check_path(&path);
             checker.check_form(&path, form);
+        }
+    }
+
+    fn note_possible_stand_ins(&self, origin: &mut Origin, text: &str) {
+        let numbers = self.with_rules(|rules| possible_stand_ins(text, rules));
+        origin.possible_stand_ins.extend(numbers.into_iter().map(str::to_owned));
+    }
+
+    /// Fails if a request has an integer that another run may have given out. It would select or store a false id.
+    fn check_integers(&self, origin: &Origin) -> Result<(), Error> {
+        let given_out: BTreeSet<&str> = origin.restored.iter().map(RestoredValue::stand_in).collect();
+        let has_person_integers = self.with_rules(Rules::have_person_integers);
+        let people = origin.named_people.iter().filter(|id| is_integer_stand_in(id));
+        let people: BTreeSet<&String> = people.collect();
+        let others = origin
+            .possible_stand_ins
+            .iter()
+            .filter(|number| !people.contains(number));
+        let mut numbers = others.chain(people.iter().copied().filter(|_| has_person_integers));
+        match numbers.find(|number| !given_out.contains(number.as_str()) && !origin.restored_texts.contains(*number)) {
+            Some(number) if self.tokenizer.lock().keys().version() == KeyVersion::Two => Err(usage(format!(
+                "{number} may be a stand-in that this run has not given out; fetch the record again, or if it is a real value, \
+                 write it after the name of its field"
+            ))),
+            _ => Ok(()),
         }
     }
 
@@ -54,8 +87,26 @@ impl Session {
         }
     }
 
+    /// Fails if a write would give a person whom it names the stand-in of their own birthday.
+    fn check_birthdays(&self, origin: &Origin) -> Result<(), Error> {
+        let tokenizer = self.tokenizer.lock();
+        let ids = origin
+            .named_people
+            .iter()
+            .chain(&origin.restored_texts)
+            .take(PEOPLE_MAX);
+        let is_moved = |birthday: &&String| ids.clone().any(|id| tokenizer.is_moved_birthday(id, birthday));
+        match origin.unsafe_fields.birthdays.iter().find(is_moved) {
+            Some(birthday) if tokenizer.keys().version() == KeyVersion::Two => Err(usage(format!(
+                "this write repeats the birthday {}, which was moved, and would store it so; leave that field out",
+                printable(birthday)
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     /// Fails if a request has the values of a person who was erased or denied after the program got their stand-ins, or
-    /// if it names more people than can be checked, or anybody by the integer of another run, or could store a moved date.
+    /// if it names more people than can be checked, or has the integer of another run, or could store a moved date.
     pub async fn check_request(&self, origin: &Origin) -> Result<(), Error> {
         self.check_dates(origin)?;
         let people_count: usize = origin.named_people.iter().map(|id| ids_in_cell(id).len().max(1)).sum();
@@ -64,16 +115,8 @@ impl Session {
                 "a request may name at most {PEOPLE_MAX} people; split it"
             )));
         }
-        // It would select nobody, and an empty list would pass for the person's.
-        let is_foreign = |id: &String| is_integer_stand_in(id) && !origin.restored_texts.contains(id);
-        if origin.named_people.iter().any(is_foreign)
-            && self.tokenizer.lock().keys().version() == KeyVersion::Two
-            && self.with_rules(Rules::have_person_integers)
-        {
-            return Err(usage(
-                "this request names a person by a stand-in that this run has not given out; fetch the record again",
-            ));
-        }
+        self.check_integers(origin)?;
+        self.check_birthdays(origin)?;
         let refusals = self.refusals_among(origin.owners.clone()).await?;
         refusals.into_values().next().map_or(Ok(()), Err)
     }

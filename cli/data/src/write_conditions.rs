@@ -15,10 +15,14 @@ pub(crate) fn has_conditions(name: &str) -> bool {
 /// Returns whether `statement` is SQL that only calls a procedure or a function, which may store its arguments anywhere.
 pub(crate) fn is_call(statement: &str) -> bool {
     static CALL: LazyLock<Regex> = LazyLock::new(|| {
-        compile(r#"(?i-u)(?:^|;)\s*(?:(?:call|select)\s+[\w."`]+\s*\(|exec(?:ute)?\s+[\w.\[\]]+\s*[('@?:$])"#)
+        compile(
+            r#"(?i-u)(?:^|[;{]|--(?u:.*)\n|\*/)\s*(?:(?:call|select)\s+[\w."`]+\s*\(|exec(?:ute)?\s+[\w.\[\]]+\s*[('@?:$])"#,
+        )
     });
     static TABLE: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is-u)^\s*select\b(?u:[^']|'[^']*')*\bfrom\b"));
-    CALL.is_match(statement) && !TABLE.is_match(statement)
+    static FUNCTION_AS_TABLE: LazyLock<Regex> =
+        LazyLock::new(|| compile(r"(?i-u)^\s*select\s+\*\s+from\s+[\w.]+\s*\("));
+    FUNCTION_AS_TABLE.is_match(statement) || CALL.is_match(statement) && !TABLE.is_match(statement)
 }
 
 /// Returns whether a member is like the neutrophils in `"NE": 4.1` or the theatre in `"OR": "Room 3"`.

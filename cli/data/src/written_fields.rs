@@ -50,6 +50,8 @@ pub(crate) struct UnsafeFields {
     pub(crate) notes: WrittenNotes,
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
+    /// The values for fields with birthdays, which may be their stand-ins.
+    pub(crate) birthdays: BTreeSet<String>,
 }
 
 /// Searches the parts of a request, as the program has written them.
@@ -370,8 +372,12 @@ impl<'a> FieldChecker<'a> {
             return self.check_kept(field, text);
         }
         let (stored, has_values) = (stored_values(text, self.tokenizer.rules()), !self.restored.is_empty());
-        for value in stored.iter().flatten().filter(|_| has_values) {
+        for value in stored.iter().flatten() {
             let text = value.literals.join(" ");
+            if !has_values {
+                self.check_birthday(value.column.as_deref().unwrap_or_default(), &text);
+                continue;
+            }
             if value.has_placeholder || self.has_stand_in(&text) {
                 self.found.notes.extend_reach(value.reach);
             }
@@ -499,6 +505,9 @@ impl<'a> FieldChecker<'a> {
         let rules = self.tokenizer.rules();
         let is_new_value =
             |stem: &&str| stem.starts_with(|sign: char| !sign.is_lowercase()) && !rules.have_rule_for(field);
+        let field = without_form_prefix(field)
+            .filter(|_| !rules.have_rule_for(field))
+            .unwrap_or(field);
         // `new_status` goes to `status`.
         let field = field.strip_prefix("new").filter(is_new_value).unwrap_or(field);
         !SEARCH_FIELDS.contains(&field) && (rules.keep_wherever_ruled(field) || field == "code" && rules.is_fhir)
@@ -506,6 +515,7 @@ impl<'a> FieldChecker<'a> {
 
     /// Notes a `text` that `field` must not store.
     fn check_kept(&mut self, field: &str, text: &str) {
+        self.check_birthday(field, text);
         if self.restored.is_empty() {
             return;
         }
@@ -517,6 +527,13 @@ impl<'a> FieldChecker<'a> {
         }
         if self.found.kept_field.is_none() && self.is_kept(field) && self.has_stand_in(text) {
             self.found.kept_field = Some(field.to_owned());
+        }
+    }
+
+    fn check_birthday(&mut self, field: &str, text: &str) {
+        let has_room = self.found.birthdays.len() < PEOPLE_MAX && text.len() <= NAME_BYTES_MAX;
+        if has_room && !self.is_search && !self.is_in_condition && self.tokenizer.has_birthday_in(field) {
+            self.found.birthdays.insert(text.trim_matches(['\'', '"']).to_owned());
         }
     }
 }
@@ -587,11 +604,25 @@ fn with_parsed_members(members: &[(String, Value)]) -> Value {
 }
 
 /// Returns the field to which a path such as `patient[status]` or `/tags/0` leads.
-fn last_name_in(path: &str) -> &str {
+fn last_name_in(mut path: &str) -> &str {
+    // MongoDB names the items of a list, as in `tags.$[item]`.
+    while let Some((list, _)) = path.rsplit_once(".$[").filter(|(_, item)| !item.contains('.')) {
+        path = list;
+    }
     let mut names = path.rsplit(['[', ']', '/', '.']);
-    names
+    let name = names
         .find(|name| name.contains(char::is_alphabetic))
-        .unwrap_or_default()
+        .unwrap_or_default();
+    // SCIM puts the URN of a schema before the name.
+    let after_urn = name.rsplit_once(':').filter(|_| path.starts_with("urn:"));
+    after_urn.map_or(name, |(_, name)| name)
+}
+
+/// Returns the `status` of `visit-0-status`, as Django calls a field in a list of forms.
+fn without_form_prefix(field: &str) -> Option<&str> {
+    let (_, rest) = field.split_once('-')?;
+    let (number, name) = rest.split_once('-')?;
+    number.parse::<u32>().is_ok().then_some(name)
 }
 
 /// Returns the field that ends a path such as `/patients/7/status.json` or `/Patients(7)/status/$value`.
@@ -603,4 +634,22 @@ fn field_in_path(path: &str) -> &str {
 /// Returns whether a request for `path` only looks for records.
 fn is_search(path: &str) -> bool {
     ["search", "_search", "_find"].contains(&last_name_in(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_field_is_found_behind_a_schema_and_before_an_item() {
+        for path in [
+            "urn:ietf:params:scim:schemas:extension:enterprise:2.0:User:blood-type",
+            "urn:example:User:profile.blood-type",
+            "visits.$[visit].blood-type.$[item].$[]",
+            "patient[blood-type][0]",
+        ] {
+            assert_eq!(last_name_in(path), "blood-type", "{path}");
+        }
+        assert_eq!(without_form_prefix("visit-10-blood-type"), Some("blood-type"));
+    }
 }

@@ -83,7 +83,10 @@ fn remove_personal_values(schema: &mut Value, session: &Session) {
             }) {
                 remove_values(argument, &mut references);
             }
-            allow_tokens(argument, session.with_rules(|rules| rules.give_tokens_to(name)));
+            allow_tokens(
+                argument,
+                session.with_rules(|rules| rules.give_tokens_to(name) || rules.have_integer_stand_in(name)),
+            );
         }
         match value {
             Value::Array(items) => pending.extend(items),
@@ -128,7 +131,17 @@ fn allow_tokens(schema: &mut Value, has_tokens: bool) {
         Value::Object(members) => {
             let format = members.get("format").and_then(Value::as_str);
             if has_tokens || format.is_some_and(|format| format == "email" || format.starts_with("uuid")) {
-                members.retain(|name, _| !["format", "pattern", "minLength", "maxLength"].contains(&name.as_str()));
+                members.retain(|name, _| {
+                    ![
+                        "format",
+                        "pattern",
+                        "minLength",
+                        "maxLength",
+                        "maximum",
+                        "exclusiveMaximum",
+                    ]
+                    .contains(&name.as_str())
+                });
             }
             for name in ["items", "anyOf", "allOf"] {
                 if let Some(inner) = members.get_mut(name) {
@@ -150,7 +163,7 @@ mod tests {
     fn an_argument_that_gets_tokens_loses_its_pattern_and_a_date_keeps_its_format() {
         for (mut schema, has_tokens, expected) in [
             (
-                json!({"type": "string", "pattern": "^MR", "maxLength": 9}),
+                json!({"type": "string", "pattern": "^MR", "maxLength": 9, "maximum": 9}),
                 true,
                 json!({"type": "string"}),
             ),

@@ -99,6 +99,7 @@ fn with_operator_words(filter: &str) -> String {
 
 /// Adds the ids in a filter such as `patient_id eq 7`, `patient_id in (7,8)` or `{"patient_id": 7}`.
 pub(super) fn in_filter(filter: &str, subject: &str, rules: &Rules, ids: &mut Vec<String>) {
+    let has_optional_person = has_optional_term(filter, |field| names_people(field, subject, rules));
     let filter = with_operator_words(filter);
     let (mut named, mut count_since_name) = (Vec::new(), None);
     let (mut has_operator, mut is_call, mut is_in_list) = (false, false, false);
@@ -131,9 +132,27 @@ pub(super) fn in_filter(filter: &str, subject: &str, rules: &Rules, ids: &mut Ve
     }
     add_all(
         named,
-        selects_others(&filter, |word| names_people(word, subject, rules)),
+        has_optional_person || selects_others(&filter, |word| names_people(word, subject, rules)),
         ids,
     );
+}
+
+/// Returns whether a term such as `patient_id:7` has a neighbour without an `AND` between them. Lucene takes that for "or".
+fn has_optional_term(filter: &str, is_person: impl Fn(&str) -> bool) -> bool {
+    let names_person = |term: &str| {
+        let parts = term.trim_start_matches('(').split_once(':');
+        parts.is_some_and(|(field, id)| field.starts_with(char::is_alphabetic) && !id.is_empty() && is_person(field))
+    };
+    let is_and = |term: &str| term == "AND" || term == "&&";
+    let terms: Vec<&str> = filter
+        .split_whitespace()
+        .filter(|term| !["(", ")"].contains(term))
+        .collect();
+    // JSON and GraphQL have colons too.
+    !filter.contains(['{', '='])
+        && terms
+            .array_windows()
+            .any(|[left, right]| names_person(left) && !is_and(right) || names_person(right) && !is_and(left))
 }
 
 /// Returns whether `filter` has an `or` beside or around a person field, or a `not` before one.
@@ -171,4 +190,27 @@ fn selects_others(filter: &str, is_person: impl Fn(&str) -> bool) -> bool {
 
 pub(crate) fn is_widening(word: &str) -> bool {
     WIDENING_WORDS.contains(&&*word.trim_start_matches(['$', '_']).to_lowercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_space_between_two_terms_may_mean_or() {
+        for (filter, is_optional) in [
+            ("patient_id:7 code:B20", true),
+            ("fever (patient_id:7)", true),
+            ("( patient_id:7 )", false),
+            ("patient_id:7 AND day:[a TO b]", false),
+            ("+patient_id:7 code:B20", false),
+            ("{visits(patient_id:7 first:9) {id}}", false),
+        ] {
+            assert_eq!(
+                has_optional_term(filter, |field| field == "patient_id"),
+                is_optional,
+                "{filter}"
+            );
+        }
+    }
 }

@@ -70,7 +70,11 @@ impl RowIds {
         match result_columns(sql, &has_column) {
             Some(_) if joins_people_twice(sql, rules) => Some(Self::Mixed),
             Some(columns) if mix_things(&columns, rules) => Some(Self::Mixed),
-            Some(columns) if are_from_several_tables(&columns) && joins_through_other_person(sql, rules) => {
+            Some(columns)
+                if let tables = tables_of(&columns)
+                    && tables.len() > 1
+                    && joins_through_other_person(sql, &tables, rules) =>
+            {
                 Some(Self::Mixed)
             }
             Some(columns) => match Self::of_columns(&columns, rules)? {
@@ -193,9 +197,9 @@ fn joins_people_twice(sql: &str, rules: &Rules) -> bool {
     })
 }
 
-fn are_from_several_tables(columns: &[Column]) -> bool {
+fn tables_of(columns: &[Column]) -> BTreeSet<&str> {
     let sources = columns.iter().flat_map(|column| &column.sources);
-    sources.map(|source| &source.table).collect::<BTreeSet<_>>().len() > 1
+    sources.map(|source| &*source.table).collect()
 }
 
 /// Returns whether a row has the `columns` of two people, because their table is joined with itself.
@@ -301,7 +305,7 @@ mod tests {
                 "t,".repeat(200)
             ),
             "select doctor_id as id, dob from patients".to_owned(),
-            "from visits v join patients p on true select v.id, p.dob".to_owned(),
+            "from visits v join patients p on p.id = v.patient_id select v.id, p.dob".to_owned(),
             "select v.id from visits v !! patients p join wards".to_owned(),
             format!(
                 "with t0 as (select * from visits) {} select * from t29",
@@ -385,7 +389,7 @@ mod tests {
                 .unwrap()
                 .have_other_names()
         );
-        let join = "select v.patient_id, p.dob, d.name from visits v join patients p on true join doctors d on true";
+        let join = "select v.patient_id, p.dob, d.name from visits v join patients p on p.id = v.patient_id join doctors d on true";
         assert_eq!(row_ids(join), Some(RowIds::UnclearBesideOtherNames));
         assert_eq!(ids("d.name"), Some(RowIds::PeopleBesideOtherNames));
         assert_eq!(ids("p.name, d.name as doctor_name"), Some(RowIds::People));
@@ -415,7 +419,8 @@ mod tests {
             ("p.id, v.*", false),
             ("p.id + 1 as id", false),
         ] {
-            let sql = format!("select {column}, sum(v.amount) amount from patients p join visits v on true");
+            let sql =
+                format!("select {column}, sum(v.amount) amount from patients p join visits v on v.patient_id = p.id");
             assert_eq!(row_ids(&sql) == Some(RowIds::People), expected, "{sql}");
         }
     }
@@ -507,7 +512,7 @@ mod tests {
                 true,
             ),
             (
-                "select v.patient_id as id, p.dob from patients p join visits v on true",
+                "select v.patient_id as id, p.dob from patients p join visits v on v.patient_id = p.id",
                 false,
             ),
             ("select distinct(v.id), p.dob from visits v, patients p", true),
