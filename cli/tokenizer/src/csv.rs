@@ -59,7 +59,8 @@ pub(crate) fn parse_row(text: &str, separator: char, is_last: bool) -> Result<Op
 
 /// Does the same. If a cell `may_have_return`, only a line feed ends the row.
 fn parse_row_with(text: &str, separator: char, is_last: bool, may_have_return: bool) -> Result<Option<Row>, BadRow> {
-    let mut cells = Vec::new();
+    const USUAL_COLUMNS: usize = 16;
+    let mut cells = Vec::with_capacity(USUAL_COLUMNS);
     let mut rest = text;
     loop {
         if cells.len() >= COLUMNS_MAX {
@@ -617,7 +618,8 @@ impl Table {
 /// Appends `text`, which replaces `original`. Where that has a quotation mark as an ordinary character, its reader expects
 /// the same of the output.
 pub(crate) fn write_cell(text: &str, original: &str, was_quoted: bool, separator: char, output: &mut String) {
-    match was_quoted || text.contains([separator, '\r', '\n']) || text.contains('"') && !original.contains('"') {
+    let has_delimiter = [separator, '\r', '\n'].into_iter().any(|sign| text.contains(sign));
+    match was_quoted || has_delimiter || text.contains('"') && !original.contains('"') {
         true => output.extend(["\"", &text.replace('"', "\"\""), "\""]),
         false => output.push_str(text),
     }

@@ -52,17 +52,18 @@ impl UnescapedText {
     }
 
     fn decode_layer(original: &str) -> Option<Self> {
-        let may_have_escape = |byte| b"\\%&\x1b".contains(&byte);
+        // Each search for one character is faster than one for several.
+        let has_any = |signs: &[char]| signs.iter().any(|sign| original.contains(*sign));
         let has_highlight = || {
             original.match_indices(['<', '*']).any(|(start, _)| {
                 let (before, rest) = original.split_at(start);
                 skip_highlight(before, rest).is_some()
             })
         };
-        if !original.bytes().any(may_have_escape)
-            && !has_highlight()
-            && (original.is_ascii() || !original.contains(NON_BREAKING))
-        {
+        let may_have_escape = has_any(&['\\', '%', '&', '\x1b'])
+            || has_any(&['<', '*']) && has_highlight()
+            || !original.is_ascii() && has_any(&NON_BREAKING);
+        if !may_have_escape {
             return None;
         }
         let mut text = String::with_capacity(original.len());

@@ -121,10 +121,10 @@ const CREDENTIALS: [&str; 10] = ["DO", "OD", "PA", "PA-C", "NP", "RN", "PT", "OT
 /// it `is_name`.
 pub(crate) fn is_placeholder(value: &str, is_name: bool) -> bool {
     let is_placeholder_word = |word| PLACEHOLDERS.contains(&word) || PLACEHOLDER_WORDS.contains(&word);
-    let could_be_placeholder = words(value).nth(1).is_some() || PLACEHOLDERS.contains(&value);
+    let could_be_placeholder = || words(value).nth(1).is_some() || PLACEHOLDERS.contains(&value);
     ["(blank)", "(empty)", "(none)", "(unknown)", "[redacted]", "[removed]"].contains(&value)
         || !is_name && (RELATIONSHIPS.contains(&value) || STATES.contains(&value))
-        || could_be_placeholder && words(value).all(is_placeholder_word)
+        || words(value).all(is_placeholder_word) && could_be_placeholder()
 }
 
 /// Returns a full `name` without the degree in `Jane Roe, DO`. After a single word or capitals, that could be a name.

@@ -54,7 +54,7 @@ pub(crate) fn is_person_id(text: &str) -> bool {
     !is_rounded(text)
         && !is_formula_error
         // A search engine has marked a part of the id.
-        && !text.contains("</")
+        && !(text.contains('<') && text.contains("</"))
         && !PLACEHOLDERS
             .iter()
             .any(|placeholder| placeholder.eq_ignore_ascii_case(text))
@@ -121,7 +121,7 @@ pub(crate) fn is_rounded(text: &str) -> bool {
 
 /// Returns the id of the person to whom a link leads, as in `https://clinic.example/patients/7/` or `Patient/7`.
 pub fn id_in_link(link: &str) -> Option<&str> {
-    let path = link.split(['?', '#']).next()?;
+    let path = link.contains('/').then_some(link)?.split(['?', '#']).next()?;
     let path = path.split_once("/_history/").map_or(path, |(resource, _)| resource);
     let (folder, id) = path.trim_end_matches('/').rsplit_once('/')?;
     // This is a list of links.

@@ -63,6 +63,7 @@ impl Planner<'_> {
             return self.finish(Part::LeftOut, layout);
         }
         let mut parts = Vec::with_capacity(values.len());
+        self.fields.reserve_exact(rules.iter().flatten().count());
         let names = columns.names.iter().zip(&columns.headings);
         for (value, ((name, heading), rule)) in values.into_iter().zip(names.zip(rules)) {
             if rule.as_ref().is_none_or(|rule| rule.kind == Kind::Remove) && !name.is_empty() {

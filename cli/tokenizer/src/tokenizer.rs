@@ -623,10 +623,10 @@ fn is_key_of_lookup(field: &str) -> bool {
 /// Returns the part of a value that is looked for in text. A reference can describe its patient, as in `Ann Lee with asthma`.
 fn searched_part(field: &Field) -> &str {
     let value = field.value.canonical();
-    let parts = value
-        .split_once(" with ")
-        .or_else(|| value.split_once(", the "))
-        .filter(|_| field.is_display() && field.referenced_patient.is_some());
+    if !field.is_display() || field.referenced_patient.is_none() {
+        return value;
+    }
+    let parts = value.split_once(" with ").or_else(|| value.split_once(", the "));
     parts.map_or(value, |(name, _)| name)
 }
 

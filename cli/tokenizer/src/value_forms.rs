@@ -88,8 +88,9 @@ fn contents_of(class: ValueClass, value: &str) -> Vec<String> {
 /// Returns the `14 Harbor Street` of `14 Harbor Street Apt 4`.
 fn without_flat(street: &str) -> &str {
     let words = [" Apt ", " Apt. ", " Apartment ", " Flat ", " Suite ", " Unit ", " #"];
-    let start = words.iter().find_map(|word| street.split_once(word));
-    start.map_or(street, |(start, _)| start)
+    let mut spaces = street.match_indices(' ').map(|(start, _)| start);
+    let start = spaces.find(|start| words.iter().any(|word| street[*start..].starts_with(word)));
+    &street[..start.unwrap_or(street.len())]
 }
 
 fn usual_forms(class: ValueClass, value: &str) -> Vec<String> {
