@@ -101,6 +101,10 @@ async fn an_mcp_server_returns_only_stand_ins() {
             json!({"content": [], "structuredContent": {"id": 1, "name": "John Smith"}}),
             smith,
         ),
+        (
+            json!({"content": [{"text": rows}], "structuredContent": {"result": [{"type": "text", "text": rows}]}}),
+            smith,
+        ),
         (text("Error: duplicate key (name)=(Smith)"), "Error: duplicate key …"),
         (
             json!({"isError": true, "content": [{"text": "no such user John Smith"}]}),

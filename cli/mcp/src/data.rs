@@ -437,8 +437,9 @@ impl ToolDataFilter {
         let is_prose = members.into_iter().flatten().any(|(name, value)| {
             let is_alone = members.is_some_and(|members| members.len() == 1);
             let is_long = value.as_str().is_none_or(|text| text.contains([' ', ',', '\n']));
-            has_text_outside_objects(value)
-                && (name == "result" || is_alone && is_long || texts.contains(&value.as_str()))
+            is_alone && repeats_content(value, texts)
+                || has_text_outside_objects(value)
+                    && (name == "result" || is_alone && is_long || texts.contains(&value.as_str()))
         });
         let is_record = members.is_some_and(|members| {
             let has_sentence = |value: &Value| value.as_str().is_some_and(|text| text.split(' ').count() > 3);
@@ -539,6 +540,13 @@ fn is_wrapped_text(value: &Value, result: &Value) -> bool {
         content => content.as_str().is_some_and(is_long),
     };
     result.get("structuredContent") == Some(value) && value.get("result").is_some_and(has_text)
+}
+
+/// Returns whether `value` is a copy of the parts that have these `texts`, as Python's SDK makes of a tool's own parts.
+fn repeats_content(value: &Value, texts: &[Option<&str>]) -> bool {
+    let parts = value.as_array().into_iter().flatten();
+    let copies = parts.map(|part| part.get("text").and_then(Value::as_str));
+    !texts.is_empty() && !texts.contains(&None) && copies.eq(texts.iter().copied())
 }
 
 fn has_text_outside_objects(value: &Value) -> bool {
