@@ -522,7 +522,7 @@ fn a_certificate_cut_anywhere_is_refused() {
 
 #[test]
 fn a_giant_certificate_is_refused() {
-    let pair = KeyPair::generate().unwrap();
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate_with_names = |names: usize| {
         let names: Vec<String> = (0..names).map(|name| format!("node-{name:04}.example")).collect();
         let mut params = CertificateParams::new(names).unwrap();
