@@ -99,7 +99,7 @@ async fn check_omitted_payload(mut log: LogAdapter) -> Result<(), io::Error> {
     match &*streamed {
         [only] if kind_and_bytes(&only.payload).1.is_empty() && log.with_payload(only.clone())? == entry => Ok(()),
         _ => Err(io::Error::other(
-            "an entry has kept its payload, or has lost it for good",
+            "an entry still has its payload, or the payload cannot be read again",
         )),
     }
 }

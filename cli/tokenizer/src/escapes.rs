@@ -52,7 +52,7 @@ impl UnescapedText {
     }
 
     fn decode_layer(original: &str) -> Option<Self> {
-        // Each search for one character is faster than one for several.
+        // Searching for each character separately is faster than searching for a set of them.
         let has_any = |signs: &[char]| signs.iter().any(|sign| original.contains(*sign));
         let has_highlight = || {
             original.match_indices(['<', '*']).any(|(start, _)| {

@@ -169,7 +169,7 @@ impl KnownValues {
         self.spellings.insert(usual, person, 4 * ENTRY_OVERHEAD_BYTES);
     }
 
-    /// Returns the person whose id has the spelling with the token `usual` as its usual one.
+    /// Returns the person whose own record spells an id differently, as `001` for `1`. `usual` is the token for `1`.
     pub(crate) fn with_other_spelling(&self, usual: PersonToken) -> Option<PersonToken> {
         self.spellings.get(&usual).copied()
     }

@@ -17,7 +17,7 @@ use crate::value_forms::find_with_other_separators;
 const BLOCK_BYTES: usize = 500;
 /// The length from which a word with digits may be a kept id, and is no day or dose.
 const KEPT_ID_BYTES_MIN: usize = 3;
-/// The number of people who are tried for one date. More share only a placeholder such as 1900-01-01.
+/// The most people with the same birthday who are checked. Only a placeholder such as 1900-01-01 has more.
 const PEOPLE_PER_DAY_MAX: usize = 64;
 
 impl KnownValues {
@@ -55,7 +55,9 @@ impl KnownValues {
         let days = days
             .map(|(start, day)| (start / BLOCK_BYTES, day))
             .filter(|(_, day)| self.born_on(*day).next().is_some());
-        let days = Vec::from_iter(BTreeSet::from_iter(days));
+        let mut days: Vec<_> = days.collect();
+        days.sort_unstable();
+        days.dedup();
         let mut people = Vec::new();
         for days in days.chunk_by(|first, second| first.0 == second.0) {
             let Some((block, _)) = days.first() else { continue };

@@ -107,7 +107,7 @@ pub(crate) struct Place<'a> {
     pub(crate) may_be_value: bool,
     /// Whether the value stands beside a member such as `patients`.
     pub(crate) is_beside_people: bool,
-    /// Whether the value is a map with the same keys as that member.
+    /// Whether the value is a map that mostly has the keys of a map such as `patients` beside it.
     pub(crate) has_keys_of_people: bool,
     pub(crate) failure: Option<Failure>,
     /// Whether an enclosing object is certainly the record of its person.

@@ -444,7 +444,7 @@ impl Rules {
         self.have_person_integers() || self.have_kind(Kind::IntegerId)
     }
 
-    /// Returns whether a field of this `name` may get one.
+    /// Returns whether a field of this `name` may get an integer as its stand-in.
     pub fn have_integer_stand_in(&self, name: &str) -> bool {
         let kind = self.for_column(name).map(|rule| rule.kind);
         matches!(

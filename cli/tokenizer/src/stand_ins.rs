@@ -511,7 +511,7 @@ impl<'a> StandInWriter<'a> {
         let value = field.value.canonical();
         let may_have_value = match field.value {
             Scalar::Literal(_) => value.bytes().all(|byte| byte.is_ascii_digit()),
-            Scalar::Text(_) => is_long_local_code(field) || field.rule.field == "system" && has_own_part(value),
+            Scalar::Text(_) => is_long_local_code(field) || field.rule.field == "system" && may_have_id_in_url(value),
         };
         may_have_value && value.len() >= COUNTER_DIGITS_MAX && self.has_known_value(value, person)
     }
@@ -643,7 +643,7 @@ impl<'a> StandInWriter<'a> {
         let text = field.value.as_str();
         if let Some(reference) = Reference::parse(text) {
             // A personal health record has a server for each person.
-            if has_own_part(reference.prefix)
+            if may_have_id_in_url(reference.prefix)
                 && person.is_some_and(|person| self.has_known_value(reference.prefix, person))
             {
                 return None;
@@ -749,7 +749,7 @@ fn is_long_local_code(field: &Field) -> bool {
 }
 
 /// Returns whether a URL has a query, or a segment with several digits that may be an id. An OID has none.
-fn has_own_part(url: &str) -> bool {
+fn may_have_id_in_url(url: &str) -> bool {
     let may_be_id = |segment: &str| !segment.contains('.') && segment.matches(char::is_numeric).nth(1).is_some();
     url.contains('?') || url.split('/').skip(3).any(may_be_id)
 }
