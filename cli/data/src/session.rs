@@ -25,6 +25,9 @@ use crate::{Finder, Origin, RuleSet, SharedStandIns, named_people};
 
 /// The time that a finder may take before its documents' people are looked up again.
 const QUICK_SEARCH_MAX: Duration = Duration::from_secs(1);
+/// The number of records of a file that are in memory together. With so few, each step reuses the small blocks that the
+/// allocator has cached, which saves a fifth of the time.
+const RECORDS_PER_STEP: usize = 8;
 
 /// The settings of a [`Session`].
 #[derive(Clone)]
@@ -366,15 +369,25 @@ impl Session {
         input: &str,
         origin: &Origin,
     ) -> Result<Batch, Error> {
-        let mut batch = Batch::default();
-        let documents = self
-            .plan(reader, origin, &mut batch)
-            .map_err(|error| refused(input, &error))?;
-        let outcomes = self.tokenize(&documents, origin, &mut batch).await?;
-        let mut output = String::new();
-        for (document, outcome) in documents.into_iter().zip(outcomes) {
-            batch.shown_count += usize::from(matches!(outcome, Outcome::Shown(_)) && document.has_values());
-            reader.write(&document, &outcome, &mut output);
+        let (mut batch, mut output) = (Batch::default(), String::new());
+        // Stored people are looked up concurrently, so their records must be planned together.
+        let count_max = match self.options.serves_prompts || self.tokenizer.lock().keys().stores_people() {
+            true => usize::MAX,
+            false => RECORDS_PER_STEP,
+        };
+        loop {
+            let documents = self
+                .plan(reader, count_max, origin, &mut batch)
+                .map_err(|error| refused(input, &error))?;
+            let is_last_step = documents.len() < count_max;
+            let outcomes = self.tokenize(&documents, origin, &mut batch).await?;
+            for (document, outcome) in documents.into_iter().zip(outcomes) {
+                batch.shown_count += usize::from(matches!(outcome, Outcome::Shown(_)) && document.has_values());
+                reader.write(&document, &outcome, &mut output);
+            }
+            if is_last_step {
+                break;
+            }
         }
         reader
             .check_encodable(&output)
@@ -386,6 +399,7 @@ impl Session {
     fn plan(
         &self,
         reader: &mut RecordReader,
+        count_max: usize,
         origin: &Origin,
         batch: &mut Batch,
     ) -> Result<Vec<Document>, symbolon_tokenizer::Error> {
@@ -394,7 +408,9 @@ impl Session {
             reader.expect_unknown_headers();
         }
         let mut documents = Vec::new();
-        while let Some(record) = reader.next_record(&|cell| tokenizer.header_score(cell))? {
+        while documents.len() < count_max
+            && let Some(record) = reader.next_record(&|cell| tokenizer.header_score(cell))?
+        {
             let document = origin.plan(record, &mut tokenizer);
             batch.removed_fields.append(&mut tokenizer.take_removed_fields());
             documents.push(document);

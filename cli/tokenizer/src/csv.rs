@@ -618,8 +618,12 @@ impl Table {
 /// Appends `text`, which replaces `original`. Where that has a quotation mark as an ordinary character, its reader expects
 /// the same of the output.
 pub(crate) fn write_cell(text: &str, original: &str, was_quoted: bool, separator: char, output: &mut String) {
-    let has_delimiter = [separator, '\r', '\n'].into_iter().any(|sign| text.contains(sign));
-    match was_quoted || has_delimiter || text.contains('"') && !original.contains('"') {
+    // All separators are ASCII. Without an early exit, the compiler checks many bytes at once.
+    let (has_delimiter, has_quote) = text.bytes().fold((false, false), |(has_delimiter, has_quote), byte| {
+        let is_delimiter = (byte == separator as u8) | (byte == b'\r') | (byte == b'\n');
+        (has_delimiter | is_delimiter, has_quote | (byte == b'"'))
+    });
+    match was_quoted || has_delimiter || has_quote && !original.contains('"') {
         true => output.extend(["\"", &text.replace('"', "\"\""), "\""]),
         false => output.push_str(text),
     }

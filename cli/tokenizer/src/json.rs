@@ -26,7 +26,7 @@ impl Scalar {
 
     /// Returns the value without surrounding spaces, and without the `.0` that some programs append to integers.
     pub fn canonical(&self) -> &str {
-        let text = self.as_str().trim();
+        let text = trimmed(self.as_str());
         let is_integer = |text: &&str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         text.strip_suffix(".0").filter(is_integer).unwrap_or(text)
     }
@@ -48,6 +48,14 @@ impl Scalar {
             Self::Text(text) => serde_json::Value::from(text.as_str()).to_string(),
             Self::Literal(text) => text.clone(),
         }
+    }
+}
+
+/// Returns `text` without surrounding spaces. This is faster than [`str::trim`] if there are none.
+pub(crate) fn trimmed(text: &str) -> &str {
+    match text.as_bytes() {
+        [first, .., last] if first.is_ascii_graphic() && last.is_ascii_graphic() => text,
+        _ => text.trim(),
     }
 }
 
@@ -168,7 +176,9 @@ impl Value {
 }
 
 fn write_string(output: &mut String, text: &str) {
-    match text.bytes().any(|byte| matches!(byte, b'"' | b'\\' | ..b' ')) {
+    // Without an early exit, the compiler checks many bytes at once.
+    let needs_escape = |byte: u8| (byte == b'"') | (byte == b'\\') | (byte < b' ');
+    match text.bytes().fold(false, |has_any, byte| has_any | needs_escape(byte)) {
         true => output.push_str(&serde_json::Value::from(text).to_string()),
         false => output.extend(["\"", text, "\""]),
     }
