@@ -12,19 +12,6 @@ pub(crate) fn has_conditions(name: &str) -> bool {
     ["where", "filter", "filters", "criteria", "selector", "query"].contains(&name.trim_start_matches('$'))
 }
 
-/// Returns whether `statement` is SQL that only calls a procedure or a function, which may store its arguments anywhere.
-pub(crate) fn is_call(statement: &str) -> bool {
-    static CALL: LazyLock<Regex> = LazyLock::new(|| {
-        compile(
-            r#"(?i-u)(?:^|[;{]|--(?u:.*)\n|\*/)\s*(?:(?:call|select)\s+[\w."`]+\s*\(|exec(?:ute)?\s+[\w.\[\]]+\s*[('@?:$])"#,
-        )
-    });
-    static TABLE: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is-u)^\s*select\b(?u:[^']|'[^']*')*\bfrom\b"));
-    static FUNCTION_AS_TABLE: LazyLock<Regex> =
-        LazyLock::new(|| compile(r"(?i-u)^\s*select\s+\*\s+from\s+[\w.]+\s*\("));
-    FUNCTION_AS_TABLE.is_match(statement) || CALL.is_match(statement) && !TABLE.is_match(statement)
-}
-
 /// Returns whether a member is like the neutrophils in `"NE": 4.1` or the theatre in `"OR": "Room 3"`.
 pub(crate) fn may_be_abbreviation((name, value): &(String, Value)) -> bool {
     let is_plain =

@@ -11,10 +11,10 @@ use symbolon_tokenizer::{
 use crate::fhir_patches::patched_resources;
 use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
-    has_syntax_of_storing, is_graphql_request, may_have_statement, resembles_storing, stored_values,
+    has_syntax_of_storing, is_call, is_graphql_request, may_have_statement, resembles_storing, stored_values,
 };
 use crate::update_expressions::updated_attributes;
-use crate::write_conditions::{has_conditions, is_call, may_be_abbreviation, reach_of_mutation, widens_selection};
+use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
 

@@ -1,15 +1,15 @@
 //! Traces each column of the results of SQL back to the tables that it comes from.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use sqlparser::ast::{
-    Expr, FromTable, Ident, ObjectName, OutputClause, Query, SelectItem, SelectItemQualifiedWildcardKind, SetExpr,
-    SetOperator, Statement, TableAlias, TableFactor, TableObject, TableWithJoins, UpdateTableFromKind, Visit, Visitor,
-    WildcardAdditionalOptions,
+    Expr, FromTable, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, OutputClause, Query,
+    SelectItem, SelectItemQualifiedWildcardKind, SetExpr, SetOperator, Statement, TableAlias, TableFactor, TableObject,
+    TableWithJoins, UpdateTableFromKind, Visit, Visitor, WildcardAdditionalOptions,
 };
 
+use super::sql_equalities::Equality;
 use super::sql_parser::{last_part, with_statements};
 
 /// The name of the column that stands for all columns of a table.
@@ -27,9 +27,19 @@ pub(super) struct Source {
     pub(super) column: Option<String>,
     /// A number that differs for each time that the statement reads the table.
     pub(super) mention: u64,
+    /// Whether the values are counts, sums or averages.
+    pub(super) is_total: bool,
 }
 
 impl Source {
+    /// Returns the source as it is read by the mention of its table, or of its subquery, that has this `number`.
+    pub(super) fn renumbered(self, number: u64) -> Self {
+        Self {
+            mention: self.mention.wrapping_mul(1_000_003).wrapping_add(number),
+            ..self
+        }
+    }
+
     fn computed(self) -> Self {
         Self { column: None, ..self }
     }
@@ -44,34 +54,50 @@ pub(super) struct Column {
 
 /// A table or a subquery, under the name by which a query refers to it.
 #[derive(Clone)]
-struct Relation {
+pub(super) struct Relation {
     name: String,
     columns: Vec<Column>,
 }
 
-/// Returns the columns of all results of the statements in `sql`, or `None` if they cannot be traced. `has_column` says
-/// whether a table is known to have a column, which decides where a name without a table belongs.
-pub(super) fn result_columns(sql: &str, has_column: &(dyn Fn(&str, &str) -> bool + Sync)) -> Option<Vec<Column>> {
+/// What is known of the results of some statements.
+pub(super) struct Trace {
+    pub(super) columns: Vec<Column>,
+    pub(super) equalities: Vec<Equality>,
+    /// For each query that puts the columns of several relations into one row, their sources.
+    pub(super) joins: Vec<BTreeSet<Source>>,
+}
+
+/// Traces the results of the statements in `sql`, if that is possible. `has_column` says whether a table is known to have
+/// a column, which decides where a name without a table belongs.
+pub(super) fn trace(sql: &str, has_column: &(dyn Fn(&str, &str) -> bool + Sync)) -> Option<Trace> {
     with_statements(sql, |statements| {
         let mut tracer = Tracer {
             definitions: Vec::new(),
             outer_scope: Vec::new(),
             has_column,
-            mention_count: Cell::new(0),
+            mention_count: 0,
+            equalities: Vec::new(),
+            joins: Vec::new(),
         };
         let results: Option<Vec<_>> = statements.iter().map(|statement| tracer.statement(statement)).collect();
-        Some(results?.concat())
+        Some(Trace {
+            columns: results?.concat(),
+            equalities: tracer.equalities,
+            joins: tracer.joins,
+        })
     })
 }
 
-struct Tracer<'a> {
-    /// The subqueries that `WITH` has named, with the innermost last.
-    definitions: Vec<Relation>,
-    /// The relations before the current subquery, which that can read if it is `LATERAL`.
+pub(super) struct Tracer<'a> {
+    /// The subqueries that `WITH` has named, with the innermost last, and the equalities inside each.
+    definitions: Vec<(Relation, Range<usize>)>,
+    /// The relations around the current subquery, which that can read.
     outer_scope: Vec<Relation>,
     has_column: &'a dyn Fn(&str, &str) -> bool,
     /// The number of times that a table has been named.
-    mention_count: Cell<u64>,
+    mention_count: u64,
+    pub(super) equalities: Vec<Equality>,
+    joins: Vec<BTreeSet<Source>>,
 }
 
 impl Tracer<'_> {
@@ -93,11 +119,13 @@ impl Tracer<'_> {
                     UpdateTableFromKind::BeforeSet(tables) | UpdateTableFromKind::AfterSet(tables) => tables,
                 });
                 let scope = self.scope([&update.table].into_iter().chain(others))?;
+                self.note_condition(update.selection.as_ref(), &scope);
                 (scope, &update.returning, &update.output)
             }
             Statement::Delete(delete) => {
                 let (FromTable::WithFromKeyword(tables) | FromTable::WithoutKeyword(tables)) = &delete.from;
                 let scope = self.scope(tables.iter().chain(delete.using.iter().flatten()))?;
+                self.note_condition(delete.selection.as_ref(), &scope);
                 (scope, &delete.returning, &delete.output)
             }
             Statement::Merge(_) => return None,
@@ -116,12 +144,23 @@ impl Tracer<'_> {
     fn query(&mut self, query: &Query) -> Option<Vec<Column>> {
         let outer_count = self.definitions.len();
         for definition in query.with.iter().flat_map(|with| &with.cte_tables) {
-            let columns = self.query(&definition.query)?;
-            self.definitions.push(with_alias(columns, Some(&definition.alias))?);
+            let first_equality = self.equalities.len();
+            let relation = with_alias(self.query(&definition.query)?, Some(&definition.alias))?;
+            self.definitions.push((relation, first_equality..self.equalities.len()));
         }
         let columns = self.body(&query.body).filter(|_| query.pipe_operators.is_empty());
         self.definitions.truncate(outer_count);
         columns
+    }
+
+    /// Returns the sources of a subquery in an expression, which can read the relations in `scope`.
+    pub(super) fn subquery(&mut self, query: &Query, scope: &[Relation]) -> Option<BTreeSet<Source>> {
+        let (relation_count, definition_count) = (self.outer_scope.len(), self.definitions.len());
+        self.outer_scope.extend_from_slice(scope);
+        let columns = self.query(query);
+        self.outer_scope.truncate(relation_count);
+        self.definitions.truncate(definition_count);
+        Some(columns?.into_iter().flat_map(|column| column.sources).collect())
     }
 
     fn body(&mut self, body: &SetExpr) -> Option<Vec<Column>> {
@@ -134,6 +173,7 @@ impl Tracer<'_> {
         let mut columns = match first {
             SetExpr::Select(select) => {
                 let scope = self.scope(&select.from)?;
+                self.note_condition(select.selection.as_ref(), &scope);
                 self.projection(&select.projection, &scope)?
             }
             SetExpr::Query(query) => self.query(query)?,
@@ -145,6 +185,7 @@ impl Tracer<'_> {
                     table: String::new(),
                     column: None,
                     mention: 0,
+                    is_total: false,
                 };
                 let constant = Column {
                     name: String::new(),
@@ -167,12 +208,15 @@ impl Tracer<'_> {
     /// Returns the relations that a `FROM` clause joins.
     fn scope<'t>(&mut self, tables: impl IntoIterator<Item = &'t TableWithJoins>) -> Option<Vec<Relation>> {
         let factors = tables.into_iter().flat_map(|table| {
-            [&table.relation]
-                .into_iter()
-                .chain(table.joins.iter().map(|join| &join.relation))
+            let joins = table
+                .joins
+                .iter()
+                .map(|join| (&join.relation, Some(&join.join_operator)));
+            [(&table.relation, None)].into_iter().chain(joins)
         });
         let mut scope: Vec<Relation> = Vec::new();
-        for factor in factors {
+        for (factor, operator) in factors {
+            let earlier_count = scope.len();
             match factor {
                 TableFactor::Table { name, alias: None, .. } => scope.push(self.table(name)),
                 TableFactor::Table { name, alias, .. } => {
@@ -200,34 +244,36 @@ impl Tracer<'_> {
             let relations = scope.iter().chain(&self.outer_scope);
             let count: usize = relations.map(|relation| source_count(&relation.columns)).sum();
             (count <= SOURCES_MAX).then_some(())?;
+            if let Some(operator) = operator {
+                self.note_join(operator, &scope, earlier_count);
+            }
         }
         Some(scope)
     }
 
-    fn table(&self, name: &ObjectName) -> Relation {
+    fn table(&mut self, name: &ObjectName) -> Relation {
         let table = last_part(name);
-        let is_named = |relation: &&Relation| name.0.len() == 1 && relation.name.eq_ignore_ascii_case(table);
+        let is_named = |(relation, _): &&(Relation, _)| name.0.len() == 1 && relation.name.eq_ignore_ascii_case(table);
         let definition = self.definitions.iter().rfind(is_named);
-        let mut relation = definition.cloned().unwrap_or_else(|| whole_table(table));
-        self.mention_count.update(|count| count + 1);
-        let renumber = |source: Source| Source {
-            mention: source
-                .mention
-                .wrapping_mul(1_000_003)
-                .wrapping_add(self.mention_count.get()),
-            ..source
-        };
+        let (mut relation, equalities) = definition.cloned().unwrap_or_else(|| (whole_table(table), 0..0));
+        self.mention_count += 1;
+        let number = self.mention_count;
         for column in &mut relation.columns {
-            column.sources = std::mem::take(&mut column.sources).into_iter().map(renumber).collect();
+            let sources = std::mem::take(&mut column.sources).into_iter();
+            column.sources = sources.map(|source| source.renumbered(number)).collect();
         }
+        self.repeat_equalities(equalities, number);
         relation
     }
 
-    fn projection(&self, items: &[SelectItem], scope: &[Relation]) -> Option<Vec<Column>> {
+    fn projection(&mut self, items: &[SelectItem], scope: &[Relation]) -> Option<Vec<Column>> {
         let keeps_names =
             |options: &WildcardAdditionalOptions| options.opt_replace.is_none() && options.opt_rename.is_none();
-        let mut columns = Vec::new();
+        let (mut columns, mut totals) = (Vec::new(), Vec::new());
         for item in items {
+            if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
+                totals.extend(is_total(expr).then_some(columns.len()));
+            }
             match item {
                 SelectItem::UnnamedExpr(expr) => columns.push(Column {
                     name: column_name(expr)
@@ -256,10 +302,33 @@ impl Tracer<'_> {
             }
             (source_count(&columns) <= SOURCES_MAX).then_some(())?;
         }
+        self.note_row(&columns, scope);
+        for position in totals {
+            let sources = &mut columns.get_mut(position)?.sources;
+            let to_total = |source| Source {
+                is_total: true,
+                ..source
+            };
+            *sources = std::mem::take(sources).into_iter().map(to_total).collect();
+        }
         Some(columns)
     }
 
-    fn sources(&self, expr: &Expr, scope: &[Relation]) -> BTreeSet<Source> {
+    /// Notes the sources of `columns`, unless one relation in `scope` has them all. The totals of a subquery describe nobody.
+    fn note_row(&mut self, columns: &[Column], scope: &[Relation]) {
+        let sources = columns.iter().flat_map(|column| &column.sources);
+        let sources: BTreeSet<Source> = sources.filter(|source| !source.is_total).cloned().collect();
+        let has_all = |relation: &Relation| {
+            let own_sources = relation.columns.iter().flat_map(|column| &column.sources);
+            let mentions: BTreeSet<u64> = own_sources.map(|source| source.mention).collect();
+            sources.iter().all(|source| mentions.contains(&source.mention))
+        };
+        if !scope.iter().any(has_all) {
+            self.joins.push(sources);
+        }
+    }
+
+    fn sources(&mut self, expr: &Expr, scope: &[Relation]) -> BTreeSet<Source> {
         if let Some(name) = column_name(expr) {
             return self.look_up(name, scope);
         }
@@ -269,12 +338,17 @@ impl Tracer<'_> {
             .iter()
             .flat_map(|name| self.look_up(name, scope))
             .collect();
-        sources.extend(
-            references
-                .tables
-                .iter()
-                .flat_map(|name| all_sources(&[self.table(name)])),
-        );
+        let mut subqueries = Subqueries {
+            tracer: self,
+            scope,
+            depth: 0,
+            sources: &mut sources,
+        };
+        if expr.visit(&mut subqueries).is_break() {
+            for name in &references.tables {
+                sources.extend(all_sources(&[self.table(name)]));
+            }
+        }
         // `count(*)` describes all tables.
         if sources.is_empty() {
             sources.extend(all_sources(scope));
@@ -290,7 +364,7 @@ impl Tracer<'_> {
     }
 
     /// Returns the sources of a column with a `name` such as `id` or `v.id`.
-    fn look_up(&self, name: &[Ident], scope: &[Relation]) -> BTreeSet<Source> {
+    pub(super) fn look_up(&self, name: &[Ident], scope: &[Relation]) -> BTreeSet<Source> {
         let (relations, wanted) = match name {
             [.., table, column] => (self.relations_called(&table.value, scope), lower_case(column)),
             _ => (
@@ -307,9 +381,8 @@ impl Tracer<'_> {
         }
         let whole_tables = columns().filter(|column| column.name == ALL_COLUMNS);
         let candidates = whole_tables.flat_map(|column| &column.sources).map(|source| Source {
-            table: source.table.clone(),
             column: Some(wanted.clone()),
-            mention: source.mention,
+            ..source.clone()
         });
         // A database rejects a name that two joined tables have, so one that is known to have it rules out the others.
         let is_known = |source: &Source| (self.has_column)(&source.table, &wanted);
@@ -317,6 +390,43 @@ impl Tracer<'_> {
         let is_decided = is_joined && (!sources.is_empty() || candidates.clone().any(|source| is_known(&source)));
         sources.extend(candidates.filter(|source| !is_decided || is_known(source)));
         sources
+    }
+}
+
+/// Collects the sources of the subqueries in an expression. It stops at one that cannot be traced.
+struct Subqueries<'a, 't> {
+    tracer: &'a mut Tracer<'t>,
+    scope: &'a [Relation],
+    /// The number of queries around the current node.
+    depth: usize,
+    sources: &'a mut Vec<Source>,
+}
+
+impl Visitor for Subqueries<'_, '_> {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
+        if self.depth == 0 {
+            match self.tracer.subquery(query, self.scope) {
+                Some(sources) if self.sources.len() <= SOURCES_MAX => self.sources.extend(sources),
+                _ => return ControlFlow::Break(()),
+            }
+        }
+        self.depth += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+
+    // `x IN visits` reads a table without a subquery.
+    fn pre_visit_relation(&mut self, _: &ObjectName) -> ControlFlow<()> {
+        match self.depth {
+            0 => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        }
     }
 }
 
@@ -367,7 +477,32 @@ pub(super) fn column_name(mut expr: &Expr) -> Option<&[Ident]> {
     }
 }
 
-fn all_sources(relations: &[Relation]) -> BTreeSet<Source> {
+/// Returns the name of the function that `expr` calls, in lower case, and its arguments that are plain expressions.
+pub(super) fn call_in(expr: &Expr) -> Option<(String, Vec<&Expr>)> {
+    let Expr::Function(function) = expr else { return None };
+    let arguments = match &function.args {
+        FunctionArguments::List(list) => &list.args[..],
+        _ => &[],
+    };
+    let expressions = arguments.iter().filter_map(|argument| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
+        _ => None,
+    });
+    Some((last_part(&function.name).to_lowercase(), expressions.collect()))
+}
+
+/// Returns whether `expr` is a count, a sum or an average, rounded or not.
+fn is_total(mut expr: &Expr) -> bool {
+    while let Expr::Nested(inner) | Expr::Cast { expr: inner, .. } = expr {
+        expr = inner;
+    }
+    call_in(expr).is_some_and(|(name, arguments)| match &*name {
+        "round" => arguments.first().is_some_and(|argument| is_total(argument)),
+        name => ["avg", "count", "sum"].contains(&name),
+    })
+}
+
+pub(super) fn all_sources(relations: &[Relation]) -> BTreeSet<Source> {
     let columns = relations.iter().flat_map(|relation| &relation.columns);
     columns.flat_map(|column| column.sources.clone()).collect()
 }
@@ -377,6 +512,7 @@ fn whole_table(table: &str) -> Relation {
         table: table.to_owned(),
         column: Some(ALL_COLUMNS.to_owned()),
         mention: 0,
+        is_total: false,
     };
     Relation {
         name: table.to_lowercase(),

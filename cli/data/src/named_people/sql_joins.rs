@@ -1,25 +1,24 @@
 //! Finds the joins that give a person the visits of somebody else, as `ON v.patient_id = p.mother_id` does.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::ops::ControlFlow;
-use std::sync::LazyLock;
 
-use regex::Regex;
-use sqlparser::ast::{BinaryOperator, Expr, Query, SetExpr, Statement, TableFactor, Visit as _, Visitor};
+use sqlparser::ast::{BinaryOperator, Expr, TableFactor, Visit as _, Visitor};
 use symbolon_tokenizer::field_names::{is_foreign_key, is_word_for_relative, is_word_for_staff};
 use symbolon_tokenizer::{Rules, field_words};
 
-use super::compile;
-use super::sql_columns::column_name;
+use super::sql_columns::{ALL_COLUMNS, Source, Trace, column_name};
+use super::sql_equalities::Equality;
 use super::sql_parser::{last_part, with_statements};
 use super::sql_rows::has_things;
 
+/// The number of columns that count as equal to each other because they equal the same constant.
+const COLUMNS_PER_CONSTANT_MAX: usize = 16;
 /// The words of which the name of a person's own key consists.
 const KEY_WORDS: &str = "chart code external guid id key legacy no nr num number oid patient pid pk record rowid uuid";
 
 /// A column in a condition, in lower case.
-#[derive(Clone)]
 struct Operand {
     /// The name or the alias of its table. It is empty if the statement does not say.
     relation: String,
@@ -39,76 +38,23 @@ impl Operand {
     }
 }
 
+/// The equalities between columns anywhere in a statement, even those that hold for only some rows.
 #[derive(Default)]
-struct Joins {
+struct Comparisons {
     tables_by_alias: HashMap<String, String>,
-    equalities: Vec<[Operand; 2]>,
-    /// The pairs of columns that are equal in every row, because no `OR` is around their conditions.
-    links: Vec<[Operand; 2]>,
-    /// For each constant, the first column that equals it in every row.
-    columns_by_constant: HashMap<String, Operand>,
-    /// The number of `OR` around the current expression.
-    or_depth: usize,
-    /// Whether those pairs need not link all tables, because there is a subquery or a second query.
-    has_other_links: bool,
+    pairs: Vec<[Operand; 2]>,
 }
 
-impl Joins {
+impl Comparisons {
     fn table_of<'a>(&'a self, operand: &'a Operand) -> &'a str {
         self.tables_by_alias.get(&operand.relation).unwrap_or(&operand.relation)
     }
-
-    /// Returns whether keys lead from the people's table to each of `tables`. `is_key` recognizes the people's keys.
-    fn link_people_with(
-        &self,
-        mut tables: impl Iterator<Item = impl AsRef<str>>,
-        rules: &Rules,
-        is_key: impl Fn(&str) -> bool,
-    ) -> bool {
-        let names_owner =
-            |column: &str| (rules.cover_people(column) || rules.name_person(column)) && !rules.is_own_key(column);
-        let is_link = |from: &Operand, to: &Operand| {
-            let (from_key, to_key) = (rules.is_own_key(&from.column), rules.is_own_key(&to.column));
-            let is_reference = to_key && is_foreign_key(&from.column) && !is_word_for_staff(self.table_of(to));
-            match rules.cover_people(self.table_of(from)) {
-                true => is_key(&from.column) || is_reference && has_things(self.table_of(to)),
-                false if names_owner(&from.column) => names_owner(&to.column) || to_key,
-                false => from_key || is_reference || from.column == to.column && is_foreign_key(&to.column),
-            }
-        };
-        let has_no_relative = |pair: &&[Operand; 2]| {
-            pair.iter()
-                .all(|operand| !has_relative(&operand.column) || rules.is_only_person_field(&operand.column))
-        };
-        let pairs = self.links.iter().filter(has_no_relative);
-        let links: Vec<[&str; 2]> = pairs
-            .flat_map(|[left, right]| [(left, right), (right, left)])
-            .filter(|(from, to)| is_link(from, to))
-            .map(|(from, to)| [self.table_of(from), self.table_of(to)])
-            .collect();
-        // A column without a table can be that of any.
-        let mut linked = BTreeSet::from([""]);
-        let is_new = |linked: &BTreeSet<&str>, [from, to]: [&str; 2]| {
-            (rules.cover_people(from) || linked.contains(from)) && !linked.contains(to)
-        };
-        while let Some([_, to]) = links.iter().find(|link| is_new(&linked, **link)) {
-            linked.insert(to);
-        }
-        links.iter().any(|[_, to]| to.is_empty())
-            || tables.all(|table| linked.contains(&*table.as_ref().to_lowercase()))
-    }
 }
 
-impl Visitor for Joins {
+impl Visitor for Comparisons {
     type Break = Infallible;
 
-    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<Self::Break> {
-        self.has_other_links |= query.with.is_some() || !matches!(*query.body, SetExpr::Select(_));
-        ControlFlow::Continue(())
-    }
-
     fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<Self::Break> {
-        self.has_other_links |= !matches!(factor, TableFactor::Table { .. });
         if let TableFactor::Table {
             name,
             alias: Some(alias),
@@ -122,110 +68,155 @@ impl Visitor for Joins {
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Self::Break> {
-        self.or_depth += usize::from(is_or(expr));
         if let Expr::BinaryOp {
             left,
             op: BinaryOperator::Eq,
             right,
         }
         | Expr::IsNotDistinctFrom(left, right) = expr
+            && let Some(pair) = Operand::of(left).zip(Operand::of(right))
         {
-            match (Operand::of(left), Operand::of(right), &**right) {
-                (Some(left), Some(right), _) => {
-                    self.links
-                        .extend((self.or_depth == 0).then(|| [left.clone(), right.clone()]));
-                    self.equalities.push([left, right]);
-                }
-                (Some(column), None, Expr::Value(constant)) if self.or_depth == 0 && constant.to_string() != "?" => {
-                    let first = self
-                        .columns_by_constant
-                        .entry(constant.to_string())
-                        .or_insert_with(|| column.clone());
-                    self.links
-                        .extend((first.relation != column.relation).then(|| [first.clone(), column]));
-                }
-                _ => {}
-            }
+            self.pairs.push(pair.into());
         }
-        ControlFlow::Continue(())
-    }
-
-    fn post_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Self::Break> {
-        self.or_depth -= usize::from(is_or(expr));
         ControlFlow::Continue(())
     }
 }
 
-/// Returns whether `sql` joins two tables through the id of a relative or the like, or joins people and visits among the
-/// `returned_tables` through anything but keys.
-pub(super) fn joins_through_other_person(sql: &str, returned_tables: &BTreeSet<&str>, rules: &Rules) -> bool {
-    let Some(joins) = with_statements(sql, |statements| {
-        let mut queries = statements
-            .iter()
-            .filter(|statement| matches!(statement, Statement::Query(_)));
-        let mut joins = Joins {
-            has_other_links: queries.nth(1).is_some(),
-            ..Joins::default()
-        };
-        let ControlFlow::Continue(()) = statements.visit(&mut joins);
-        Some(joins)
+/// Returns whether `sql` joins two tables through the id of a relative or the like.
+pub(super) fn joins_through_other_person(sql: &str, rules: &Rules) -> bool {
+    let Some(comparisons) = with_statements(sql, |statements| {
+        let mut comparisons = Comparisons::default();
+        let ControlFlow::Continue(()) = statements.visit(&mut comparisons);
+        Some(comparisons)
     }) else {
         return false;
     };
-    let names_person = |column: &str| rules.cover_people(column) || rules.name_person(column);
-    let is_key = |column: &str| {
-        let is_word_for_key = |word: &String| KEY_WORDS.split(' ').any(|other| other == word);
-        rules.is_own_key(column) || names_person(column) || field_words(column).iter().all(is_word_for_key)
-    };
-    let has_relative = |column: &str| has_relative(column) && !rules.is_only_person_field(column);
     let is_crossed = |person: &Operand, other: &Operand| {
-        let table = joins.table_of(other);
-        let has_owner = names_person(&other.column) && !rules.is_own_key(&other.column) && !rules.cover_people(table);
-        match (rules.cover_people(joins.table_of(person)), is_key(&person.column)) {
-            (true, true) => has_things(table) && has_relative(&other.column),
+        let table = comparisons.table_of(other);
+        let has_owner = names_owner(&other.column, rules) && !rules.cover_people(table);
+        match (
+            rules.cover_people(comparisons.table_of(person)),
+            is_key(&person.column, rules),
+        ) {
+            (true, true) => has_things(table) && has_relative(&other.column, rules),
             (true, false) => has_owner && person.column != other.column,
             // A table such as `births` links two people.
-            (false, _) => has_owner && has_relative(&person.column),
+            (false, _) => has_owner && has_relative(&person.column, rules),
         }
     };
-    let mut equalities = joins
-        .equalities
+    let mut pairs = comparisons
+        .pairs
         .iter()
         .filter(|pair| pair.iter().all(|operand| !operand.relation.is_empty()));
-    // These joins do not say which tables have their columns.
-    static SHARED_COLUMNS: LazyLock<Regex> =
-        LazyLock::new(|| compile(r"(?i-u)\busing\s*\(((?u:[^)])*)\)|\bnatural\s+(?:\w+\s+){0,2}join\b"));
-    let has_key = |columns: &str| {
-        columns
-            .split(',')
-            .map(|name| name.trim_matches([' ', '"', '`']))
-            .any(|name| is_key(name) && !has_relative(name))
-    };
-    let mut shared_columns = SHARED_COLUMNS.captures_iter(sql);
-    let needs_keys = !joins.has_other_links
-        && !shared_columns.any(|parts| parts.get(1).is_none_or(|columns| has_key(columns.as_str())))
-        && returned_tables.iter().any(|table| rules.cover_people(table));
-    let tables_of_things = returned_tables
-        .iter()
-        .filter(|table| has_things(table) && !rules.cover_people(table));
-    equalities.any(|[left, right]| is_crossed(left, right) || is_crossed(right, left))
-        || needs_keys && !joins.link_people_with(tables_of_things, rules, is_key)
+    pairs.any(|[left, right]| is_crossed(left, right) || is_crossed(right, left))
 }
 
-fn is_or(expr: &Expr) -> bool {
-    matches!(
-        expr,
-        Expr::BinaryOp {
-            op: BinaryOperator::Or,
-            ..
+/// Returns whether a result has the columns of people beside those of visits to which no keys lead from them.
+pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
+    let sources = trace.columns.iter().flat_map(|column| &column.sources);
+    let returned_tables: BTreeSet<&str> = sources.map(|source| &*source.table).collect();
+    let (people, others): (BTreeSet<&str>, BTreeSet<&str>) =
+        returned_tables.into_iter().partition(|table| rules.cover_people(table));
+    let things: BTreeSet<&str> = others.into_iter().filter(|table| has_things(table)).collect();
+    if people.is_empty() || things.is_empty() {
+        return false;
+    }
+    let links = links_among(&trace.equalities, rules);
+    trace.joins.iter().any(|sources| {
+        let mentions_of = |tables: &BTreeSet<&str>| -> Vec<u64> {
+            let sources = sources.iter().filter(|source| tables.contains(&*source.table));
+            sources.map(|source| source.mention).collect()
+        };
+        let mut pending = mentions_of(&people);
+        if pending.is_empty() {
+            return false;
         }
-    )
+        // A function such as `unnest` can list the ids of a person's visits. Its rows have this number.
+        pending.push(0);
+        let mut linked = BTreeSet::new();
+        while let Some(mention) = pending.pop() {
+            pending.extend(
+                links
+                    .get(&mention)
+                    .filter(|_| !linked.contains(&mention))
+                    .into_iter()
+                    .flatten(),
+            );
+            linked.insert(mention);
+        }
+        mentions_of(&things).iter().any(|mention| !linked.contains(mention))
+    })
 }
 
-fn has_relative(column: &str) -> bool {
+/// Returns for each mention of a table those whose rows belong to the same person as its own.
+fn links_among(equalities: &[Equality], rules: &Rules) -> BTreeMap<u64, BTreeSet<u64>> {
+    let mut links: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
+    let mut add_pair = |left: &Source, right: &Source| {
+        for (from, to) in [(left, right), (right, left)] {
+            if from.mention != to.mention && is_link(from, to, rules) {
+                links.entry(from.mention).or_default().insert(to.mention);
+            }
+        }
+    };
+    let mut columns_by_constant: HashMap<&str, Vec<&Source>> = HashMap::new();
+    for equality in equalities {
+        match equality {
+            Equality::Columns([left, right]) => add_pair(left, right),
+            // Patient 7 has nothing to do with visit 7, or with the visits on ward 7.
+            Equality::Constant(source, constant) if has_id_of_person(source, rules) => {
+                let columns = columns_by_constant.entry(constant).or_default();
+                columns.iter().for_each(|other| add_pair(source, other));
+                columns.extend((columns.len() < COLUMNS_PER_CONSTANT_MAX).then_some(source));
+            }
+            Equality::Constant(..) => {}
+        }
+    }
+    links
+}
+
+fn has_id_of_person(source: &Source, rules: &Rules) -> bool {
+    let is_id = |column: &str| names_owner(column, rules) || rules.cover_people(&source.table) && is_key(column, rules);
+    source.column.as_deref().is_some_and(is_id)
+}
+
+/// Returns whether the equality of two columns makes the row of `to` belong to the same person as the row of `from`.
+fn is_link(from: &Source, to: &Source, rules: &Rules) -> bool {
+    let Some(to_column) = to.column.as_deref().filter(|column| !has_relative(column, rules)) else {
+        return false;
+    };
+    let to_key = rules.is_own_key(to_column);
+    let Some(from_column) = from.column.as_deref() else {
+        // As in `v.id = (SELECT max(id) FROM visits WHERE …)`.
+        return to_key && (from.table.is_empty() || from.table.eq_ignore_ascii_case(&to.table));
+    };
+    let is_reference = to_key && is_foreign_key(from_column) && !is_word_for_staff(&to.table);
+    match rules.cover_people(&from.table) {
+        _ if has_relative(from_column, rules) => false,
+        // A natural join does not say which columns it compares.
+        _ if from_column == ALL_COLUMNS && to_column == ALL_COLUMNS => true,
+        _ if from.table.is_empty() => to_key,
+        true => is_key(from_column, rules) || is_reference && has_things(&to.table),
+        false if names_owner(from_column, rules) => names_owner(to_column, rules) || to_key,
+        false => rules.is_own_key(from_column) || is_reference || from_column == to_column && is_foreign_key(to_column),
+    }
+}
+
+/// Returns whether a column such as `patient_id` says whose row it is.
+pub(super) fn names_owner(column: &str, rules: &Rules) -> bool {
+    (rules.cover_people(column) || rules.name_person(column)) && !rules.is_own_key(column)
+}
+
+/// Returns whether a column of the people's table identifies its row.
+pub(super) fn is_key(column: &str, rules: &Rules) -> bool {
+    let is_word_for_key = |word: &String| KEY_WORDS.split(' ').any(|other| other == word);
+    rules.is_own_key(column) || names_owner(column, rules) || field_words(column).iter().all(is_word_for_key)
+}
+
+/// Returns whether a column such as `mother_id` has another person than its row's.
+pub(super) fn has_relative(column: &str, rules: &Rules) -> bool {
     let is_relative =
         |word: &String| is_word_for_relative(word) || ["baby", "contact", "donor", "related"].contains(&&**word);
-    field_words(column).iter().any(is_relative)
+    field_words(column).iter().any(is_relative) && !rules.is_only_person_field(column)
 }
 
 #[cfg(test)]
@@ -233,6 +224,12 @@ mod tests {
     use symbolon_tokenizer::Rule;
 
     use super::*;
+    use crate::named_people::sql_columns::trace;
+
+    fn is_crossed(sql: &str) -> bool {
+        let rules = Rules::parse("[fields]\nid = 'person'\npatient_id = 'person'").unwrap();
+        joins_through_other_person(sql, &rules) || joins_without_key(&trace(sql, &|_, _| false).unwrap(), &rules)
+    }
 
     #[test]
     fn a_relative_is_the_person_only_without_another_person_field() {
@@ -240,21 +237,13 @@ mod tests {
         let mut rules = Rules::default();
         for (field, expected) in [("id", true), ("mother_id", false), ("patient_id", true)] {
             rules.set(Rule::new(field, "person").unwrap());
-            assert_eq!(
-                joins_through_other_person(sql, &BTreeSet::new(), &rules),
-                expected,
-                "{field}"
-            );
+            assert_eq!(joins_through_other_person(sql, &rules), expected, "{field}");
         }
     }
 
     #[test]
     fn people_and_visits_must_be_joined_through_keys() {
-        let mut rules = Rules::default();
-        for field in ["id", "patient_id"] {
-            rules.set(Rule::new(field, "person").unwrap());
-        }
-        for (join, is_crossed) in [
+        for (join, expected) in [
             ("JOIN visits v ON v.patient_id = p.id AND v.ward = p.ward", false),
             ("JOIN visits v ON patient_id = p.id", false),
             (", visits WHERE visits.patient_id::text = p.id", false),
@@ -282,8 +271,51 @@ mod tests {
             ),
         ] {
             let sql = format!("SELECT p.id, notes FROM patients p {join}");
-            let tables = BTreeSet::from(["patients", "visits"]);
-            assert_eq!(joins_through_other_person(&sql, &tables, &rules), is_crossed, "{join}");
+            assert_eq!(is_crossed(&sql), expected, "{join}");
+        }
+    }
+
+    #[test]
+    fn the_keys_of_a_join_are_traced_through_subqueries() {
+        for sql in [
+            "SELECT p.id, v.code FROM patients p JOIN (SELECT * FROM visits) v ON v.COLUMN = p.KEY",
+            "SELECT p.id, v.code FROM (SELECT id, KEY AS k FROM patients) p JOIN visits v ON v.COLUMN = p.k",
+            "WITH v AS (SELECT code, COLUMN AS c FROM visits) SELECT p.id, code FROM patients p, v WHERE c = p.KEY",
+            "WITH j AS (SELECT p.id, v.id AS visit FROM patients p JOIN visits v ON v.COLUMN = p.KEY) \
+             SELECT j.id, l.code FROM j JOIN labs l ON l.visit_id = j.visit",
+            "SELECT p.id, l.code FROM patients p JOIN labs l ON l.patient_id = p.id \
+             UNION SELECT p.id, v.code FROM patients p JOIN visits v ON v.COLUMN = p.KEY",
+            "SELECT p.id, v.code FROM patients p JOIN (SELECT * FROM visits UNION SELECT * FROM labs) v ON v.COLUMN = p.KEY",
+            "SELECT p.id, v.code FROM patients p, LATERAL (SELECT code FROM visits WHERE COLUMN = p.KEY LIMIT 1) v",
+            "SELECT p.id, (SELECT code FROM visits v WHERE v.COLUMN = p.KEY LIMIT 1) FROM patients p",
+            "SELECT p.id, v.code FROM patients p JOIN visits v ON v.id = (SELECT max(id) FROM visits w WHERE w.COLUMN = p.KEY)",
+            "SELECT p.id, v.code FROM patients p JOIN visits v ON v.COLUMN = p.KEY \
+             WHERE EXISTS (SELECT 1 FROM visits w WHERE w.patient_id = p.id)",
+            "SELECT p.id, v.code FROM patients p JOIN visits v ON trim(v.COLUMN) = lower(p.KEY)",
+            "WITH p AS (SELECT * FROM patients WHERE KEY = 7), v AS (SELECT * FROM visits WHERE COLUMN = 7) \
+             SELECT p.id, v.code FROM p, v",
+            "SELECT 1; UPDATE visits v SET seen = 1 FROM patients p WHERE v.COLUMN = p.KEY RETURNING p.id, v.code",
+        ] {
+            for (column, key, expected) in [
+                ("patient_id", "id", false),
+                ("ward", "ward", true),
+                ("patient_id", "mother_id", true),
+            ] {
+                let sql = sql.replace("COLUMN", column).replace("KEY", key);
+                assert_eq!(is_crossed(&sql), expected, "{sql}");
+            }
+        }
+    }
+
+    #[test]
+    fn totals_and_separate_rows_need_no_key() {
+        for sql in [
+            "WITH a AS (SELECT ward, round(avg(cost)) c FROM visits GROUP BY ward) SELECT p.id, a.c FROM patients p JOIN a USING (ward)",
+            "SELECT p.id, (SELECT count(*) FROM visits) FROM patients p",
+            "SELECT * FROM (SELECT id, dob FROM patients UNION ALL SELECT patient_id, day FROM visits) days",
+            "SELECT id FROM patients; SELECT code FROM visits",
+        ] {
+            assert!(!is_crossed(sql), "{sql}");
         }
     }
 }

@@ -9,8 +9,9 @@ use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{Evidence, Rules, field_words};
 
 use super::evidence_for_owner;
-use super::sql_columns::{ALL_COLUMNS, Column, Source, result_columns};
-use super::sql_joins::joins_through_other_person;
+use super::pipeline_joins::is_join_without_key;
+use super::sql_columns::{ALL_COLUMNS, Column, Source, Trace, trace};
+use super::sql_joins::{joins_through_other_person, joins_without_key};
 use super::statements::{compile, may_have_statement, only_table};
 
 /// What the ids in the rows of a statement identify.
@@ -37,6 +38,7 @@ impl RowIds {
 
     fn of_member(name: &str, value: &Value, rules: &Rules) -> Option<Self> {
         match value {
+            _ if is_join_without_key(name, value, rules) => Some(Self::Mixed),
             Value::Array(items) => Self::merge(items.iter().filter_map(|item| Self::of_member(name, item, rules))),
             Value::Object(members) => Self::merge(
                 members
@@ -62,22 +64,24 @@ impl RowIds {
         static JOINS: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is-u)\bfrom\b(?u:.*)(?:\bjoin\b|\bunion\b|=)"));
         // A sentence can be like "Select one from the list".
         static CODE: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is-u)^\s*(?:select|with)\s(?u:.*)(?:[=*]|\w\.\w)"));
+        // Some tools take MongoDB's pipeline as a string.
+        if (sql.contains("\"$lookup\"") || sql.contains("\"$graphLookup\""))
+            && let Ok(pipeline @ (Value::Array(_) | Value::Object(_))) = Value::parse(sql)
+        {
+            return Self::of_member(name, &pipeline, rules);
+        }
         let is_named = may_have_statement(name);
         if !(is_named || CODE.is_match(sql)) || !READS_ROWS.is_match(sql) {
             return None;
         }
         let has_column = |table: &str, column: &str| rules.cover_people(table) && rules.is_own_key(column);
-        match result_columns(sql, &has_column) {
+        match trace(sql, &has_column) {
             Some(_) if joins_people_twice(sql, rules) => Some(Self::Mixed),
-            Some(columns) if mix_things(&columns, rules) => Some(Self::Mixed),
-            Some(columns)
-                if let tables = tables_of(&columns)
-                    && tables.len() > 1
-                    && joins_through_other_person(sql, &tables, rules) =>
-            {
+            Some(trace) if mix_things(&trace.columns, rules) || joins_without_key(&trace, rules) => Some(Self::Mixed),
+            Some(trace) if tables_of(&trace.columns).len() > 1 && joins_through_other_person(sql, rules) => {
                 Some(Self::Mixed)
             }
-            Some(columns) => match Self::of_columns(&columns, rules)? {
+            Some(Trace { columns, .. }) => match Self::of_columns(&columns, rules)? {
                 Self::Unclear if columns.iter().any(|column| has_other_name(column, rules)) => {
                     Some(Self::UnclearBesideOtherNames)
                 }
@@ -297,8 +301,9 @@ mod tests {
             "select id from patients union select id from visits".to_owned(),
             "select v.id, r.dob from visits v join residents r on true".to_owned(),
             "create view t as select v.id, p.dob from visits v, patients p; select * from t".to_owned(),
-            "select v.id, l.* from visits v, patients p, lateral (select p.dob) l".to_owned(),
-            "select v.id, l.* from visits v, patients p cross apply (select p.*) l".to_owned(),
+            "select v.id, l.* from visits v, patients p, lateral (select p.dob) l where v.patient_id = p.id".to_owned(),
+            "select v.id, l.* from visits v, patients p cross apply (select p.*) l where v.patient_id = p.id"
+                .to_owned(),
             format!(
                 "with t as (select * from {}a) select a from {}t",
                 "b,".repeat(200),

@@ -179,14 +179,14 @@ impl Writes<'_> {
 
 /// The values in an expression, outside its comparisons.
 #[derive(Default)]
-struct Literals {
-    texts: Vec<String>,
-    placeholder_count: usize,
+pub(super) struct Literals {
+    pub(super) texts: Vec<String>,
+    pub(super) placeholder_count: usize,
     comparison_depth: usize,
 }
 
 impl Literals {
-    fn of(node: &impl Visit) -> Self {
+    pub(super) fn of(node: &impl Visit) -> Self {
         let mut literals = Self::default();
         let ControlFlow::Continue(()) = node.visit(&mut literals);
         literals
@@ -240,7 +240,7 @@ pub(super) fn is_placeholder(expr: &Expr) -> bool {
     }
 }
 
-fn is_comparison(expr: &Expr) -> bool {
+pub(super) fn is_comparison(expr: &Expr) -> bool {
     use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
     match expr {
         Expr::BinaryOp { op, .. } => matches!(op, Eq | NotEq | Gt | GtEq | Lt | LtEq),

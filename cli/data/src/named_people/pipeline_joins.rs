@@ -1,0 +1,118 @@
+//! Finds the stages of a MongoDB pipeline that put other people's visits into a person's record, or the reverse.
+
+use symbolon_tokenizer::Rules;
+use symbolon_tokenizer::field_names::{is_foreign_key, is_word_for_relative};
+use symbolon_tokenizer::json::Value;
+
+use super::sql_joins::{has_relative, is_key, names_owner};
+use super::sql_rows::has_things;
+
+/// Returns whether the member `name` is a stage that joins people or visits through anything but keys.
+pub(super) fn is_join_without_key(name: &str, stage: &Value, rules: &Rules) -> bool {
+    let text = |member: &str| stage.member(member).and_then(Value::as_text);
+    let Some(collection) = text("from").filter(|_| name == "$lookup" || name == "$graphLookup") else {
+        return false;
+    };
+    let has_people = rules.cover_people(collection);
+    if !has_people && !has_things(collection) {
+        return false;
+    }
+    let mut pairs: Vec<(&str, &str)> = text("localField").zip(text("foreignField")).into_iter().collect();
+    pairs.extend(text("startWith").zip(text("connectToField")));
+    if let Some((variables, pipeline)) = stage.member("let").zip(stage.member("pipeline")) {
+        collect_equalities("pipeline", pipeline, variables, &mut pairs);
+    }
+    let is_link = |(local, foreign): (&str, &str)| {
+        let [local, foreign] = [local, foreign].map(column_of);
+        let is_reference = |name: &str| is_foreign_key(name.trim_end_matches('s')) || has_things(name);
+        match has_people {
+            // A relative's record has its own id, under a name that says so.
+            true if has_relative(local, rules) => {
+                is_key(foreign, rules) && text("as").is_some_and(is_word_for_relative)
+            }
+            true => is_key(foreign, rules),
+            false if has_relative(local, rules) || has_relative(foreign, rules) => false,
+            false if names_owner(foreign, rules) => is_key(local, rules),
+            false if rules.is_own_key(foreign) => is_reference(local),
+            false => {
+                rules.is_own_key(local) && is_reference(foreign)
+                    || local == foreign && has_things(local.trim_end_matches("_id"))
+            }
+        }
+    };
+    !pairs.into_iter().any(is_link)
+}
+
+/// Returns the `patient_id` of `$visit.patient_id`, and the `patient` of `patient.$id`.
+fn column_of(path: &str) -> &str {
+    let mut names = path.rsplit('.').map(|name| name.trim_start_matches('$'));
+    let last = names.next().unwrap_or_default();
+    names.next().filter(|_| path.ends_with(".$id")).unwrap_or(last)
+}
+
+/// Adds the local and the foreign field of each condition such as `"$eq": ["$patient_id", "$$id"]` that all documents meet.
+fn collect_equalities<'v>(name: &str, value: &'v Value, variables: &'v Value, pairs: &mut Vec<(&'v str, &'v str)>) {
+    match (name, value) {
+        ("$eq" | "$in", Value::Array(operands)) if let [left, right] = &**operands => {
+            let pair = |variable: &'v Value, field: &'v Value| {
+                let local = variables.member(variable.as_text()?.strip_prefix("$$")?)?;
+                // A conversion such as `$toString` keeps the id.
+                let local = local
+                    .member("$toString")
+                    .or(local.member("$toObjectId"))
+                    .unwrap_or(local);
+                local.as_text().zip(field.as_text())
+            };
+            pairs.extend(pair(left, right).or(pair(right, left)));
+        }
+        ("pipeline" | "$and", Value::Array(items)) => {
+            items
+                .iter()
+                .for_each(|item| collect_equalities(name, item, variables, pairs));
+        }
+        ("pipeline" | "$and" | "$match" | "$expr", Value::Object(members)) => {
+            members
+                .iter()
+                .for_each(|(name, value)| collect_equalities(name, value, variables, pairs));
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::named_people::RowIds;
+
+    #[test]
+    fn a_lookup_of_visits_or_people_needs_a_key() {
+        let rules = Rules::parse("[fields]\nid = 'person'\npatient_id = 'person'").unwrap();
+        for (from, local, foreign, is_mixed) in [
+            ("visits", "_id", "patient_id", false),
+            ("visits", "visit_ids", "_id", false),
+            ("labs", "visits._id", "visit_id", false),
+            ("labs", "visit_id", "visit_id", false),
+            ("patients", "patient_id", "_id", false),
+            ("wards", "ward", "name", false),
+            ("visits", "ward", "ward", true),
+            ("visits", "doctor_id", "doctor_id", true),
+            ("visits", "mother_id", "patient_id", true),
+            ("patients", "ward", "ward", true),
+            ("patients", "mother_id", "_id", true),
+        ] {
+            let condition = json!({"$and": [{"$eq": [format!("${foreign}"), "$$key"]}]});
+            for stage in [
+                json!({"from": from, "localField": local, "foreignField": foreign, "as": from}),
+                json!({"from": from, "let": {"key": format!("${local}")}, "pipeline": [{"$match": {"$expr": condition}}]}),
+            ] {
+                let pipeline = json!([{"$lookup": stage}]);
+                for request in [json!({"pipeline": pipeline}), json!({"pipeline": pipeline.to_string()})] {
+                    let ids = RowIds::of_request(&Value::parse(&request.to_string()).unwrap(), &rules);
+                    assert_eq!(ids, is_mixed.then_some(RowIds::Mixed), "{request}");
+                }
+            }
+        }
+    }
+}
