@@ -211,6 +211,18 @@ impl Origin {
             .unwrap_or(id)
     }
 
+    /// Returns the people whom a write names, or in whose records its stand-ins were shown.
+    pub(crate) fn affected_people(&self, tokenizer: &Tokenizer) -> BTreeSet<PersonToken> {
+        let ids = self.named_people.iter().map(|id| self.own_id(id, tokenizer));
+        let named = ids.map(|id| tokenizer.keys().person_token(id));
+        // A person's own token is also shown in the records of their relatives.
+        let restored = self
+            .restored
+            .iter()
+            .filter_map(|restored| restored.stand_in().parse().ok());
+        named.chain(restored).chain(self.record_owners.people()).collect()
+    }
+
     /// Returns why the notes of the request must not be stored.
     pub(crate) fn risk_in_notes(&self, tokenizer: &Tokenizer) -> Option<NoteRisk> {
         let notes = Some(&self.unsafe_fields.notes).filter(|notes| !notes.are_empty())?;

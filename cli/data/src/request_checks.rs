@@ -7,23 +7,20 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::json::Members;
 use symbolon_cli_common::output::printable;
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{KeyVersion, RestoredValue, Rules, ids_in_cell, is_integer_stand_in, unescape};
+use symbolon_tokenizer::{KeyVersion, RestoredValue, Rules, ids_in_cell, is_integer_stand_in};
 
 use crate::named_people::PEOPLE_MAX;
 use crate::prompts::PROMPT_PATHS;
 use crate::session::refused;
-use crate::stale_integers::possible_stand_ins;
+use crate::stale_integers::collect_possible_stand_ins;
 use crate::written_notes::NoteRisk;
 use crate::{Origin, Session, SharedStandIns};
 
 impl Session {
     /// Notes a field of `json` that must not be stored, if the request can write.
     pub(crate) fn check_fields(&self, origin: &mut Origin, json: &str) -> Result<(), symbolon_tokenizer::Error> {
-        self.note_possible_stand_ins(origin, &unescape(json));
-        if !origin.may_write {
-            return Ok(());
-        }
         let (path, document) = (origin.path.clone(), Value::parse(json)?);
+        self.note_possible_stand_ins(origin, path.rsplit('/').next().unwrap_or_default(), &document);
         if let Some(mut checker) = origin.field_checker(&self.tokenizer.lock()) {
             checker.check_json(&path, document);
         }
@@ -33,9 +30,13 @@ impl Session {
     /// Does the same for a query or a form, and for the path.
     pub(crate) fn check_parameters(&self, origin: &mut Origin, form: &str) {
         let path = origin.path.clone();
-        self.note_possible_stand_ins(origin, &path);
+        self.note_possible_stand_ins(origin, "", &Value::text(&*path));
         for (name, value) in form_urlencoded::parse(form.as_bytes()) {
-            self.note_possible_stand_ins(origin, &format!("{name} {value}"));
+            self.note_possible_stand_ins(
+                origin,
+                "",
+                &Value::Object(vec![(name.into_owned(), Value::text(&*value))]),
+            );
         }
         if let Some(mut checker) = origin.field_checker(&self.tokenizer.lock()) {
             checker.check_path(&path);
@@ -43,9 +44,8 @@ impl Session {
         }
     }
 
-    fn note_possible_stand_ins(&self, origin: &mut Origin, text: &str) {
-        let numbers = self.with_rules(|rules| possible_stand_ins(text, rules));
-        origin.possible_stand_ins.extend(numbers.into_iter().map(str::to_owned));
+    fn note_possible_stand_ins(&self, origin: &mut Origin, field: &str, value: &Value) {
+        self.with_rules(|rules| collect_possible_stand_ins(field, value, rules, &mut origin.possible_stand_ins));
     }
 
     /// Fails if a request has an integer that another run may have given out. It would select or store a false id.
@@ -87,21 +87,24 @@ impl Session {
         }
     }
 
-    /// Fails if a write would give a person whom it names the stand-in of their own birthday.
-    fn check_birthdays(&self, origin: &Origin) -> Result<(), Error> {
-        let tokenizer = self.tokenizer.lock();
-        let ids = origin
-            .named_people
-            .iter()
-            .chain(&origin.restored_texts)
-            .take(PEOPLE_MAX);
-        let is_moved = |birthday: &&String| ids.clone().any(|id| tokenizer.is_moved_birthday(id, birthday));
-        match origin.unsafe_fields.birthdays.iter().find(is_moved) {
-            Some(birthday) if tokenizer.keys().version() == KeyVersion::Two => Err(usage(format!(
-                "this write repeats the birthday {}, which was moved, and would store it so; leave that field out",
-                printable(birthday)
+    /// Fails if a write would store the stand-in of a date for the person in whose record it was shown.
+    fn check_shown_dates(&self, origin: &Origin) -> Result<(), Error> {
+        let (tokenizer, dates) = (self.tokenizer.lock(), &origin.unsafe_fields.shown_dates);
+        if dates.is_empty() || tokenizer.keys().version() == KeyVersion::One {
+            return Ok(());
+        }
+        let people = origin.affected_people(&tokenizer);
+        let is_moved = |(date, field): &(&String, &String)| {
+            let owners = tokenizer.people_with_moved_date(field, date);
+            owners.is_some_and(|owners| !owners.is_disjoint(&people))
+        };
+        match dates.iter().find(is_moved) {
+            Some((date, _)) => Err(usage(format!(
+                "this write repeats the date {}, which was moved, and would store it so; leave that field out, or if the \
+                 date is real, write it in a run that has not fetched this person's record",
+                printable(date)
             ))),
-            _ => Ok(()),
+            None => Ok(()),
         }
     }
 
@@ -116,7 +119,7 @@ impl Session {
             )));
         }
         self.check_integers(origin)?;
-        self.check_birthdays(origin)?;
+        self.check_shown_dates(origin)?;
         let refusals = self.refusals_among(origin.owners.clone()).await?;
         refusals.into_values().next().map_or(Ok(()), Err)
     }

@@ -1,6 +1,6 @@
 //! Finds the fields of a request that must not be stored as they are.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_tokenizer::field_names::is_word_for_person;
 use symbolon_tokenizer::json::Value;
@@ -50,8 +50,8 @@ pub(crate) struct UnsafeFields {
     pub(crate) notes: WrittenNotes,
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
-    /// The values for fields with birthdays, which may be their stand-ins.
-    pub(crate) birthdays: BTreeSet<String>,
+    /// The values for fields of dates that were shown as stand-ins, each with one such field.
+    pub(crate) shown_dates: BTreeMap<String, String>,
 }
 
 /// Searches the parts of a request, as the program has written them.
@@ -217,6 +217,7 @@ impl<'a> FieldChecker<'a> {
                 let attributes = updated_attributes(value);
                 self.found.has_unparsed_write |= attributes.is_none() && !self.restored.is_empty();
                 for (attribute, value) in attributes.into_iter().flatten() {
+                    self.check_dates(attribute, value);
                     if !self.is_replaced(attribute) || self.has_note(attribute) {
                         self.check_kept(attribute, &value.to_json());
                     }
@@ -313,19 +314,26 @@ impl<'a> FieldChecker<'a> {
         let Value::Object(members) = request else { return };
         let statements = members.iter().filter(|(name, _)| may_have_statement(name));
         let mut statements = statements.filter_map(|(_, statement)| statement.as_text()).peekable();
-        if self.restored.is_empty() || statements.peek().is_none() {
+        if statements.peek().is_none() {
             return;
         }
         let request = with_parsed_members(members);
         for statement in statements.by_ref().take(STATEMENTS_MAX) {
             self.check_bound_values(statement, &request);
         }
-        self.found.has_unparsed_write |= statements.any(|text| resembles_storing(text) || assignments(text).is_some());
+        self.found.has_unparsed_write |=
+            !self.restored.is_empty() && statements.any(|text| resembles_storing(text) || assignments(text).is_some());
     }
 
     /// Checks the values that a `request` has for the placeholders of `statement`.
     fn check_bound_values(&mut self, statement: &str, request: &Value) {
-        if self.restored.is_empty() || self.is_in_stored_document {
+        if self.is_in_stored_document {
+            return;
+        }
+        for (field, value) in bound_values(statement, request, |field| self.tokenizer.may_have_date_in(field)) {
+            self.check_dates(field, value);
+        }
+        if self.restored.is_empty() {
             return;
         }
         let bound = bound_values(statement, request, |field| {
@@ -374,8 +382,10 @@ impl<'a> FieldChecker<'a> {
         let (stored, has_values) = (stored_values(text, self.tokenizer.rules()), !self.restored.is_empty());
         for value in stored.iter().flatten() {
             let text = value.literals.join(" ");
+            for literal in &value.literals {
+                self.check_date(value.column.as_deref(), literal);
+            }
             if !has_values {
-                self.check_birthday(value.column.as_deref().unwrap_or_default(), &text);
                 continue;
             }
             if value.has_placeholder || self.has_stand_in(&text) {
@@ -515,7 +525,7 @@ impl<'a> FieldChecker<'a> {
 
     /// Notes a `text` that `field` must not store.
     fn check_kept(&mut self, field: &str, text: &str) {
-        self.check_birthday(field, text);
+        self.check_date(Some(field), text);
         if self.restored.is_empty() {
             return;
         }
@@ -530,10 +540,32 @@ impl<'a> FieldChecker<'a> {
         }
     }
 
-    fn check_birthday(&mut self, field: &str, text: &str) {
-        let has_room = self.found.birthdays.len() < PEOPLE_MAX && text.len() <= NAME_BYTES_MAX;
-        if has_room && !self.is_search && !self.is_in_condition && self.tokenizer.has_birthday_in(field) {
-            self.found.birthdays.insert(text.trim_matches(['\'', '"']).to_owned());
+    /// Notes a `text` that was shown in place of a date, if it goes to a `field` of dates or to an unknown one.
+    fn check_date(&mut self, field: Option<&str>, text: &str) {
+        let (name, date) = (field.unwrap_or_default(), text.trim().trim_matches(['\'', '"']));
+        let may_be_date = date.len() <= NAME_BYTES_MAX && date.contains(char::is_numeric);
+        // Any other field can have a year or a Unix time by chance.
+        let is_stored_date = || match self.tokenizer.rules().have_rule_for(name) {
+            true => self.tokenizer.may_have_date_in(name),
+            false => date.parse::<i64>().is_err() && field.is_none_or(|name| self.tokenizer.may_have_date_in(name)),
+        };
+        if may_be_date
+            && !self.is_search
+            && !self.is_in_condition
+            && is_stored_date()
+            && self.tokenizer.people_with_moved_date(name, date).is_some()
+        {
+            self.found.shown_dates.insert(date.to_owned(), name.to_owned());
+        }
+    }
+
+    /// Does the same for a `value` that a driver may have put into a list, or into an object that states its type.
+    fn check_dates(&mut self, field: &str, value: &Value) {
+        match value {
+            Value::Scalar(text) => self.check_date(Some(field), text.as_str()),
+            Value::Array(items) => items.iter().for_each(|item| self.check_dates(field, item)),
+            Value::Object(members) => members.iter().for_each(|(_, value)| self.check_dates(field, value)),
+            Value::Null | Value::Unreadable => {}
         }
     }
 }

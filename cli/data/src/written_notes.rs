@@ -23,6 +23,10 @@ impl RecordOwners {
         self.0.insert(in_original_case(stand_in), owner);
     }
 
+    pub(crate) fn people(&self) -> impl Iterator<Item = PersonToken> {
+        self.0.values().copied()
+    }
+
     fn get(&self, stand_in: &str) -> Option<PersonToken> {
         self.0.get(&in_original_case(stand_in)).copied()
     }

@@ -1,10 +1,12 @@
-//! Remembers the dates that were moved inside notes, and birthdays. A program that edits a record would store them as if they were real.
+//! Remembers the dates that were moved. A program that edits a record would store them as if they were real.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
-use crate::dates::find_iso_dates;
+use crate::dates::{date_and_time, find_iso_dates};
 use crate::escapes::unescape;
 use crate::free_text::REMOVED;
+use crate::keys::PersonToken;
 use crate::recent::Recent;
 
 /// The number of passages that are remembered.
@@ -14,7 +16,43 @@ const PASSAGE_LETTERS: usize = 6;
 /// The number of characters in which those letters are looked for.
 const PASSAGE_CHARS_MAX: usize = 24;
 
-/// The latest moved dates, each with the letters before it, and with those after it.
+/// The number of dates in fields that are remembered.
+const DATES_MAX: usize = 100_000;
+
+/// The latest stand-ins in fields of dates, each with the people in whose records it was shown.
+pub(crate) struct ShownDates(Recent<String, BTreeSet<PersonToken>>);
+
+impl ShownDates {
+    pub(crate) fn new() -> Self {
+        Self(Recent::new(DATES_MAX))
+    }
+
+    pub(crate) fn remember(&mut self, date: &str, person: PersonToken) {
+        let date = usual_form(date, true);
+        let mut people = self.0.remove(&date).unwrap_or_default();
+        people.insert(person);
+        let weight = people.len();
+        self.0.insert(date, people, weight);
+    }
+
+    /// Returns the people for whom `date` was shown. Unless it `has_own_time`, its time of day is ignored.
+    pub(crate) fn people_with(&self, date: &str, has_own_time: bool) -> Option<&BTreeSet<PersonToken>> {
+        self.0.get(&usual_form(date, has_own_time))
+    }
+}
+
+/// Returns `text` without what a program changes when it parses and writes a date: the separators, the seconds and the
+/// spelling of the offset, and midnight in place of no time.
+fn usual_form(text: &str, keeps_time: bool) -> String {
+    let Some((date, time)) = date_and_time(text) else {
+        return text.to_owned();
+    };
+    let digits: String = time.matches(char::is_numeric).take("hhmm".len()).collect();
+    let time = if keeps_time && digits != "0000" { &digits } else { "" };
+    format!("{date} {time}")
+}
+
+/// The latest dates that were moved inside notes, each with the letters before it, and with those after it.
 pub(crate) struct MovedDates(Recent<String, ()>);
 
 impl MovedDates {
@@ -37,19 +75,6 @@ impl MovedDates {
                 self.0.insert(format!("{after}>{date}"), (), 1);
             }
         }
-    }
-
-    /// Remembers the stand-in of the birthday of the person with this `id`.
-    pub(crate) fn remember_birthday(&mut self, id: &str, shown: &str) {
-        self.0.insert(format!("{id}={shown}"), (), 1);
-    }
-
-    /// Returns whether `text` is that stand-in, with or without a time of day.
-    pub(crate) fn is_birthday(&self, id: &str, text: &str) -> bool {
-        let mut forms = [text]
-            .into_iter()
-            .chain(find_iso_dates(text).map(|date| &text[date]).take(1));
-        forms.any(|date| self.0.get(&format!("{id}={date}")).is_some())
     }
 
     /// Returns whether `text` repeats a passage around such a date, or one that has lost a value. That of a short note has fewer letters.

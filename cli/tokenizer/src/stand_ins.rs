@@ -285,6 +285,13 @@ impl<'a> StandInWriter<'a> {
         {
             self.remember_shown_text(stand_in.as_str());
         }
+        if self.tokenizer.serves_prompts
+            && matches!(field.kind, Kind::Date(_))
+            && stand_in.as_str() != field.value.as_str()
+            && let Some((person, _)) = field.person.and_then(|person| self.ids.get(person))
+        {
+            self.tokenizer.shown_dates.remember(stand_in.as_str(), *person);
+        }
         if self.tokenizer.serves_prompts && !field.is_fhir {
             self.prepare_for_requests(field, &stand_in, count_before);
         }
@@ -293,12 +300,6 @@ impl<'a> StandInWriter<'a> {
 
     /// Notes what matters if a request has `stand_in`. It was given out at `position`, if it can be turned back.
     fn prepare_for_requests(&mut self, field: &Field, stand_in: &Scalar, position: usize) {
-        if field.kind == Kind::Date(Shift::Birthday)
-            && stand_in.as_str() != field.value.as_str()
-            && let Some((_, id)) = field.person.and_then(|person| self.ids.get(person))
-        {
-            self.tokenizer.moved_dates.remember_birthday(id, stand_in.as_str());
-        }
         let json_type = match &field.value {
             _ if !matches!(
                 field.rule.kind,

@@ -19,7 +19,7 @@ use crate::json::Value;
 use crate::keys::{KeyVersion, Keys, Person, PersonToken};
 use crate::known_values::KnownValues;
 use crate::links::{ContinuedRequest, Link};
-use crate::moved_dates::MovedDates;
+use crate::moved_dates::{MovedDates, ShownDates};
 use crate::name_owners::NamePart;
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::numbers::digits_of;
@@ -147,6 +147,7 @@ pub struct Tokenizer {
     has_seen_denial: bool,
     pub(crate) echoes: Echoes,
     pub(crate) moved_dates: MovedDates,
+    pub(crate) shown_dates: ShownDates,
     pub(crate) shown_numbers: Recent<String, ()>,
     /// The short texts that responses have had in kept fields.
     pub(crate) shown_texts: Recent<String, ()>,
@@ -178,8 +179,9 @@ impl Tokenizer {
             cursors: Recent::new(CURSORS_MAX),
             echoes: Echoes::default(),
             moved_dates: MovedDates::new(),
+            shown_dates: ShownDates::new(),
             notices: Notices::new(serves_prompts),
-            columns: Default::default(),
+            table: TablePlan::default(),
             form_counts: BTreeMap::new(),
         }
     }
@@ -260,15 +262,18 @@ impl Tokenizer {
         self.moved_dates.appear_in(text)
     }
 
-    /// Returns whether `field` is for birthdays.
-    pub fn has_birthday_in(&self, field: &str) -> bool {
+    /// Returns whether a member or a column of this name may be for dates. In FHIR, only an element's type says so.
+    pub fn may_have_date_in(&self, field: &str) -> bool {
         let rule = self.rules.for_column(field);
-        rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Birthday))
+        rule.map_or(self.rules.writes_fhir(), |rule| matches!(rule.kind, Kind::Date(_)))
     }
 
-    /// Returns whether `text` was shown as the birthday of the person with this `id`, and so is false.
-    pub fn is_moved_birthday(&self, id: &str, text: &str) -> bool {
-        self.moved_dates.is_birthday(id, text)
+    /// Returns the people for whom `date`, a value for `field`, would be false, because it is the stand-in of one of
+    /// their dates.
+    pub fn people_with_moved_date(&self, field: &str, date: &str) -> Option<&BTreeSet<PersonToken>> {
+        let rule = self.rules.for_column(field);
+        let is_birthday = rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Birthday));
+        self.shown_dates.people_with(date, !is_birthday)
     }
 
     /// Returns the name and the value of each kept element in the FHIR resource that a program is about to write.
