@@ -22,7 +22,7 @@ use crate::spread_names::{neighbouring_values, separated_values};
 use crate::text::{Finding, FoldedText, Replacement, fold, is_unspaced, words};
 use crate::units::without_dose;
 use crate::value_classes::ValueClass;
-use crate::value_forms::{find_with_other_separators, other_forms};
+use crate::value_forms::{find_with_other_separators, joined_groups, other_forms};
 use crate::value_searcher::ValueSearcher;
 use crate::{Error, REPLACEMENTS_MAX};
 
@@ -538,6 +538,7 @@ impl KnownValues {
             }
         }
         longer_names.extend(self.find_spread_names(text, &findings));
+        longer_names.extend(self.find_regrouped_ids(&folded, &findings));
         findings.extend(longer_names);
         findings
     }
@@ -548,8 +549,8 @@ impl KnownValues {
     }
 
     /// Returns the people who may have been born on `day`, as of the last [`Self::prepare_for_anyone`].
-    pub(crate) fn born_on(&self, day: Day) -> impl Iterator<Item = PersonToken> {
-        self.birthdays.get(&day).into_iter().flatten().copied()
+    pub(crate) fn born_on(&self, day: Day) -> Option<&BTreeSet<PersonToken>> {
+        self.birthdays.get(&day)
     }
 
     /// Returns whether `name` is only a part of that of `person`, and the text `after` it continues with another surname. Ana
@@ -631,6 +632,21 @@ impl KnownValues {
         names.take(REPLACEMENTS_MAX + 1).collect()
     }
 
+    /// Finds the identifiers that have other punctuation than in their records, unless the sorted `findings` have them.
+    fn find_regrouped_ids(&self, folded: &FoldedText, findings: &[Finding]) -> Vec<Finding> {
+        let to_finding = |(range, id): (Range<usize>, String)| {
+            let replacement = self.searcher.as_ref()?.get(&id)?;
+            let is_id = matches!(
+                replacement,
+                Replacement::Field(Kind::Id | Kind::Person(_) | AMBIGUOUS_ID, _)
+            );
+            let range = folded.original(range).filter(|_| is_id)?;
+            (!is_covered(findings, &range)).then(|| Finding::new(range, replacement.clone()))
+        };
+        let ids = joined_groups(&folded.text).filter_map(to_finding);
+        ids.take(REPLACEMENTS_MAX + 1).collect()
+    }
+
     /// Finds the full names whose parts are in two fields of a listing, outside the sorted `findings`.
     fn find_spread_names(&self, text: &str, findings: &[Finding]) -> Vec<Finding> {
         let to_findings = |parts: [Range<usize>; 2]| {
@@ -651,4 +667,10 @@ impl KnownValues {
 fn is_outside(findings: &[Finding], range: &Range<usize>) -> bool {
     let next = findings.get(findings.partition_point(|finding| finding.range.end <= range.start));
     next.is_none_or(|next| next.range.start >= range.end)
+}
+
+/// Returns whether one of the sorted `findings` has all of `range`.
+fn is_covered(findings: &[Finding], range: &Range<usize>) -> bool {
+    let next = findings.get(findings.partition_point(|finding| finding.range.end <= range.start));
+    next.is_some_and(|next| next.range.start <= range.start && range.end <= next.range.end)
 }

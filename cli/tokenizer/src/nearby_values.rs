@@ -9,6 +9,7 @@ use crate::birthdays::{find_birthday, find_days};
 use crate::keys::{Keys, PersonToken};
 use crate::known_person::KnownPerson;
 use crate::known_values::{KnownValues, REGROUPED_VALUES_MAX};
+use crate::rules::Kind;
 use crate::text::{Finding, FoldedText, Replacement, words};
 use crate::value_classes::ValueClass;
 use crate::value_forms::find_with_other_separators;
@@ -17,7 +18,8 @@ use crate::value_forms::find_with_other_separators;
 const BLOCK_BYTES: usize = 500;
 /// The length from which a word with digits may be a kept id, and is no day or dose.
 const KEPT_ID_BYTES_MIN: usize = 3;
-/// The most people with the same birthday who are checked. Only a placeholder such as 1900-01-01 has more.
+/// The most people with the same birthday whose names are looked for. A day that more people have is replaced near
+/// any name that is nobody's.
 const PEOPLE_PER_DAY_MAX: usize = 64;
 
 impl KnownValues {
@@ -28,7 +30,7 @@ impl KnownValues {
             _ => None,
         });
         let mut places: BTreeSet<(usize, PersonToken)> = named_people.collect();
-        places.extend(self.people_beside_their_birthdays(text, keys));
+        places.extend(self.people_beside_their_birthdays(text, findings, keys));
         let mut values = Vec::new();
         for (block, person) in places {
             let Some(known) = self.of_person(person) else { continue };
@@ -49,12 +51,21 @@ impl KnownValues {
 
     /// Returns the people whose birthday is near their name or their id, each with its block. No finding says whose that is
     /// if they have a namesake, were erased, or keep their id.
-    fn people_beside_their_birthdays(&self, text: &str, keys: &Keys) -> Vec<(usize, PersonToken)> {
+    fn people_beside_their_birthdays(
+        &self,
+        text: &str,
+        findings: &[Finding],
+        keys: &Keys,
+    ) -> Vec<(usize, PersonToken)> {
+        let names = findings
+            .iter()
+            .filter(|finding| matches!(finding.replacement, Replacement::Field(Kind::Alias, None)));
+        let blocks_with_names: BTreeSet<usize> = names.map(|name| name.range.start / BLOCK_BYTES).collect();
         let folded = FoldedText::new(text);
         let days = find_days(&folded.text).filter_map(|(range, day)| Some((folded.original(range)?.start, day)));
         let days = days
             .map(|(start, day)| (start / BLOCK_BYTES, day))
-            .filter(|(_, day)| self.born_on(*day).next().is_some());
+            .filter(|(_, day)| self.born_on(*day).is_some());
         let mut days: Vec<_> = days.collect();
         days.sort_unstable();
         days.dedup();
@@ -74,14 +85,21 @@ impl KnownValues {
                 own_words.intersection(&nearby_words).nth(1).is_some()
             };
             let is_named = |person| nearby_people.contains(&person) || self.of_person(person).is_some_and(has_name);
-            let candidates = days
-                .iter()
-                .flat_map(|(_, day)| self.born_on(*day).take(PEOPLE_PER_DAY_MAX));
-            people.extend(
-                candidates
-                    .filter(|person| is_named(*person))
-                    .map(|person| (*block, person)),
-            );
+            let is_near_name = blocks_with_names
+                .range(block.saturating_sub(1)..=block + 1)
+                .next()
+                .is_some();
+            for born in days.iter().filter_map(|(_, day)| self.born_on(*day)) {
+                let named: Vec<PersonToken> = match born.len() <= PEOPLE_PER_DAY_MAX {
+                    true => born.iter().copied().filter(|person| is_named(*person)).collect(),
+                    // Any of these people makes the search find the day.
+                    false => {
+                        let by_id = nearby_people.iter().filter(|person| born.contains(person));
+                        by_id.chain(born.first().filter(|_| is_near_name)).copied().collect()
+                    }
+                };
+                people.extend(named.into_iter().map(|person| (*block, person)));
+            }
         }
         people
     }

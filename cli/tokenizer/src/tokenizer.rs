@@ -603,7 +603,7 @@ impl Tokenizer {
             // Notion has the id `title`, which is also a keyword of JSON schemas.
             Kind::Id if ["title", "name", "type", "description"].contains(&value) => return None,
             // The keys of a lookup table are ordinary words, as in `smoking_status_id: never`.
-            Kind::Id if value.chars().all(char::is_alphabetic) && is_key_of_lookup(&field.rule.field) => return None,
+            Kind::Id if is_word_of_lookup(field) => return None,
             Kind::Alias => ValueClass::of_alias(&field.rule.field),
             // In FHIR, the identifiers of many results must not displace the patient's own.
             Kind::Id | Kind::IntegerId | Kind::Person(PersonForm::Token | PersonForm::Integer) => ValueClass::Id(
@@ -617,12 +617,18 @@ impl Tokenizer {
     }
 }
 
-/// Returns whether a field such as `status_id` refers to a list of choices.
-fn is_key_of_lookup(field: &str) -> bool {
+/// Returns whether `field` has a word that is the key of a list of choices: in a field such as `status_id`, or in an `id`
+/// outside people's records.
+fn is_word_of_lookup(field: &Field) -> bool {
     const CHOICES: &str = "category class frequency kind laterality level method outcome priority reason result role route \
                            severity side site state status type unit";
     let is_choice = |word: &String| CHOICES.split(' ').any(|choice| choice == word);
-    matches!(&*field_words(field), [.., noun, last] if last == "id" && is_choice(noun))
+    let is_key = || match &*field_words(&field.rule.field) {
+        [.., noun, last] => last == "id" && is_choice(noun),
+        [last] => last == "id" && field.person.is_none(),
+        [] => false,
+    };
+    field.value.canonical().chars().all(char::is_alphabetic) && is_key()
 }
 
 /// Returns the part of a value that is looked for in text. A reference can describe its patient, as in `Ann Lee with asthma`.

@@ -2,6 +2,9 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::LazyLock;
+
+use regex::Regex;
 
 use crate::birthdays::possible_days;
 use crate::escapes::unescape;
@@ -219,4 +222,46 @@ pub(crate) fn find_with_other_separators<'a>(value: &'a str, text: &'a str) -> i
         !text[..*start].ends_with(|sign: char| sign.is_ascii_digit() || has_letter && sign.is_ascii_alphabetic())
     });
     starts.filter_map(move |(start, _)| length_at(start))
+}
+
+/// Returns each series of groups in a folded `text` that could be one identifier, such as `xyz-884-210-397`, with its letters
+/// and digits. It has enough of them not to equal a known one by chance, and no decimal point.
+pub(crate) fn joined_groups(text: &str) -> impl Iterator<Item = (Range<usize>, String)> + '_ {
+    const SIGNS: Range<usize> = 7..35;
+    const GROUPS_MAX: usize = 9;
+    static SERIES: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"(?-u)[a-z0-9]+(?:[ /#-][a-z0-9]+)+"));
+    let series = SERIES
+        .find_iter(text)
+        .filter(|series| series.as_str().contains(char::is_numeric));
+    let starts = series.flat_map(|series| {
+        let separators = series.as_str().match_indices([' ', '/', '#', '-']);
+        let later_starts = separators.map(move |(offset, _)| series.start() + offset + 1);
+        [series.start()]
+            .into_iter()
+            .chain(later_starts)
+            .map(move |start| start..series.end())
+    });
+    let is_in_decimal = move |range: &Range<usize>| {
+        let before = text[..range.start].strip_suffix('.').unwrap_or_default();
+        let after = text[range.end..].strip_prefix('.').unwrap_or_default();
+        before.ends_with(char::is_numeric) || after.starts_with(char::is_numeric)
+    };
+    starts.flat_map(move |rest| {
+        let groups = text[rest.clone()].split([' ', '/', '#', '-']).take(GROUPS_MAX);
+        let joined = groups
+            .enumerate()
+            .scan(String::new(), move |id, (separator_count, group)| {
+                (id.len() + group.len() < SIGNS.end).then_some(())?;
+                id.push_str(group);
+                let digit_count = id.bytes().filter(u8::is_ascii_digit).count();
+                let signs_min = if digit_count == id.len() {
+                    BARE_DIGITS_MIN
+                } else {
+                    SIGNS.start
+                };
+                let could_be_id = separator_count > 0 && id.len() >= signs_min && 2 * digit_count >= id.len();
+                Some(could_be_id.then(|| (rest.start..rest.start + id.len() + separator_count, id.clone())))
+            });
+        joined.flatten().filter(move |(range, _)| !is_in_decimal(range))
+    })
 }

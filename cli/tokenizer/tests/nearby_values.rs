@@ -37,9 +37,47 @@ fn a_birthday_is_replaced_beside_a_shared_name_a_kept_id_and_an_erased_person() 
 }
 
 #[test]
-fn an_identifier_with_other_punctuation_is_replaced_beside_its_person() {
-    let shown = run_with_namesakes(false).prompt("Eve Stone, policy XYZ-884-210-397 or XYZ 884210397");
-    assert!(!shown.contains("XYZ"), "{shown}");
+fn an_identifier_with_other_punctuation_is_replaced_anywhere_but_no_measurement() {
+    let mut run = run_with_namesakes(false);
+    for prompt in [
+        "Eve Stone, policy XYZ-884-210-397 or XYZ 884210397",
+        "Is 12 xyz 884/210/397 4 valid?",
+    ] {
+        let shown = run.prompt(prompt);
+        assert!(
+            !shown.to_lowercase().contains("xyz") && !shown.contains("884"),
+            "{shown}"
+        );
+    }
+    run.json(&json!({"id": 48101, "visit_id": "P1234567", "insurance_id": "20260301"}));
+    for prompt in ["p 1234567.5", "p 1.234567", "on 2026-03-01", "XYZ 884-210397b"] {
+        assert!(!run.prompt(prompt).contains("TKN"), "{prompt}");
+    }
+}
+
+#[test]
+fn a_birthday_that_many_people_have_is_replaced_beside_any_of_them() {
+    let mut run = run_with_namesakes(false);
+    let people = (1000..1200).map(|id| json!({"id": id, "name": format!("Ann Lee{}", id / 2), "dob": "1990-01-01"}));
+    run.json(&people.collect());
+    for id in 1000..1200 {
+        for prompt in [
+            format!("patient {id}, born 1990-01-01"),
+            format!("Ann Lee{}, born 1990-01-01", id / 2),
+        ] {
+            assert!(!run.prompt(&prompt).contains("1990"), "{prompt}");
+        }
+    }
+}
+
+#[test]
+fn a_word_that_is_the_id_of_a_choice_stays() {
+    let mut run = Run::with_keys(rules("patient_id=person; id=id; username=id"), false, KeyVersion::Two);
+    run.json(&json!([{"id": "never"}, {"patient_id": 7, "id": "annlee", "username": "sunshine"}]));
+    assert_eq!(
+        crate::blank(&run.prompt("never tell annlee or sunshine")),
+        "never tell _ or _"
+    );
 }
 
 #[test]
