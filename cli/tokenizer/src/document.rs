@@ -317,6 +317,8 @@ pub(crate) enum Part {
     Row(Vec<Part>),
     /// A part that may be shown only with the keys of these people.
     Record(Vec<usize>, Box<Part>),
+    /// A member that may or may not describe the people whose keys it needs. Without one, only this member is removed.
+    Doubtful(Box<Part>),
     /// A member of a FHIR type that is masked if nothing of it remains.
     Required(Box<Part>, Mask),
     /// A record that cannot be shown, because its person is unknown or its meaning would change.
@@ -347,8 +349,13 @@ impl Part {
         }
     }
 
+    /// Returns whether this part is somebody's record, or has one.
+    pub(crate) fn has_records(&self) -> bool {
+        self.has_part(|part| matches!(part, Self::Record(..)))
+    }
+
     fn has_values_without_record(&self) -> bool {
-        self.has_part(|part| matches!(part, Self::Field(_))) && !self.has_part(|part| matches!(part, Self::Record(..)))
+        self.has_part(|part| matches!(part, Self::Field(_))) && !self.has_records()
     }
 
     /// Returns whether this answer of a batch has a field outside all records that `is_wanted`. Its status and its headers
@@ -367,7 +374,7 @@ impl Part {
             || match self {
                 Self::Array { items, .. } => items.iter().any(|item| item.has_part(is_wanted)),
                 Self::Object(members) => members.iter().any(|(_, part)| part.has_part(is_wanted)),
-                Self::Required(part, _) => part.has_part(is_wanted),
+                Self::Required(part, _) | Self::Doubtful(part) => part.has_part(is_wanted),
                 _ => false,
             }
     }
@@ -389,7 +396,7 @@ impl Part {
 
     /// Returns whether a field outside the records of the people who are `is_named` is `is_wanted`. That gets its position,
     /// and whether it is in an array.
-    fn has_field_outside(
+    pub(crate) fn has_field_outside(
         &self,
         is_named: &impl Fn(usize) -> bool,
         is_in_array: bool,
@@ -406,6 +413,7 @@ impl Part {
                 .iter()
                 .any(|cell| cell.has_field_outside(is_named, true, is_wanted)),
             Self::Object(members) => members.iter().any(|(_, part)| has_field(part)),
+            Self::Doubtful(part) => has_field(part),
             _ => false,
         }
     }

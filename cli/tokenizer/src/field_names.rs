@@ -225,6 +225,11 @@ pub(crate) fn is_plain_name(name: &str) -> bool {
     name == "name" || ["name", "displayname"].contains(&&*normalize(name))
 }
 
+/// Returns whether a field is called `full_name`. That suggests a person, unless its record is known to be a thing.
+pub(crate) fn is_full_name(name: &str) -> bool {
+    name.starts_with(['f', 'F']) && normalize(name) == "fullname"
+}
+
 /// Returns whether `rule` keeps the personal field `name` only because of its last word, as `code` does for `postal.code`.
 pub(crate) fn is_kept_by_accident(name: &str, rule: &Rule) -> bool {
     let kind_of = |name: &str| kind_by_name(&normalize(name));

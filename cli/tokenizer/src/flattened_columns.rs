@@ -1,8 +1,9 @@
 //! Reads the heading of a column that is the path of a nested field, such as `ward.name` or `subject.reference`.
 
-use crate::envelopes::{has_things, is_named_thing, is_type_of_other_range};
+use crate::envelopes::{has_subjects, has_things, is_named_thing, is_type_of_other_range, is_wrapper};
 use crate::field_names::{
-    has_own_ids, is_foreign_key, is_role_of_subject, is_word_for_patient, is_word_for_relative, precedes_person,
+    has_own_ids, is_foreign_key, is_role_of_subject, is_subject_of_record, is_word_for_patient, is_word_for_relative,
+    precedes_person,
 };
 use crate::field_words::field_words;
 use crate::keys::KeyVersion;
@@ -51,17 +52,30 @@ pub(crate) fn is_id_of_relative(column: &str) -> bool {
     parent_of(column).is_some_and(is_word_for_relative)
 }
 
-/// Returns whether a column has one id of a list of patients, as `patients[0].id`, `patient_ids.0` and `patient2_id` do.
-pub(crate) fn is_id_of_listed_patient(column: &str) -> bool {
+/// Returns whether a column has one id of a list of people, as `patients[0].id`, `MEMBERS.0.ID`, `patient_ids.0` and
+/// `patient2_id` do.
+pub(crate) fn is_id_of_listed_person(column: &str) -> bool {
+    let is_digit = |sign: char| sign.is_ascii_digit();
+    let Some(last_digit) = column.bytes().rposition(|byte| byte.is_ascii_digit()) else {
+        return false;
+    };
+    let before = column[..last_digit].trim_end_matches(is_digit);
+    let is_subject = |word: &str| word == "people" || is_subject_of_record(word.trim_end_matches('s'));
     // In `hl7_patient_id` and `patient_id2`, the digit is no position.
-    let (_, rest) = column.split_once("atient").unwrap_or_default();
-    if !rest.contains(char::is_numeric)
-        || rest.trim_end_matches(char::is_numeric).ends_with(['d', 'D']) && rest.ends_with(char::is_numeric)
-    {
+    let is_separate = !before.ends_with(char::is_alphabetic);
+    let follows_list = || {
+        field_words(before)
+            .pop()
+            .is_some_and(|word| word == "ids" || is_subject(&word))
+    };
+    if !is_separate && !follows_list() {
         return false;
     }
-    let words = field_words(&column.replace(char::is_numeric, " "));
-    matches!(&*words, [.., noun, last] if (last == "id" || last == "ids") && ["patient", "patients"].contains(&&**noun))
+    let mut words = field_words(&column.replace(is_digit, " "));
+    words.retain(|word| !is_wrapper(word));
+    // `parent_1_id` is more often a key into another table than an item of a nested list.
+    let is_path = column[last_digit..].contains(['.', '/']);
+    matches!(&*words, [.., noun, key] if (key == "id" || key == "ids") && (is_subject(noun) || is_path && has_subjects(noun)))
 }
 
 /// Returns whether a column with the `rule` for a name may have another one than that of its row's person.

@@ -8,10 +8,12 @@
 #![forbid(unsafe_code)]
 
 mod birthdays;
+mod captions;
 mod csv;
 mod date_guess;
 mod dates;
 mod document;
+mod doubtful_members;
 mod echoes;
 mod encoding;
 mod envelopes;

@@ -53,6 +53,10 @@ pub enum NoticeKind {
     JoinedIds,
     /// The record has an `id` beside this field, and the rules do not say whether such a record is a person's.
     UnknownForm,
+    /// The `id` in this member was taken for a person's, although the rules do not say so.
+    DoubtfulId,
+    /// The member may describe a person whose key is missing.
+    DoubtfulMember,
     /// The record in a file has this field, and counts as a thing because the rules list its form.
     ListedThing,
     /// The value is a JSON number, and its token is a string.
@@ -89,6 +93,11 @@ impl NoticeKind {
             Self::ListedThing => {
                 "did not take some records for people, because 'other_records' in the rules lists their fields"
             }
+            Self::DoubtfulId => {
+                "took some inner ids for those of its own people, and logs their use; confirm that with the kind person, or \
+                 give the kind id to"
+            }
+            Self::DoubtfulMember => "removed members that may describe an erased or denied person",
             Self::TooLong => "removed text with more than 8 MiB, or more than 200,000 values to replace",
             Self::TooManyReplacements => "removed the texts beyond 200,000 replacements in one JSON document",
             Self::Placeholder => "removed dates that may be placeholders",

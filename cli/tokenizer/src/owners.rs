@@ -9,7 +9,7 @@ use crate::envelopes::{
     is_wrapper, stated_type, type_among,
 };
 use crate::field_names::{
-    has_fixed_format, has_only_staff, is_foreign_key, is_label_of_item, is_other_role, is_plain_name,
+    has_fixed_format, has_only_staff, is_foreign_key, is_full_name, is_label_of_item, is_other_role, is_plain_name,
     is_subject_of_record, is_word_for_person, is_word_for_relative, kind_of_parent, kind_of_people, names_own_birthday,
     personal_kind, precedes_person, stem_of,
 };
@@ -62,7 +62,7 @@ impl Owners {
 
     /// Returns whether the record's member `name` may have another name than that of the first of its `people`.
     pub(crate) fn may_have_other_name(&self, name: &str, value: &Value) -> bool {
-        self.is_thing && (is_plain_name(name) || name == "attributes")
+        self.is_thing && (is_plain_name(name) || is_full_name(name) || name == "attributes")
             || self.has_doubtful_names
                 && !value.is_array()
                 && kind_of_people(name).is_none()
@@ -372,7 +372,8 @@ impl<'a> Planner<'a> {
         // In a table of drugs, `name` is the drug's. It must not pass for the patient's, whose notes would then be shown.
         owners.is_thing = self.keys.version() == KeyVersion::Two
             && fields.has_name
-            && !(fields.named_ids.is_empty() || fields.has_birthday || fields.has_personal_name)
+            && !(fields.named_ids.is_empty() || fields.has_birthday)
+            && (!fields.has_personal_name || fields.has_full_name && fields.has_id_of_thing)
             && (fields.has_id
                 || fields.has_id_of_thing
                 || self.rules.have_name_parts()

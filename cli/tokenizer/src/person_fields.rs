@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use crate::dates::Shift;
 use crate::envelopes::{has_things, is_named_thing, is_type_wrapper};
-use crate::field_names::{is_foreign_key, is_plain_name, is_subject_of_record, personal_kind, precedes_person};
+use crate::field_names::{
+    is_foreign_key, is_full_name, is_plain_name, is_subject_of_record, personal_kind, precedes_person,
+};
 use crate::field_words::has_id_abbreviation;
 use crate::flattened_columns::{
-    is_id_of_listed_patient, is_id_of_other_range, is_id_of_relative, is_id_of_role, is_id_of_subject, is_id_of_user,
+    is_id_of_listed_person, is_id_of_other_range, is_id_of_relative, is_id_of_role, is_id_of_subject, is_id_of_user,
     without_wrapper,
 };
 use crate::implied_owners::Evidence;
@@ -152,6 +154,8 @@ pub(crate) struct PersonFields<'v, 'r> {
     pub(crate) has_alias: bool,
     /// Whether the record has a name in a field such as `last_name`, as things do not.
     pub(crate) has_personal_name: bool,
+    /// Whether the record has a name in a field called `full_name`, as a drug can too.
+    pub(crate) has_full_name: bool,
     /// The field that is called like `patient_name`, if there is one.
     pub(crate) patient_name: Option<&'r str>,
     pub(crate) has_birthday: bool,
@@ -174,7 +178,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 }
                 fields.unclaimed_ids.push(unclaimed);
             }
-            if is_id_of_listed_patient(name) {
+            if is_id_of_listed_person(name) {
                 fields.listed_ids.extend(single_id(value));
             }
             if rule.is_none_or(|rule| rule.kind == Kind::Remove) {
@@ -208,6 +212,7 @@ impl<'v, 'r> PersonFields<'v, 'r> {
             {
                 fields.patient_name = Some(&rule.field);
             }
+            fields.has_full_name |= rule.kind == Kind::Name && is_full_name(name);
             fields.has_kept_value |= rule.keeps_values();
             let is_key = is_own_key(name, Some(rule), version);
             fields.has_id |= is_key;

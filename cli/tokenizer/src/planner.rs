@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::dates::{MONGODB_FORMAT, Shift, is_present_time};
 use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, has_name_among, is_field_of_page};
+use crate::doubtful_members::has_only_unconfirmed_member;
 use crate::envelopes::{
     Failure, are_alike, are_answers, has_list_of_records, has_only_scalars, has_opaque_records, has_subjects,
     has_things, is_container, is_error_member, is_field_of_outcome, is_group_of_people, is_list_wrapper,
@@ -449,6 +450,7 @@ impl<'a> Planner<'a> {
                 .iter()
                 .any(|(name, value)| name == "type" && value.as_text().is_some_and(has_things));
         let has_name = person_fields.has_name || person_fields.has_birthday;
+        let may_be_other_range = self.may_have_id_of_other_range(&person_fields, place);
         let owners = match place.is_fhir {
             true => self.find_owners(person_fields, subject_id.is_some() || place.person.is_some(), None),
             false => self.find_owners_of_object(&members, person_fields, place, nested_subject.as_ref()),
@@ -459,6 +461,9 @@ impl<'a> Planner<'a> {
         if owners.people.is_empty() {
             owners.people.extend(subject_id.map(|id| self.add_person(id)));
         }
+        // An insurance with a `member` would be that person's too.
+        let has_doubtful_owner =
+            owners.is_implied && place.has_certain_person && has_only_unconfirmed_member(&members, self.rules);
         // An erasure must apply even if the member with the person is removed.
         if let Some(subject) = &nested_subject
             && owners.people.is_empty()
@@ -511,6 +516,9 @@ impl<'a> Planner<'a> {
         let is_property = place.is_item && is_labelled_value(place.name, &members);
         let has_dose = place.is_in_own_record && is_named_after_drug(&members);
         let has_like_entries = !has_field_names && are_alike(&members);
+
+        // The people in a list of an object that may be either their visit or a ward.
+        let mut possible_attendees = Vec::new();
 
         parts.reserve_exact(members.len());
         for ((name, value), (rule, mut fhir)) in members.into_iter().zip(rules) {
@@ -657,6 +665,8 @@ impl<'a> Planner<'a> {
             }
             if has_own_subjects && self.keys.stores_people() {
                 part.collect_listed_people(false, &mut listed_people);
+            } else if may_be_listed_visit && self.keys.stores_people() && is_group_of_people(&name) {
+                part.collect_listed_people(false, &mut possible_attendees);
             }
             let is_known = rule.is_some() || fhir.element.is_some();
             if has_field_names && !is_empty && (self.fields.len() == field_count || matches!(part, Part::Removed)) {
@@ -673,7 +683,17 @@ impl<'a> Planner<'a> {
         }
         self.note_doubts(first_field, &owners);
         self.note_related_people(first_field, owners.people.first().copied().filter(|_| !place.is_fhir));
-        Part::record(owners.people.into_iter().chain(listed_people), Part::Object(parts))
+        self.guard_members(&mut parts, &possible_attendees);
+        let object = Part::record(owners.people.into_iter().chain(listed_people), Part::Object(parts));
+        if may_be_other_range && matches!(object, Part::Record(..)) {
+            self.notices
+                .add(NoticeKind::DoubtfulId, &format!("{}.id", place.printable_name()));
+        }
+        // A list loses only its item anyway.
+        match (may_be_other_range || has_doubtful_owner) && !place.is_item && matches!(object, Part::Record(..)) {
+            true => Part::Doubtful(Box::new(object)),
+            false => object,
+        }
     }
 
     /// Decides what becomes of the name of a member without a rule, whose fields begin at `first_field`.

@@ -59,7 +59,7 @@ impl<'a> StandInWriter<'a> {
                 others.for_each(|item| self.note_shortened_lists(item));
             }
             Part::Object(members) => members.iter().for_each(|(_, member)| self.note_shortened_lists(member)),
-            Part::Record(_, record) => self.note_shortened_lists(record),
+            Part::Record(_, record) | Part::Doubtful(record) => self.note_shortened_lists(record),
             _ => {}
         }
     }

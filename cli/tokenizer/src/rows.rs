@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::captions::CaptionFilter;
 use crate::csv::{Cell, Columns};
 use crate::document::{Document, Layout, Part};
 use crate::envelopes::has_subjects;
@@ -13,10 +14,30 @@ use crate::notices::NoticeKind;
 use crate::person_fields::{PersonFields, is_general_key, is_own_key};
 use crate::planner::{Place, Planner};
 use crate::record_forms::FormVerdict;
-use crate::rules::{Kind, PersonForm, Rule};
+use crate::rules::{Kind, Rule, Rules};
+
+/// What is known of the table whose rows are being read.
+#[derive(Default)]
+pub(crate) struct TablePlan {
+    pub(crate) columns: Arc<Columns>,
+    /// The rule for each column.
+    rules: Vec<Option<Arc<Rule>>>,
+    captions: CaptionFilter,
+}
+
+impl TablePlan {
+    pub(crate) fn new(columns: Arc<Columns>, rules: &Rules, version: KeyVersion) -> Self {
+        Self {
+            rules: rules.for_columns(&columns.names, version),
+            columns,
+            captions: CaptionFilter::default(),
+        }
+    }
+}
 
 impl Planner<'_> {
-    pub(crate) fn plan_row(mut self, columns: &Columns, rules: &[Option<Arc<Rule>>], cells: Vec<Cell>) -> Document {
+    pub(crate) fn plan_row(mut self, table: &mut TablePlan, cells: Vec<Cell>) -> Document {
+        let (columns, rules) = (&table.columns, &table.rules);
         let layout = Layout::Row(cells.iter().map(|cell| cell.is_quoted).collect());
         let values: Vec<Value> = cells.into_iter().map(|cell| Value::text(cell.text)).collect();
         let members = columns.headings.iter().zip(rules).zip(&values);
@@ -36,10 +57,7 @@ impl Planner<'_> {
         let other_ids: BTreeSet<&String> = other_ids
             .filter_map(|(name, rule)| is_other_id(name, rule.as_ref()?).then_some(name))
             .collect();
-        // A heading or a footer can have a name in any column.
-        if let Some(rule) = person_column
-            .filter(|_| is_caption(&values, rules) || is_footer(&values, rules) || has_labels(&values, rules))
-        {
+        if let Some(rule) = person_column.filter(|_| table.captions.is_caption(&values, rules)) {
             self.leave_out(NoticeKind::Unidentified, &rule.field);
             return self.finish(Part::LeftOut, layout);
         }
@@ -98,69 +116,4 @@ impl Planner<'_> {
         let row = Part::record(std::mem::take(&mut self.mentioned_people), row);
         self.finish(row, layout)
     }
-}
-
-/// Returns whether a row of several columns has nothing but words in one cell, as a heading or a footer does.
-fn is_caption(values: &[Value], rules: &[Option<Arc<Rule>>]) -> bool {
-    let cells = values.iter().zip(rules);
-    let mut texts = cells.filter_map(|(value, rule)| Some((value.as_text().filter(|text| !text.is_empty())?, rule)));
-    // Some ids have spaces too.
-    let has_words = |(text, rule): (&str, &Option<Arc<Rule>>)| {
-        let could_be_id = || {
-            let letter_count = text.matches(char::is_alphabetic).count();
-            // A kept id would show `DOB 1980-05-01`.
-            let fits = |rule: &Arc<Rule>| match rule.kind {
-                Kind::Person(PersonForm::Keep) => letter_count == 0,
-                _ => rule.names_person() && letter_count <= 3,
-            };
-            text.is_ascii() && rule.as_ref().is_some_and(fits)
-        };
-        text.contains(' ') && !could_be_id()
-    };
-    values.len() > 2 && texts.next().is_some_and(has_words) && texts.next().is_none()
-}
-
-/// Returns whether a row is like `Total for Ann Smith,,,100` or `"SMITH,ANN",,,`, with words where an id would be kept.
-fn is_footer(values: &[Value], rules: &[Option<Arc<Rule>>]) -> bool {
-    const CELLS_MAX: usize = 2;
-    const LETTERS_MIN: usize = 5;
-    let cells = values.iter().zip(rules);
-    let cells = || {
-        cells
-            .clone()
-            .filter_map(|(value, rule)| Some((value.as_text().filter(|text| !text.is_empty())?, rule)))
-    };
-    let has_words = |(text, rule): (&str, &Option<Arc<Rule>>)| {
-        rule.as_ref()
-            .is_some_and(|rule| rule.kind == Kind::Person(PersonForm::Keep))
-            && text.trim().contains([' ', ','])
-            && text.matches(char::is_alphabetic).count() >= LETTERS_MIN
-    };
-    values.len() > CELLS_MAX && cells().nth(CELLS_MAX).is_none() && cells().any(has_words)
-}
-
-/// Returns whether a row is like `Patient:,Ann Smith,DOB:,1980-05-15`, the title of a further export.
-fn has_labels(values: &[Value], rules: &[Option<Arc<Rule>>]) -> bool {
-    const LABEL_BYTES_MAX: usize = 32;
-    let is_label = |text: &str| {
-        text.len() <= LABEL_BYTES_MAX && text.starts_with(char::is_alphabetic) && text.trim_end().ends_with(':')
-    };
-    let cells = || {
-        values
-            .iter()
-            .zip(rules)
-            .filter_map(|(value, rule)| Some((value.as_text()?, rule)))
-    };
-    let has_person = |rule: &Option<Arc<Rule>>| rule.as_ref().is_some_and(|rule| rule.names_person());
-    let Some(((first, _), (id, _))) = cells()
-        .find(|(text, _)| !text.is_empty())
-        .zip(cells().find(|(_, rule)| has_person(rule)))
-    else {
-        return false;
-    };
-    let is_no_id = || id.is_empty() || is_label(id) || id.contains(' ') && !id.contains(char::is_numeric);
-    is_label(first) && is_no_id()
-        || ["patient", "patient name"]
-            .iter()
-            .any(|label| id.eq_ignore_ascii_case(label))
 }

@@ -77,6 +77,7 @@ impl<'a> StandInWriter<'a> {
                 value?
             }
             Part::LeftOut => return Err(MissingKey),
+            Part::Doubtful(part) => self.render_item(part).unwrap_or_default(),
             Part::Required(part, _) => self.render(part)?,
             Part::Row(cells) => {
                 let cells = cells.iter().map(|cell| Ok(self.render(cell)?.unwrap_or(Value::Null)));
@@ -167,6 +168,9 @@ impl<'a> StandInWriter<'a> {
                 true => self.render_item(part).unwrap_or_default(),
                 false => self.render(part)?,
             };
+            if matches!(part, Part::Doubtful(inner) if inner.is_withheld(self.people)) {
+                self.note_removal(NoticeKind::DoubtfulMember, name.printable().unwrap_or("(unnamed)"));
+            }
             rendered.extend(match (name, value, part) {
                 (MemberName::Plain(name), Some(value), _) => {
                     let name = self.hide_echoes(name);

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use symbolon_crypto::secret::Secret;
 
 use crate::Error;
-use crate::csv::Columns;
 use crate::dates::Shift;
 use crate::document::{Document, Field, Layout, Part};
 use crate::echoes::{Echoes, OpenRequest, RestoredValue};
@@ -28,7 +27,8 @@ use crate::planner::Planner;
 use crate::reader::Record;
 use crate::recent::Recent;
 use crate::related_people::has_relatives;
-use crate::rules::{Kind, PersonForm, Rule, Rules};
+use crate::rows::TablePlan;
+use crate::rules::{Kind, PersonForm, Rules};
 use crate::stand_ins::{MissingKey, StandInWriter};
 use crate::value_classes::{ValueClass, name_checksum};
 
@@ -156,8 +156,7 @@ pub struct Tokenizer {
     /// For the stand-in of a cursor, the request that it continues, unless several have given it out.
     pub(crate) cursors: Recent<String, Option<Arc<ContinuedRequest>>>,
     pub(crate) notices: Notices,
-    /// The columns of the current table, and their rules.
-    columns: (Arc<Columns>, Vec<Option<Arc<Rule>>>),
+    table: TablePlan,
     pub(crate) form_counts: BTreeMap<String, FormCounts>,
 }
 
@@ -190,7 +189,7 @@ impl Tokenizer {
     pub fn update(&mut self, rules: Rules, keys: Keys) {
         self.needs_full_names = rules.may_show_only_given_name() && keys.version() == KeyVersion::Two;
         self.has_relatives = has_relatives(&rules);
-        (self.rules, self.keys, self.columns) = (rules, keys, Default::default());
+        (self.rules, self.keys, self.table) = (rules, keys, TablePlan::default());
     }
 
     /// Remembers many more people, for a job that reads all names before the first note.
@@ -351,13 +350,10 @@ impl Tokenizer {
             Record::Json(value, layout) => planner.plan_json(value, layout),
             Record::Verbatim(text) => planner.finish(Part::Removed, Layout::Verbatim(text)),
             Record::Row(columns, cells) => {
-                if !Arc::ptr_eq(&columns, &self.columns.0) {
-                    self.columns = (
-                        Arc::clone(&columns),
-                        self.rules.for_columns(&columns.names, self.keys.version()),
-                    );
+                if !Arc::ptr_eq(&columns, &self.table.columns) {
+                    self.table = TablePlan::new(columns, &self.rules, self.keys.version());
                 }
-                planner.plan_row(&columns, &self.columns.1, cells)
+                planner.plan_row(&mut self.table, cells)
             }
         }
     }

@@ -15,6 +15,43 @@ fn a_heading_or_a_total_is_no_kept_id() {
 }
 
 #[test]
+fn a_kept_id_that_is_unlike_those_of_its_table_is_a_caption() {
+    let (header, record) = ("id,ward,count,amount\n", "1001,ICU,1,7\n");
+    for caption in [
+        "Total for Ann Jones,,2,100",
+        "JONES,,,",
+        "\"LI,BO\",,,",
+        "Jones,,2,100",
+        "Ann Jones,ICU,2,100",
+    ] {
+        let mut run = Run::new("id=person keep; ward=keep; count=keep; amount=keep");
+        assert_eq!(
+            run.hide(&format!("{header}{record}{caption}\n{record}")),
+            [header, record, record].concat()
+        );
+    }
+    for records in [
+        "ada,ICU,,7\nbob,,,\n",
+        "Subject 1,,1,7\nSubject 2,ICU,,7\n",
+        "a4f0c9e1,ICU,1,7\nabcdefab,,1,7\n",
+    ] {
+        let table = [header, records].concat();
+        assert_eq!(
+            Run::new("id=person keep; ward=keep; count=keep; amount=keep").hide(&table),
+            table
+        );
+    }
+}
+
+#[test]
+fn a_heading_or_a_total_without_an_id_shows_no_name_in_a_kept_column() {
+    let mut run = Run::new("ward=keep; id=person; count=keep; amount=keep");
+    let shown = run
+        .hide("ward,id,count,amount\nJONES,,,\nTotal for Ann Jones,,,100\n\"Li,Bo\",,,7\nICU,,,7\nNorth Wing,,1,7\n");
+    assert_eq!(shown, "ward,id,count,amount\nICU,,,7\nNorth Wing,,1,7\n");
+}
+
+#[test]
 fn a_kept_id_is_not_that_of_an_account_or_an_insurance() {
     let mut run = Run::with_keys(rules("id=person keep; dob=birthday"), false, KeyVersion::Two);
     let shown = run.json(&json!({

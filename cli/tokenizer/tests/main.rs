@@ -7,6 +7,7 @@
     reason = "tests fail by panicking"
 )]
 
+mod doubtful_members;
 mod erasures;
 mod fhir;
 mod flattened_columns;

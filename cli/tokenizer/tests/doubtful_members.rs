@@ -1,0 +1,69 @@
+//! A member that may or may not describe an erased person is removed, and the record around it stays.
+
+use serde_json::json;
+use symbolon_tokenizer::{KeyVersion, NoticeKind};
+
+use crate::{Run, rules};
+
+fn run_with(fields: &str, version: KeyVersion) -> Run {
+    let mut run = Run::with_keys(rules(fields), true, version);
+    run.release("7");
+    run.release("8");
+    run
+}
+
+#[test]
+fn an_erasure_does_not_remove_a_record_whose_owner_or_ward_has_the_same_id() {
+    let inner = json!({"id": 3, "name": "North", "code": "B20"});
+    for version in [KeyVersion::One, KeyVersion::Two] {
+        for (member, value, field) in [
+            ("owner", inner.clone(), "owner.id"),
+            ("manager", inner.clone(), "manager.id"),
+            ("ward", json!({"parent": inner}), "parent.id"),
+            ("insurance", json!({"member": inner}), "member.id"),
+        ] {
+            let record = json!({"id": 7, "dob": "1980-05-15", "code": "I10", member: value}).to_string();
+            let mut run = run_with("id=person; name=name; dob=birthday; code=keep", version);
+            let shown = run.hide(&record);
+            assert!(shown.contains("I10") && !shown.contains("B20"), "{member}: {shown}");
+            let notices = run.tokenizer.take_notices();
+            assert!(notices.iter().any(|notice| notice.kind == NoticeKind::DoubtfulMember));
+            assert!(
+                notices
+                    .iter()
+                    .any(|notice| notice.kind == NoticeKind::DoubtfulId && notice.field == field)
+            );
+
+            // The rules can settle it either way.
+            let fields = format!("id=person; name=name; dob=birthday; code=keep; {field}=");
+            assert!(run_with(&format!("{fields}id"), version).hide(&record).contains("B20"));
+            assert_eq!(run_with(&format!("{fields}person"), version).hide(&record), "");
+        }
+    }
+}
+
+#[test]
+fn a_visit_of_several_people_loses_its_own_values_if_one_of_them_is_erased() {
+    let mut run = run_with("id=person; name=name; dob=birthday; code=keep", KeyVersion::Two);
+    let visit = |code: &str, ids: [u8; 2]| {
+        let patients = ids.map(|id| json!({"id": id, "dob": "1980-05-15"}));
+        json!({"id": 90, "code": code, "patients": patients})
+    };
+    let shown = run.json(&json!([visit("B20", [3, 7]), visit("Z63", [7, 8])]));
+    assert_eq!(shown[0]["patients"].as_array().unwrap().len(), 1);
+    assert_eq!([&shown[0]["code"], &shown[1]["code"]], [&json!(null), &json!("Z63")]);
+}
+
+#[test]
+fn the_full_name_of_a_drug_does_not_let_a_note_pass() {
+    let fields = "patient_id=person; medication_id=id; full_name=name; note=text";
+    let mut run = Run::with_keys(rules(fields), false, KeyVersion::Two);
+    let drug = json!({"patient_id": 7, "full_name": "Amoxicillin Sandoz", "note": "Ann Lee took it"});
+    assert!(!run.hide(&json!({"medications": [drug]}).to_string()).contains("Lee"));
+    let table = "patient_id,medication_id,full_name,note\n7,1,Amoxicillin Sandoz,Ann Lee took it\n";
+    assert!(!run.hide(table).contains("Lee"));
+    assert!(
+        run.hide("patient_id,full_name,note\n7,Ann Lee,Ann Lee took it\n")
+            .contains("took it")
+    );
+}
