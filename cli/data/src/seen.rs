@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use symbolon_audit::changes::{Change, Effect, may_change_policy_file, parse_suspension};
 use symbolon_audit::labels::parse_permit;
-use symbolon_audit::requests::dating_rank;
+use symbolon_audit::requests::{REQUEST_WINDOW_MS, dating_rank};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::marks::IMPORTED_FROM_KEY;
 use symbolon_cli_common::output::{Record, say};
@@ -215,7 +215,10 @@ impl PersonHistory {
                 .and_then(|position| accesses.get_mut(*position))
                 .map(|key| {
                     // A single request for the key just before the names was only for those.
-                    if key.count <= node_count && leaf.local_time_ms.abs_diff(key.first.local_time_ms) < REVEAL_MS_MAX {
+                    // The number of entries alone cannot tell, because a restored node lacks some.
+                    let duration_ms = key.last.local_time_ms.abs_diff(key.first.local_time_ms);
+                    let is_single = key.count <= node_count && duration_ms < REQUEST_WINDOW_MS;
+                    if is_single && leaf.local_time_ms.abs_diff(key.first.local_time_ms) < REVEAL_MS_MAX {
                         key.count = 0;
                     }
                     key.last
@@ -466,6 +469,33 @@ mod tests {
         for (versions, expected) in [(&[1, 2, 3][..], Some(change(1))), (&[1, 3], None), (&[1, 2], None)] {
             let changes: Vec<_> = versions.iter().copied().map(change).collect();
             assert_eq!(granting_change(&changes, &release, "people"), expected.as_ref());
+        }
+    }
+
+    #[test]
+    fn a_key_that_was_used_before_a_reveal_stays_listed_if_a_node_has_lost_its_entry() {
+        let release = |(node, local_time_ms, resource): (u32, u64, &str)| AuditLeaf {
+            node,
+            local_time_ms,
+            resource: resource.to_owned(),
+            ..AuditLeaf::default()
+        };
+        let reveal = [
+            (2, 5_000, "key"),
+            (3, 5_001, "key"),
+            (2, 5_010, "names"),
+            (3, 5_011, "names"),
+        ];
+        for (earlier, expected) in [(None, &[true][..]), (Some((1, 1, "key")), &[false, true])] {
+            let history = PersonHistory {
+                key_paths: vec!["key".to_owned()],
+                values_folders: Vec::new(),
+                active_policies: None,
+                releases: earlier.into_iter().chain(reveal).map(release).collect(),
+                changes: Vec::new(),
+            };
+            let saw_names: Vec<bool> = history.accesses().iter().map(|access| access.saw_names).collect();
+            assert_eq!(saw_names, expected);
         }
     }
 

@@ -1,6 +1,5 @@
 //! Replaces the personal data inside a text: a note in a record, a prompt, or a kept value that repeats a request.
 
-use std::borrow::Cow;
 use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -38,7 +37,7 @@ pub(crate) const REMOVED: &str = "[removed]";
 
 const QUOTES: [char; 2] = ['"', '\''];
 
-impl<'a> StandInWriter<'a> {
+impl StandInWriter<'_> {
     /// Replaces the known values, the patterns and the finder's names in a field of a record.
     pub(crate) fn free_text(&mut self, field: &Field, person: Option<&Arc<Person>>) -> Result<String, NoticeKind> {
         let original = within_limit(field.value.as_str())?;
@@ -154,7 +153,7 @@ impl<'a> StandInWriter<'a> {
     }
 
     /// Returns the other people to whom the record of `field` refers, and whether none of them may have been forgotten.
-    fn other_patients(&self, field: &Field, person: Option<&Arc<Person>>) -> (Cow<'a, [PersonToken]>, bool) {
+    fn other_patients(&self, field: &Field, person: Option<&Arc<Person>>) -> (Vec<PersonToken>, bool) {
         let known_values = &self.tokenizer.known_values;
         let is_known = |patient: &PersonToken| {
             !known_values.has_forgotten() || known_values.has_name(self.tokenizer.token_for_values(*patient))
@@ -170,16 +169,17 @@ impl<'a> StandInWriter<'a> {
                 .all(|other| !other.is_relative || spellings_of(other).iter().any(is_known));
             let mut tokens: Vec<_> = others.into_iter().flat_map(spellings_of).collect();
             tokens.dedup();
-            return (tokens.into(), are_known);
+            return (tokens, are_known);
         }
         let patients = self
             .mentioned_patients
             .and_then(|patients| patients.get(&field.resource));
-        let patients = patients.map_or(&[][..], |patients| patients);
-        (
-            patients.into(),
-            patients.iter().take(SEARCHED_PATIENTS_MAX).all(is_known),
-        )
+        let patients = patients.into_iter().flat_map(|patients| patients.iter());
+        // A conditional reference has the token for one of its patient's identifiers.
+        let resolve = |patient: &PersonToken| known_values.with_other_spelling(*patient).unwrap_or(*patient);
+        let patients: Vec<_> = patients.take(SEARCHED_PATIENTS_MAX + 1).map(resolve).collect();
+        let are_known = patients.iter().take(SEARCHED_PATIENTS_MAX).all(is_known);
+        (patients, are_known)
     }
 
     /// Returns whether the dates in notes move. With the sets of earlier releases, programs may rely on writing a note back,

@@ -155,6 +155,11 @@ impl Keys {
         PersonToken(std::array::from_fn(|_| letters.next().unwrap_or_default()))
     }
 
+    /// Returns the token under which a run finds the FHIR patient who has this `identifier`. It is never shown.
+    pub(crate) fn token_for_identifier(&self, identifier: &str) -> PersonToken {
+        self.person_token(&format!("\0identifier {identifier}"))
+    }
+
     /// Returns the id in a person field that has a link. With earlier keys, the link itself is the id.
     pub(crate) fn linked_id<'a>(&self, value: &'a str) -> Option<&'a str> {
         (self.version == KeyVersion::Two).then(|| id_in_own_link(value))?

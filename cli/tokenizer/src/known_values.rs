@@ -47,7 +47,7 @@ pub(crate) struct KnownValues {
     people: Recent<PersonToken, KnownPerson>,
     /// The ids of people's other FHIR resources, and of things without a person. They are so many that they would displace the names.
     resource_ids: Recent<PersonToken, KnownPerson>,
-    /// For the usual spelling of an id, the person whose own record spells it differently.
+    /// For the usual spelling of an id, the person whose own record spells it differently, and for a FHIR identifier, its patient.
     spellings: Recent<PersonToken, PersonToken>,
     /// The latest towns and displays of several words, which the name of a diagnosis can have too.
     possible_terms: Recent<String, ()>,

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use crate::Error;
-use crate::csv::{Row, SEPARATORS, declared_separator, parse_row, write_cell};
+use crate::csv::{HEADER_ROWS_MAX, Row, SEPARATORS, declared_separator, parse_row, write_cell};
 use crate::encoding::TextDecoder;
 use crate::json::is_identifier;
 use crate::keys::{find_tokens, in_original_case, with_plain_hyphens};
@@ -70,6 +70,7 @@ impl TokenizedFile {
             is_json: self.is_json || is_json(&self.text),
             markup: self.markup,
             needs_ascii: self.markup.is_some() && declares_other_encoding(&self.text),
+            is_plain_table: false,
             keys: BTreeMap::new(),
             remaining_count: 0,
         };
@@ -84,6 +85,8 @@ impl TokenizedFile {
         match find_table(&self.text, self.is_table).filter(|_| !revealer.is_json) {
             Some((separator, start)) => {
                 output += &self.text[..start];
+                // Many readers of such a table know no quoting.
+                revealer.is_plain_table = separator == '\t' && !self.text.contains('"');
                 for (text, row) in rows(&self.text[start..], separator).flatten() {
                     revealer.write_row(text, &row, separator, &mut output);
                 }
@@ -160,9 +163,18 @@ fn find_table(text: &str, is_table: Option<bool>) -> Option<(char, usize)> {
         let mut first_width = None;
         for row in rows {
             let (_, row) = row?;
+            let is_header = || row.cells.len() > 1 && row.cells.iter().all(|cell| is_heading(&cell.text));
+            // The narrower lines above a header are its titles.
+            let earlier_count: usize = widths.values().sum();
+            if !has_header
+                && !has_token_cell
+                && earlier_count < HEADER_ROWS_MAX
+                && widths.keys().all(|width| *width < row.cells.len())
+                && is_header()
+            {
+                (widths, first_width, has_header) = (BTreeMap::new(), None, true);
+            }
             first_width.get_or_insert(row.cells.len());
-            has_header |=
-                widths.is_empty() && row.cells.len() > 1 && row.cells.iter().all(|cell| is_heading(&cell.text));
             *widths.entry(row.cells.len()).or_insert(0_usize) += 1;
             has_token_cell |= row
                 .cells
@@ -247,6 +259,8 @@ struct Revealer<'a> {
     markup: Option<Markup>,
     /// Whether the markup declares an encoding in which the output may not be read as it is written.
     needs_ascii: bool,
+    /// Whether the file is a table with tabs in which no cell is quoted.
+    is_plain_table: bool,
     /// For each revealed name of a JSON member, the token with which it first ended.
     keys: BTreeMap<String, String>,
     remaining_count: usize,
@@ -260,7 +274,9 @@ impl Revealer<'_> {
         }
         for (position, (text, cell)) in cells.iter().zip(&row.cells).enumerate() {
             output.extend((position > 0).then_some(separator));
-            write_cell(text, &cell.text, cell.is_quoted, separator, output);
+            let keeps_quotes = self.is_plain_table && !text.starts_with('"');
+            let original = if keeps_quotes { text } else { &cell.text };
+            write_cell(text, original, cell.is_quoted, separator, output);
         }
         output.push_str(row.line_break);
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::document::{Field, Part};
 use crate::envelopes::{is_class_of_error, is_cursor};
+use crate::fhir::identifier_of_patient;
 use crate::field_names::is_foreign_key;
 use crate::json::{Scalar, Value};
 use crate::keys::KeyVersion;
@@ -61,6 +62,11 @@ impl Planner<'_> {
             && id != own_id
         {
             self.other_patients.insert(self.keys.person_token(id));
+        }
+        if kind == Kind::Reference && place.is_fhir {
+            let identifier = identifier_of_patient(value.as_str());
+            self.other_patients
+                .extend(identifier.map(|identifier| self.keys.token_for_identifier(&identifier)));
         }
         let mentioned_id = match kind {
             Kind::Person(_) => Some(value.canonical()),

@@ -490,6 +490,16 @@ impl Tokenizer {
                 if self.serves_prompts && field.is_display() && field.referenced_patient.is_none() {
                     self.known_values.remember_possible_term(field.value.canonical());
                 }
+                // A conditional reference selects the patient by this.
+                if field.is_fhir
+                    && field.kind == Kind::Id
+                    && field.rule.field.ends_with("value")
+                    && !field.is_about_other
+                    && let Some((patient, _)) = field.person.and_then(|person| document.people.get(person))
+                {
+                    let identifier = self.keys.token_for_identifier(field.value.canonical());
+                    self.known_values.remember_spelling(*patient, identifier);
+                }
                 match field.is_fhir && field.is_about_other && field.rule.field == "id" && person.is_some() {
                     true => resource_ids.extend(value),
                     false => values.extend(value),

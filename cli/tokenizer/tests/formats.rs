@@ -626,38 +626,6 @@ fn dates_confirm_their_format_only_with_a_day_above_twelve() {
 }
 
 #[test]
-fn a_revealed_value_is_escaped_for_the_place_where_it_stands() {
-    use symbolon_tokenizer::Markup::{Html, Markdown, Xml};
-    let values = [("TKN-aaaaaaaaaaaa".to_owned(), "O'Neil, A_B".to_owned())].into();
-    for (markup, text, expected) in [
-        (Some(Xml), "<![CDATA[#]]>#", "<![CDATA[O'Neil, A_B]]>O&#39;Neil, A_B"),
-        (
-            Some(Html),
-            "<script>'#'</script>",
-            r"<script>'O\u0027Neil, A_B'</script>",
-        ),
-        (Some(Markdown), "`#` #", r"`O'Neil, A_B` O'Neil, A_B"),
-        (
-            Some(Html),
-            "<iframe srcdoc=\"#\">",
-            r#"<iframe srcdoc="O&amp;#39;Neil, A_B">"#,
-        ),
-        (
-            None,
-            "Full name,Total cost\nMs #,5\n",
-            "Full name,Total cost\n\"Ms O'Neil, A_B\",5\n",
-        ),
-    ] {
-        let mut file = TokenizedFile::decode(text.replace('#', "TKN-aaaaaaaaaaaa").as_bytes()).unwrap();
-        file.markup = markup;
-        assert_eq!(
-            String::from_utf8(file.reveal(&values).unwrap().bytes).unwrap(),
-            expected
-        );
-    }
-}
-
-#[test]
 fn python_s_sets_and_wrappers_are_read() {
     let rows = "[RealDictRow({'a': {'x', 'y'}, 'b': np.int64(3)}), OrderedDict([('a', {})])]";
     let rows = symbolon_tokenizer::python::parse(rows).unwrap();

@@ -126,3 +126,20 @@ fn a_second_map_by_patient_loses_an_erased_one_and_the_author_of_an_export_is_no
     let shown = run.json(&json!({"created_by": {"id": 1, "last_name": "Admin"}, "patients": patients}));
     assert_eq!(shown["patients"].as_array().unwrap().len(), 1);
 }
+
+#[test]
+fn the_text_of_a_code_loses_the_surname_of_a_conditional_subject() {
+    let mut run = Run::with_keys(Rules::parse(FHIR_RULES).unwrap(), false, KeyVersion::Two);
+    run.json(&json!({
+        "resourceType": "Patient", "id": "p1", "name": [{"family": "Jones", "given": ["Ann"]}],
+        "identifier": [{"system": "urn:clinic", "value": "M-77"}],
+    }));
+    let condition = run.json(&json!({
+        "resourceType": "Condition", "subject": {"reference": "Patient?identifier=urn:clinic%7CM-77"},
+        "code": {"text": "rash of Mrs Jones"},
+    }));
+    assert_eq!(
+        crate::blank(condition["code"]["text"].as_str().unwrap()),
+        "rash of Mrs _"
+    );
+}

@@ -26,6 +26,7 @@ mod proposals;
 mod record_forms;
 mod requests;
 mod responses;
+mod revealed_files;
 mod spellings;
 mod spread_values;
 

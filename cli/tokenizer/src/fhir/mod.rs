@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 pub(crate) use definitions::{Definition, Element};
 pub(crate) use planning::{FhirPlace, Mask, imitates_resource, is_not_applicable, new_patient_in};
-pub(crate) use references::{Reference, rewrite_query};
+pub(crate) use references::{Reference, identifier_of_patient, rewrite_query};
 
 use crate::rules::Rules;
 

@@ -114,6 +114,14 @@ pub(crate) fn rewrite_query(
     Some(parameters?.join("&"))
 }
 
+/// Returns the identifier, without its system, by which a conditional `reference` selects a patient.
+pub(crate) fn identifier_of_patient(reference: &str) -> Option<String> {
+    let mut parameters = reference.strip_prefix("Patient?")?.split('&');
+    let value = parameters.find_map(|parameter| parameter.strip_prefix("identifier="))?;
+    let value = percent_decode_str(value).decode_utf8().ok()?;
+    value.rsplit('|').next().map(str::to_owned)
+}
+
 /// Returns whether the resources of this type are neither people nor their homes.
 pub(super) fn is_type_of_things(name: &str) -> bool {
     !["Patient", "Practitioner", "Person", "Location"]
