@@ -620,6 +620,22 @@ async fn a_shown_date_and_the_integer_of_another_run_are_not_stored() {
             ["200", "OK"],
         ),
         (json!({"patient_id": 78, "admitted": admission}), ["200", "OK"]),
+        (
+            json!({"sql": "INSERT INTO visits VALUES ($1, $2::date)", "params": [77, admission], "patient_id": 77}),
+            ["403", "repeats the date"],
+        ),
+        (
+            json!({"id": patient["id"], "dob": format!("{birthday}+01:00")}),
+            ["403", "repeats the date"],
+        ),
+        (
+            json!({"sql": "SELECT * FROM patients WHERE id = :id AND admitted >= :admitted", "params": {"id": 77, "admitted": admission}}),
+            ["200", "OK"],
+        ),
+        (
+            json!({"pipeline": [{"$match": {"patient_id": 77, "admitted": {"$gte": admission}}}]}),
+            ["200", "OK"],
+        ),
         (json!({"dob": birthday}), ["200", "OK"]),
         (
             json!({"code": "E11", "referrer": stale_id}),
@@ -666,6 +682,11 @@ async fn a_name_reaches_no_procedure_and_no_patched_field_of_an_unknown_person()
         ),
         (
             "POST",
+            json!({"sql": "SELECT set_status(id, $2) FROM visits WHERE id = $1", "params": [9, name]}),
+            "which column",
+        ),
+        (
+            "POST",
             json!({"sql": format!("{{call set_status(9, '{name}')}}")}),
             "which column",
         ),
@@ -681,6 +702,9 @@ async fn a_name_reaches_no_procedure_and_no_patched_field_of_an_unknown_person()
             ["403", reason],
         );
     }
+    let query = json!({"sql": "SELECT strftime(?, dob) FROM patients WHERE name = ?", "params": ["%Y", name]});
+    fs::write(world.path("body.json"), query.to_string()).unwrap();
+    agent.expect("--json @body.json $clinic/query", ["200", "OK"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,7 +12,7 @@ use symbolon_tokenizer::{KeyVersion, RestoredValue, Rules, ids_in_cell, is_integ
 use crate::named_people::PEOPLE_MAX;
 use crate::prompts::PROMPT_PATHS;
 use crate::session::refused;
-use crate::stale_integers::collect_possible_stand_ins;
+use crate::stale_integers::IntegerSearch;
 use crate::written_notes::NoteRisk;
 use crate::{Origin, Session, SharedStandIns};
 
@@ -20,7 +20,7 @@ impl Session {
     /// Notes a field of `json` that must not be stored, if the request can write.
     pub(crate) fn check_fields(&self, origin: &mut Origin, json: &str) -> Result<(), symbolon_tokenizer::Error> {
         let (path, document) = (origin.path.clone(), Value::parse(json)?);
-        self.note_possible_stand_ins(origin, path.rsplit('/').next().unwrap_or_default(), &document);
+        self.search_integers(origin, |search| search.add_json(json, &document));
         if let Some(mut checker) = origin.field_checker(&self.tokenizer.lock()) {
             checker.check_json(&path, document);
         }
@@ -30,13 +30,9 @@ impl Session {
     /// Does the same for a query or a form, and for the path.
     pub(crate) fn check_parameters(&self, origin: &mut Origin, form: &str) {
         let path = origin.path.clone();
-        self.note_possible_stand_ins(origin, "", &Value::text(&*path));
+        self.search_integers(origin, |search| search.add_path(&path));
         for (name, value) in form_urlencoded::parse(form.as_bytes()) {
-            self.note_possible_stand_ins(
-                origin,
-                "",
-                &Value::Object(vec![(name.into_owned(), Value::text(&*value))]),
-            );
+            self.search_integers(origin, |search| search.add_text(&format!("{name} {value}")));
         }
         if let Some(mut checker) = origin.field_checker(&self.tokenizer.lock()) {
             checker.check_path(&path);
@@ -44,8 +40,9 @@ impl Session {
         }
     }
 
-    fn note_possible_stand_ins(&self, origin: &mut Origin, field: &str, value: &Value) {
-        self.with_rules(|rules| collect_possible_stand_ins(field, value, rules, &mut origin.possible_stand_ins));
+    fn search_integers(&self, origin: &mut Origin, search: impl FnOnce(&mut IntegerSearch<'_>)) {
+        let numbers = &mut origin.possible_stand_ins;
+        self.with_rules(|rules| search(&mut IntegerSearch { rules, numbers }));
     }
 
     /// Fails if a request has an integer that another run may have given out. It would select or store a false id.

@@ -12,6 +12,7 @@ use crate::fhir_patches::patched_resources;
 use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
     has_syntax_of_storing, is_call, is_graphql_request, may_have_statement, resembles_storing, stored_values,
+    with_bound_values,
 };
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
@@ -70,6 +71,8 @@ pub(crate) struct FieldChecker<'a> {
     is_parameter: bool,
     /// Whether the current value only selects records.
     is_in_condition: bool,
+    /// Whether the current value is in a part of the request that stores nothing, such as the parameters of a query.
+    is_in_read: bool,
     /// Whether all names of the request count as being in a note, because a placeholder may have any of them.
     has_checked_all_names: bool,
     /// Whether the request only looks for records.
@@ -95,6 +98,7 @@ impl<'a> FieldChecker<'a> {
             is_in_stored_document: false,
             is_parameter: false,
             is_in_condition: false,
+            is_in_read: false,
             has_checked_all_names: false,
             is_search: false,
             found,
@@ -124,6 +128,12 @@ impl<'a> FieldChecker<'a> {
             _ => field_in_path(path),
         };
         self.is_search = is_search(path);
+        // The parameters of an operation such as `$everything` are no resource.
+        self.is_in_read = self.tokenizer.rules().writes_fhir()
+            && field_in_path(path).starts_with('$')
+            && document
+                .member("resourceType")
+                .is_none_or(|name| name.as_text() == Some("Parameters"));
         self.check_member(field, &document, false);
         if let Some(field) = self
             .kept_field_among_values(&document)
@@ -211,6 +221,8 @@ impl<'a> FieldChecker<'a> {
                 let targets: Vec<&str> = self.targets_among(members).take(TARGETS_MAX).collect();
                 self.found.has_unparsed_write |=
                     !self.restored.is_empty() && self.targets_among(members).nth(TARGETS_MAX).is_some();
+                let was_in_read = self.is_in_read;
+                self.is_in_read |= only_reads(members);
                 let people = Some(self.notes.people_of_record(members)).filter(|people| !people.is_empty());
                 let outer_people = people.map(|people| std::mem::replace(&mut self.record_people, people));
                 self.check_statements(value);
@@ -276,6 +288,7 @@ impl<'a> FieldChecker<'a> {
                     self.check_member(inner_field, value, is_embedded);
                     (self.is_parameter, self.is_in_condition) = outer_place;
                 }
+                self.is_in_read = was_in_read;
                 if let Some(people) = outer_people {
                     self.record_people = people;
                 }
@@ -333,6 +346,10 @@ impl<'a> FieldChecker<'a> {
         for (field, value) in bound_values(statement, request, |field| self.tokenizer.may_have_date_in(field)) {
             self.check_dates(field, value);
         }
+        if let Some(statement) = with_bound_values(statement, request) {
+            self.check_stored_dates(&stored_values(&statement, self.tokenizer.rules()).unwrap_or_default());
+            self.found.has_unknown_column |= self.personal_stand_in.is_some() && is_call(&statement);
+        }
         if self.restored.is_empty() {
             return;
         }
@@ -380,14 +397,9 @@ impl<'a> FieldChecker<'a> {
             return self.check_kept(field, text);
         }
         let (stored, has_values) = (stored_values(text, self.tokenizer.rules()), !self.restored.is_empty());
-        for value in stored.iter().flatten() {
+        self.check_stored_dates(stored.as_deref().unwrap_or_default());
+        for value in stored.iter().flatten().filter(|_| has_values) {
             let text = value.literals.join(" ");
-            for literal in &value.literals {
-                self.check_date(value.column.as_deref(), literal);
-            }
-            if !has_values {
-                continue;
-            }
             if value.has_placeholder || self.has_stand_in(&text) {
                 self.found.notes.extend_reach(value.reach);
             }
@@ -552,6 +564,7 @@ impl<'a> FieldChecker<'a> {
         if may_be_date
             && !self.is_search
             && !self.is_in_condition
+            && !self.is_in_read
             && is_stored_date()
             && self.tokenizer.people_with_moved_date(name, date).is_some()
         {
@@ -559,7 +572,16 @@ impl<'a> FieldChecker<'a> {
         }
     }
 
-    /// Does the same for a `value` that a driver may have put into a list, or into an object that states its type.
+    fn check_stored_dates(&mut self, values: &[StoredValue]) {
+        for value in values {
+            value
+                .literals
+                .iter()
+                .for_each(|literal| self.check_date(value.column.as_deref(), literal));
+        }
+    }
+
+    /// Checks the dates in a `value` that a driver may have put into a list, or into an object that states its type.
     fn check_dates(&mut self, field: &str, value: &Value) {
         match value {
             Value::Scalar(text) => self.check_date(Some(field), text.as_str()),
@@ -582,6 +604,18 @@ fn is_statement(text: &str) -> bool {
             .any(|word| word.eq_ignore_ascii_case("from"))
     };
     is_select && has_table() || assignments(text).is_some() || is_graphql_request("query", text)
+}
+
+/// Returns whether an object is a query with its parameters, a stage that selects documents, or the test in a JSON Patch.
+fn only_reads(members: &[(String, Value)]) -> bool {
+    let texts = members
+        .iter()
+        .filter_map(|(name, value)| Some((name.as_str(), value.as_text()?)));
+    let mut statements = texts.clone().filter(|(name, _)| may_have_statement(name)).peekable();
+    let is_query = |text: &str| is_statement(text) && assignments(text).is_none() && !resembles_storing(text);
+    statements.peek().is_some() && statements.all(|(_, text)| is_query(text))
+        || texts.clone().any(|member| member == ("op", "test"))
+        || matches!(members, [(name, _)] if name == "$match")
 }
 
 /// Returns the names in the placeholders of a `statement`, such as `:name` and `%(name)s`.

@@ -15,27 +15,31 @@ const PHRASE_LETTERS_MIN: usize = 5;
 const TOTAL_CELLS_MAX: usize = 2;
 
 /// The form of a value in a person field whose ids are kept.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum IdForm {
-    /// Digits with at most a short prefix.
+    /// Digits with at most a short prefix in capitals.
     Number,
     /// Any other mix of letters and digits or signs, such as a UUID or an email address.
     Code,
     /// Only letters.
     Word,
+    /// Several words and a number, as in `Subject 12` and `1001 Total`.
+    NumberedPhrase,
     /// Several words.
     Phrase,
 }
 
 impl IdForm {
+    const COUNT: usize = 5;
+
     fn of(id: &str) -> Self {
         let letter_count = id.matches(char::is_alphabetic).count();
-        let has_digit = id.contains(char::is_numeric);
-        match id.contains([' ', ',']) {
-            true if letter_count >= PHRASE_LETTERS_MIN || !has_digit => Self::Phrase,
-            _ if has_digit && letter_count <= PREFIX_LETTERS_MAX => Self::Number,
-            _ if has_digit || id.contains('@') => Self::Code,
-            _ => Self::Word,
+        match (id.contains([' ', ',']), id.contains(char::is_numeric)) {
+            (true, false) => Self::Phrase,
+            (true, true) if letter_count >= PHRASE_LETTERS_MIN => Self::NumberedPhrase,
+            (_, true) if letter_count <= PREFIX_LETTERS_MAX && !id.contains(char::is_lowercase) => Self::Number,
+            (false, false) if !id.contains('@') => Self::Word,
+            _ => Self::Code,
         }
     }
 }
@@ -43,8 +47,8 @@ impl IdForm {
 /// Finds the captions among the rows of one table.
 #[derive(Default)]
 pub(crate) struct CaptionFilter {
-    /// Of the forms that the kept ids of the records have had, the one that is most like a caption.
-    widest_form: Option<IdForm>,
+    /// For each form, the number of records whose kept id has had it.
+    counts: [usize; IdForm::COUNT],
 }
 
 impl CaptionFilter {
@@ -54,31 +58,54 @@ impl CaptionFilter {
         if row.has_only_words() || row.has_labels() || row.has_kept_name_without_id() {
             return true;
         }
-        let Some(id) = row.cell_of(|kind| kind == Kind::Person(PersonForm::Keep)) else {
+        let Some(id) = row
+            .cell_of(|kind| kind == Kind::Person(PersonForm::Keep))
+            .filter(|id| is_person_id(id))
+        else {
             return false;
         };
-        let (form, filled_count) = (IdForm::of(id), row.filled_cells().count());
-        let has_gap = filled_count < values.len() && values.len() > TOTAL_CELLS_MAX;
-        let is_caption = match (form, self.widest_form) {
-            (IdForm::Number | IdForm::Code, _) => false,
-            (IdForm::Phrase, _) if has_gap && filled_count <= TOTAL_CELLS_MAX => true,
-            (_, Some(widest)) if form <= widest => false,
-            (IdForm::Phrase, Some(_)) => row.cell_of(|kind| kind == Kind::Date(Shift::Birthday)).is_none(),
-            // All ids of the table may be like `Subject 12`.
-            (IdForm::Phrase, None) => has_gap && !id.contains(char::is_numeric),
-            // A random code can lack digits.
-            (IdForm::Word, widest) => {
-                let has_identity = row
-                    .cell_of(|kind| matches!(kind, Kind::Name | Kind::Date(Shift::Birthday)))
-                    .is_some();
-                has_gap && (filled_count == 1 || widest == Some(IdForm::Number) && !has_identity && is_person_id(id))
-            }
-        };
-        if !is_caption && is_person_id(id) {
-            self.widest_form = self.widest_form.max(Some(form));
+        let form = IdForm::of(id);
+        let is_caption = !self.is_usual(form) && self.is_unlike_record(&row, id, form);
+        if let Some(count) = self.counts.get_mut(form as usize).filter(|_| !is_caption) {
+            *count += 1;
         }
         is_caption
     }
+
+    /// Returns whether most earlier ids of the table have this form.
+    fn is_usual(&self, form: IdForm) -> bool {
+        self.counts
+            .get(form as usize)
+            .is_some_and(|count| 2 * count > self.counts.iter().sum())
+    }
+
+    /// Returns whether a row whose `id` has an unusual `form` lacks too much to be a record.
+    fn is_unlike_record(&self, row: &Row<'_>, id: &str, form: IdForm) -> bool {
+        let filled_count = row.filled_cells().count();
+        let has_gap = filled_count < row.values.len() && row.values.len() > TOTAL_CELLS_MAX;
+        let lacks_identity = || {
+            row.cell_of(|kind| matches!(kind, Kind::Name | Kind::Date(Shift::Birthday)))
+                .is_none()
+        };
+        let is_among_numbers = || self.is_usual(IdForm::Number) && lacks_identity();
+        match form {
+            IdForm::Number | IdForm::Code => false,
+            IdForm::Word => has_gap && (filled_count == 1 || id.starts_with(char::is_uppercase) && is_among_numbers()),
+            IdForm::NumberedPhrase => {
+                has_gap && (filled_count <= TOTAL_CELLS_MAX || has_word_for_total(id) || is_among_numbers())
+            }
+            IdForm::Phrase => has_gap || has_word_for_total(id) || is_among_numbers(),
+        }
+    }
+}
+
+fn has_word_for_total(text: &str) -> bool {
+    let mut words = text.split([' ', ',', ':']);
+    words.any(|word| {
+        ["subtotal", "total", "totals"]
+            .iter()
+            .any(|other| word.eq_ignore_ascii_case(other))
+    })
 }
 
 /// The cells of a row, with the rules of their columns.
@@ -119,24 +146,31 @@ impl<'a> Row<'a> {
         self.values.len() > TOTAL_CELLS_MAX && cells.next().is_some_and(has_words) && cells.next().is_none()
     }
 
-    /// Returns whether a mostly empty row has no id, and a kept cell that may have a name, as in `JONES,,,` and
-    /// `Total for Ann Jones,,,100`.
+    /// Returns whether a row without an id has a kept cell that may have a name, and is a heading or a total: that cell
+    /// stands alone, or begins a half-empty row, or the row begins with a total or has that word in place of its id.
     fn has_kept_name_without_id(&self) -> bool {
-        if self.cell_of(|kind| matches!(kind, Kind::Person(_))).is_some() || self.values.len() <= TOTAL_CELLS_MAX {
+        let id = self.cell_of(|kind| matches!(kind, Kind::Person(_)));
+        if id.is_some_and(is_person_id) || self.values.len() <= TOTAL_CELLS_MAX {
             return false;
         }
-        let filled_count = self.filled_cells().count();
-        let may_have_name = |text: &str| {
-            let is_name = |word: &&str| {
-                word.starts_with(|sign: char| sign.is_alphabetic() && !sign.is_lowercase())
-                    && !word.contains(char::is_numeric)
-            };
-            text.split([' ', ',', '^']).filter(is_name).count() >= filled_count.min(2)
+        let values = || {
+            self.filled_cells()
+                .filter(|(_, kind)| !matches!(kind, Some(Kind::Person(_))))
         };
-        filled_count <= TOTAL_CELLS_MAX.max(self.values.len() / 2)
-            && self
-                .filled_cells()
-                .any(|(text, kind)| kind == Some(Kind::Keep) && may_have_name(text))
+        let (filled_count, Some((text, Some(Kind::Keep)))) = (values().count(), values().next()) else {
+            return false;
+        };
+        let is_name = |word: &&str| {
+            word.starts_with(|sign: char| sign.is_alphabetic() && !sign.is_lowercase())
+                && !word.contains(char::is_numeric)
+                && !has_word_for_total(word)
+        };
+        let name_count = text.split([' ', ',', '^']).filter(is_name).count();
+        let begins_row = self.cells().next().is_some_and(|(first, _)| first == text);
+        let is_total = begins_row && has_word_for_total(text) || id.is_some_and(has_word_for_total);
+        filled_count == 1 && text.contains(char::is_alphabetic) && !text.contains(char::is_numeric)
+            || name_count > 0 && is_total && filled_count + 1 < self.values.len()
+            || name_count > 1 && begins_row && 2 * filled_count <= self.values.len()
     }
 
     /// Returns whether a row is like `Patient:,Ann Smith,DOB:,1980-05-15`, the title of a further export.

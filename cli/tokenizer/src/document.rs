@@ -349,6 +349,14 @@ impl Part {
         }
     }
 
+    /// Returns this part without the keys that it needs only because it is doubtful.
+    pub(crate) fn without_doubt(&self) -> &Self {
+        match self {
+            Self::Doubtful(part) if let Self::Record(_, member) = &**part => member,
+            part => part,
+        }
+    }
+
     /// Returns whether this part is somebody's record, or has one.
     pub(crate) fn has_records(&self) -> bool {
         self.has_part(|part| matches!(part, Self::Record(..)))

@@ -4,40 +4,80 @@
 //! needs the person's key, and without it, the rest of the record stays.
 
 use crate::document::{MemberName, Part};
+use crate::envelopes::{is_field_of_outcome, is_type_of_other_range};
 use crate::field_names::{embedded_subject, has_own_ids};
+use crate::field_words::field_words;
 use crate::json::Value;
 use crate::person_fields::PersonFields;
 use crate::planner::{Place, Planner};
-use crate::rules::{Rules, normalize};
+use crate::rules::normalize;
 
-/// The words for people that wards, plans and companies have too.
+/// The words for the things in a record that have members or parents of their own, apart from wards and the like.
+const ORGANIZATIONS: [&str; 8] = [
+    "account",
+    "company",
+    "coverage",
+    "employer",
+    "insurance",
+    "plan",
+    "policy",
+    "team",
+];
+/// The words for people that such things have too.
 const PARTS_OF_THINGS: [&str; 5] = ["child", "children", "member", "parent", "partner"];
 /// The most people who share a visit. A longer list is that of a ward.
 const ATTENDEES_MAX: usize = 16;
 
+/// Returns whether only its `name` suggests that a member of `parent` is one of the people, as with `owner` and
+/// `ward.parent`. `is_record` says whether that parent is certainly somebody's record.
+pub(crate) fn may_be_no_person(name: &str, parent: &str, is_record: bool) -> bool {
+    match is_record {
+        true => has_own_ids(name),
+        false => {
+            (has_own_ids(name) || PARTS_OF_THINGS.contains(&normalize(name).trim_end_matches('s')))
+                && is_organization(parent)
+        }
+    }
+}
+
+fn is_organization(name: &str) -> bool {
+    let last_word = field_words(name).pop().unwrap_or_default();
+    is_type_of_other_range(&last_word) || ORGANIZATIONS.contains(&last_word.trim_end_matches('s'))
+}
+
 impl Planner<'_> {
-    /// Returns whether only its name suggests that the object at `place`, inside somebody's record, is one of the people,
-    /// as with `owner` and `ward.parent`.
-    pub(crate) fn may_have_id_of_other_range(&self, fields: &PersonFields<'_, '_>, place: Place<'_>) -> bool {
-        let is_part_of_thing =
-            || !place.is_in_own_record && PARTS_OF_THINGS.contains(&normalize(place.name).trim_end_matches('s'));
+    /// Returns whether the object at `place` has such a name, and an `id` that nothing confirms as a stored person's.
+    pub(crate) fn has_doubtful_id(&self, fields: &PersonFields<'_, '_>, place: Place<'_>) -> bool {
+        place.may_be_no_person && fields.has_only_plain_id() && !fields.has_birthday && !fields.has_unclaimed_patient()
+    }
+
+    /// Returns whether the object at `place` is like an insurance, and would be somebody's only because of its `member`.
+    pub(crate) fn has_doubtful_member(&self, members: &[(String, Value)], place: Place<'_>) -> bool {
+        let objects = members.iter().filter(|(_, value)| value.is_object());
+        let mut words = objects.filter_map(|(name, _)| embedded_subject(name));
         place.has_certain_person
-            && !place.is_fhir
-            && self.keys.stores_people()
-            && fields.has_only_plain_id()
-            && !fields.has_birthday
-            && !fields.has_unclaimed_patient()
-            && (has_own_ids(place.name) || is_part_of_thing())
+            && words.next().is_some_and(|(word, _)| word == "member")
+            && words.next().is_none()
+            && is_organization(place.name)
+            && self
+                .rules
+                .for_column("member.id")
+                .is_some_and(|rule| rule.is_plain_person_id())
     }
 
     /// Makes the `members` that belong to nobody need the keys of the people who may have attended their visit.
-    pub(crate) fn guard_members(&self, members: &mut [(MemberName, Part)], attendees: &[usize]) {
+    pub(crate) fn guard_members(&self, members: &mut [(MemberName, Part)], mut attendees: Vec<usize>) {
+        attendees.dedup();
         if attendees.is_empty() || attendees.len() > ATTENDEES_MAX {
             return;
         }
         let describes_visit = |position: usize, _| {
-            let field = self.fields.get(position);
-            field.is_some_and(|field| field.person.is_none() && !field.is_guarded && !field.describes_page())
+            self.fields.get(position).is_some_and(|field| {
+                field.person.is_none()
+                    && !field.is_guarded
+                    && !field.describes_page()
+                    && !matches!(field.value.as_str(), "ok" | "success" | "true" if is_field_of_outcome(&field.rule.field))
+            })
         };
         for (_, part) in members {
             if !part.has_records() && part.has_field_outside(&|_| true, false, &describes_visit) {
@@ -46,15 +86,4 @@ impl Planner<'_> {
             }
         }
     }
-}
-
-/// Returns whether the only person among the `members` of an object is called `member`, and no rule confirms that.
-pub(crate) fn has_only_unconfirmed_member(members: &[(String, Value)], rules: &Rules) -> bool {
-    let objects = members.iter().filter(|(_, value)| value.is_object());
-    let mut words = objects.filter_map(|(name, _)| embedded_subject(name));
-    words.next().is_some_and(|(word, _)| word == "member")
-        && words.next().is_none()
-        && rules
-            .for_column("member.id")
-            .is_some_and(|rule| rule.is_plain_person_id())
 }

@@ -52,30 +52,33 @@ pub(crate) fn is_id_of_relative(column: &str) -> bool {
     parent_of(column).is_some_and(is_word_for_relative)
 }
 
-/// Returns whether a column has one id of a list of people, as `patients[0].id`, `MEMBERS.0.ID`, `patient_ids.0` and
-/// `patient2_id` do.
+/// Returns whether a column has one id of a list of people, as `patients[0].id`, `MEMBERS.0.ID`, `patient_ids.0`,
+/// `patient2_id` and `patients[0]` do.
 pub(crate) fn is_id_of_listed_person(column: &str) -> bool {
-    let is_digit = |sign: char| sign.is_ascii_digit();
-    let Some(last_digit) = column.bytes().rposition(|byte| byte.is_ascii_digit()) else {
-        return false;
-    };
-    let before = column[..last_digit].trim_end_matches(is_digit);
-    let is_subject = |word: &str| word == "people" || is_subject_of_record(word.trim_end_matches('s'));
-    // In `hl7_patient_id` and `patient_id2`, the digit is no position.
-    let is_separate = !before.ends_with(char::is_alphabetic);
-    let follows_list = || {
-        field_words(before)
-            .pop()
-            .is_some_and(|word| word == "ids" || is_subject(&word))
-    };
-    if !is_separate && !follows_list() {
+    const POSITION: &str = "0";
+    if !column.bytes().any(|byte| byte.is_ascii_digit()) {
         return false;
     }
-    let mut words = field_words(&column.replace(is_digit, " "));
+    let mut words = field_words(&column.replace(|sign: char| sign.is_ascii_digit(), " 0 "));
+    words.dedup();
     words.retain(|word| !is_wrapper(word));
-    // `parent_1_id` is more often a key into another table than an item of a nested list.
-    let is_path = column[last_digit..].contains(['.', '/']);
-    matches!(&*words, [.., noun, key] if (key == "id" || key == "ids") && (is_subject(noun) || is_path && has_subjects(noun)))
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let is_path = column.contains(['.', '/', '[']);
+    let (parents, noun) = match *words {
+        [ref parents @ .., noun, POSITION, "id" | "ids"] | [ref parents @ .., noun, "ids", POSITION] => (parents, noun),
+        // In `patient_id2`, the digit is no position.
+        [ref parents @ .., noun, "id", POSITION]
+            if !column.trim_end_matches(char::is_numeric).ends_with(['d', 'D']) =>
+        {
+            (parents, noun)
+        }
+        [ref parents @ .., noun, POSITION] if is_path && noun.ends_with('s') => (parents, noun),
+        [.., POSITION, "patient", "id"] => return is_path,
+        _ => return false,
+    };
+    let singular = noun.trim_end_matches('s');
+    // The members of a `care_team` are not among the people, and `parent1_id` is more often a key into another table.
+    singular == "patient" || parents.is_empty() && (is_subject_of_record(singular) || is_path && has_subjects(noun))
 }
 
 /// Returns whether a column with the `rule` for a name may have another one than that of its row's person.

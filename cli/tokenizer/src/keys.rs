@@ -242,6 +242,9 @@ pub(crate) fn similar_aliases(token: &str, suffix: &str) -> impl Iterator<Item =
 pub struct PersonToken([u8; PERSON_LETTERS]);
 
 impl PersonToken {
+    /// A value that sorts before all tokens.
+    pub(crate) const FIRST: Self = Self([0; PERSON_LETTERS]);
+
     /// Returns the token without its prefix, as it appears in the paths of secrets.
     pub fn letters(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default()

@@ -1,10 +1,10 @@
 //! Remembers the values in people's records, in order to find them in free text.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::birthdays::{Day, find_birthday, find_days};
+use crate::birthdays::find_birthday;
 use crate::csv::SEPARATORS;
 use crate::keys::{Person, PersonToken};
 use crate::known_person::{KnownPerson, NAME_WORDS_MAX, VALUE_CHARS_MIN, is_code_or_date, is_initial};
@@ -13,6 +13,7 @@ use crate::name_matches::{
     joins_two_names, last_word_of_preview, remove_negations, retain_initials_of, split_at_fields, without_middle_names,
     without_overlaps,
 };
+use crate::nearby_values::BirthdayIndex;
 use crate::numbers::find_regrouped;
 use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, has_word_of_name, without_credentials};
 use crate::person_ids::is_person_id;
@@ -59,7 +60,7 @@ pub(crate) struct KnownValues {
     /// The values in the searcher that only erased or denied people have.
     withheld_values: HashSet<String>,
     /// The birthdays of the people in the searcher.
-    birthdays: HashMap<Day, BTreeSet<PersonToken>>,
+    pub(crate) birthdays: BirthdayIndex,
 }
 
 impl KnownValues {
@@ -73,7 +74,7 @@ impl KnownValues {
             searcher_bytes_max: MEMORY_BYTES,
             changed_people: HashSet::new(),
             withheld_values: HashSet::new(),
-            birthdays: HashMap::new(),
+            birthdays: BirthdayIndex::default(),
         }
     }
 
@@ -428,7 +429,9 @@ impl KnownValues {
         let mut withheld_values = std::mem::take(&mut self.withheld_values);
         if is_new {
             withheld_values.clear();
+            self.birthdays = BirthdayIndex::default();
         }
+        let mut birthdays = std::mem::take(&mut self.birthdays);
         let people: Vec<(&PersonToken, &KnownPerson)> = match is_new {
             true => self
                 .people
@@ -441,10 +444,8 @@ impl KnownValues {
                 .flat_map(|token| self.entries_of(*token).map(move |known| (token, known)))
                 .collect(),
         };
-        let mut birthdays = Vec::new();
         for (token, known) in people {
-            let days = known.birthdays().flat_map(find_days);
-            birthdays.extend(days.map(|(_, day)| (day, *token)));
+            birthdays.add(*token, known);
             for (class, value) in known.distinctive_values() {
                 let own_replacement = match class {
                     // An identifier gets the stand-in of its field, so that a model can match it with the record.
@@ -468,13 +469,9 @@ impl KnownValues {
                 }
             }
         }
-        self.withheld_values = withheld_values;
+        (self.withheld_values, self.birthdays) = (withheld_values, birthdays);
         if is_new {
-            self.birthdays.clear();
             self.searcher_bytes_max = MEMORY_BYTES.max(2 * searcher.bytes);
-        }
-        for (day, token) in birthdays {
-            self.birthdays.entry(day).or_default().insert(token);
         }
         self.searcher.insert(searcher).prepare()
     }
@@ -546,11 +543,6 @@ impl KnownValues {
     /// Returns what is known of `person`.
     pub(crate) fn of_person(&self, person: PersonToken) -> Option<&KnownPerson> {
         self.people.get(&person)
-    }
-
-    /// Returns the people who may have been born on `day`, as of the last [`Self::prepare_for_anyone`].
-    pub(crate) fn born_on(&self, day: Day) -> Option<&BTreeSet<PersonToken>> {
-        self.birthdays.get(&day)
     }
 
     /// Returns whether `name` is only a part of that of `person`, and the text `after` it continues with another surname. Ana

@@ -44,7 +44,10 @@ impl ShownDates {
 /// Returns `text` without what a program changes when it parses and writes a date: the separators, the seconds and the
 /// spelling of the offset, and midnight in place of no time.
 fn usual_form(text: &str, keeps_time: bool) -> String {
-    let Some((date, time)) = date_and_time(text) else {
+    // XML Schema can write an offset after a date without a time.
+    let day_alone =
+        || date_and_time(text.get(.."2026-03-01".len())?).filter(|_| text.len() == "2026-03-01+01:00".len());
+    let Some((date, time)) = date_and_time(text).or_else(day_alone) else {
         return text.to_owned();
     };
     let digits: String = time.matches(char::is_numeric).take("hhmm".len()).collect();

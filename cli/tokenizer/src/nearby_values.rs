@@ -1,26 +1,53 @@
 //! Finds the values in a prompt that count only near their person's name or id: birthdays, and identifiers with other
 //! punctuation. Elsewhere, such a date may be another person's stand-in.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 
 use crate::REPLACEMENTS_MAX;
-use crate::birthdays::{find_birthday, find_days};
+use crate::birthdays::{Day, find_birthday, find_days};
 use crate::keys::{Keys, PersonToken};
-use crate::known_person::KnownPerson;
+use crate::known_person::{KnownPerson, NAME_WORDS_MAX};
 use crate::known_values::{KnownValues, REGROUPED_VALUES_MAX};
-use crate::rules::Kind;
 use crate::text::{Finding, FoldedText, Replacement, words};
-use crate::value_classes::ValueClass;
+use crate::value_classes::{ValueClass, name_checksum};
 use crate::value_forms::find_with_other_separators;
 
 /// The length of the blocks into which a text is divided. A value is near a name in its own block or in a neighbouring one.
 const BLOCK_BYTES: usize = 500;
 /// The length from which a word with digits may be a kept id, and is no day or dose.
 const KEPT_ID_BYTES_MIN: usize = 3;
-/// The most people with the same birthday whose names are looked for. A day that more people have is replaced near
-/// any name that is nobody's.
-const PEOPLE_PER_DAY_MAX: usize = 64;
+/// The most people with the same birthday and the same word in their names who are checked.
+const NAMESAKES_MAX: usize = 64;
+
+/// The birthdays of the known people, by which a date leads to the few people whom the text around it may name.
+#[derive(Default)]
+pub(crate) struct BirthdayIndex {
+    people: HashMap<Day, HashSet<PersonToken>>,
+    /// For each of those, the checksums of the words of their names.
+    name_words: BTreeSet<(Day, u16, PersonToken)>,
+}
+
+impl BirthdayIndex {
+    pub(crate) fn add(&mut self, token: PersonToken, known: &KnownPerson) {
+        for (_, day) in known.birthdays().flat_map(find_days) {
+            self.people.entry(day).or_default().insert(token);
+            let own_words = known.names().flat_map(words).take(NAME_WORDS_MAX);
+            self.name_words
+                .extend(own_words.map(|word| (day, name_checksum(word), token)));
+        }
+    }
+
+    /// Returns the people born on `day` who may have `word` in their names.
+    fn with_word(&self, day: Day, word: &str) -> impl Iterator<Item = PersonToken> {
+        let checksum = name_checksum(word);
+        let entries = self
+            .name_words
+            .range((day, checksum, PersonToken::FIRST)..)
+            .take(NAMESAKES_MAX);
+        entries.map_while(move |(other_day, other, token)| ((*other_day, *other) == (day, checksum)).then_some(*token))
+    }
+}
 
 impl KnownValues {
     /// Finds such values, near the `findings` for names and ids.
@@ -30,7 +57,7 @@ impl KnownValues {
             _ => None,
         });
         let mut places: BTreeSet<(usize, PersonToken)> = named_people.collect();
-        places.extend(self.people_beside_their_birthdays(text, findings, keys));
+        places.extend(self.people_beside_their_birthdays(text, keys));
         let mut values = Vec::new();
         for (block, person) in places {
             let Some(known) = self.of_person(person) else { continue };
@@ -51,21 +78,12 @@ impl KnownValues {
 
     /// Returns the people whose birthday is near their name or their id, each with its block. No finding says whose that is
     /// if they have a namesake, were erased, or keep their id.
-    fn people_beside_their_birthdays(
-        &self,
-        text: &str,
-        findings: &[Finding],
-        keys: &Keys,
-    ) -> Vec<(usize, PersonToken)> {
-        let names = findings
-            .iter()
-            .filter(|finding| matches!(finding.replacement, Replacement::Field(Kind::Alias, None)));
-        let blocks_with_names: BTreeSet<usize> = names.map(|name| name.range.start / BLOCK_BYTES).collect();
+    fn people_beside_their_birthdays(&self, text: &str, keys: &Keys) -> Vec<(usize, PersonToken)> {
         let folded = FoldedText::new(text);
         let days = find_days(&folded.text).filter_map(|(range, day)| Some((folded.original(range)?.start, day)));
         let days = days
             .map(|(start, day)| (start / BLOCK_BYTES, day))
-            .filter(|(_, day)| self.born_on(*day).is_some());
+            .filter(|(_, day)| self.birthdays.people.contains_key(day));
         let mut days: Vec<_> = days.collect();
         days.sort_unstable();
         days.dedup();
@@ -84,21 +102,22 @@ impl KnownValues {
                 let own_words: HashSet<&str> = known.names().flat_map(words).collect();
                 own_words.intersection(&nearby_words).nth(1).is_some()
             };
-            let is_named = |person| nearby_people.contains(&person) || self.of_person(person).is_some_and(has_name);
-            let is_near_name = blocks_with_names
-                .range(block.saturating_sub(1)..=block + 1)
-                .next()
-                .is_some();
-            for born in days.iter().filter_map(|(_, day)| self.born_on(*day)) {
-                let named: Vec<PersonToken> = match born.len() <= PEOPLE_PER_DAY_MAX {
-                    true => born.iter().copied().filter(|person| is_named(*person)).collect(),
-                    // Any of these people makes the search find the day.
-                    false => {
-                        let by_id = nearby_people.iter().filter(|person| born.contains(person));
-                        by_id.chain(born.first().filter(|_| is_near_name)).copied().collect()
-                    }
+            for (_, day) in days {
+                let Some(born) = self.birthdays.people.get(day) else {
+                    continue;
                 };
-                people.extend(named.into_iter().map(|person| (*block, person)));
+                let candidates: BTreeSet<PersonToken> = match born.len() <= NAMESAKES_MAX {
+                    true => born.iter().copied().collect(),
+                    false => nearby_words
+                        .iter()
+                        .flat_map(|word| self.birthdays.with_word(*day, word))
+                        .collect(),
+                };
+                let by_name = candidates
+                    .into_iter()
+                    .filter(|person| self.of_person(*person).is_some_and(has_name));
+                let by_id = nearby_people.intersection(born).copied();
+                people.extend(by_name.chain(by_id).map(|person| (*block, person)));
             }
         }
         people

@@ -178,7 +178,9 @@ impl<'v, 'r> PersonFields<'v, 'r> {
                 }
                 fields.unclaimed_ids.push(unclaimed);
             }
-            if is_id_of_listed_person(name) {
+            if is_id_of_listed_person(name)
+                && rule.is_none_or(|rule| !matches!(rule.kind, Kind::OtherPerson | Kind::Name))
+            {
                 fields.listed_ids.extend(single_id(value));
             }
             if rule.is_none_or(|rule| rule.kind == Kind::Remove) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::dates::{MONGODB_FORMAT, Shift, is_present_time};
 use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, has_name_among, is_field_of_page};
-use crate::doubtful_members::has_only_unconfirmed_member;
+use crate::doubtful_members::may_be_no_person;
 use crate::envelopes::{
     Failure, are_alike, are_answers, has_list_of_records, has_only_scalars, has_opaque_records, has_subjects,
     has_things, is_container, is_error_member, is_field_of_outcome, is_group_of_people, is_list_wrapper,
@@ -113,6 +113,8 @@ pub(crate) struct Place<'a> {
     pub(crate) failure: Option<Failure>,
     /// Whether an enclosing object is certainly the record of its person.
     pub(crate) has_certain_person: bool,
+    /// Whether the value is in a stored person's record, under a name that people and things can have.
+    pub(crate) may_be_no_person: bool,
     /// Whether the value is in MongoDB's wrapper `$oid`.
     pub(crate) is_object_id: bool,
     /// Whether a link here leads to another page.
@@ -450,7 +452,8 @@ impl<'a> Planner<'a> {
                 .iter()
                 .any(|(name, value)| name == "type" && value.as_text().is_some_and(has_things));
         let has_name = person_fields.has_name || person_fields.has_birthday;
-        let may_be_other_range = self.may_have_id_of_other_range(&person_fields, place);
+        let has_doubtful_id = self.has_doubtful_id(&person_fields, place);
+        let may_be_visit = person_fields.has_id && !has_name && place.person.is_none() && self.keys.stores_people();
         let owners = match place.is_fhir {
             true => self.find_owners(person_fields, subject_id.is_some() || place.person.is_some(), None),
             false => self.find_owners_of_object(&members, person_fields, place, nested_subject.as_ref()),
@@ -461,9 +464,7 @@ impl<'a> Planner<'a> {
         if owners.people.is_empty() {
             owners.people.extend(subject_id.map(|id| self.add_person(id)));
         }
-        // An insurance with a `member` would be that person's too.
-        let has_doubtful_owner =
-            owners.is_implied && place.has_certain_person && has_only_unconfirmed_member(&members, self.rules);
+        let is_doubtful = has_doubtful_id || owners.is_implied && self.has_doubtful_member(&members, place);
         // An erasure must apply even if the member with the person is removed.
         if let Some(subject) = &nested_subject
             && owners.people.is_empty()
@@ -607,6 +608,11 @@ impl<'a> Planner<'a> {
                             && (has_dose || !place.name.to_ascii_lowercase().starts_with("prescription"))),
                 is_name_of_record: is_own_name && owners.is_thing && place.person.is_none(),
                 has_certain_person: owners.is_certain || place.has_certain_person,
+                may_be_no_person: (owners.is_certain || place.has_certain_person)
+                    && self.keys.stores_people()
+                    && !place.is_fhir
+                    && (value.is_array() || value.is_object())
+                    && may_be_no_person(&name, place.name, owners.is_certain && !owners.is_thing),
                 is_object_id: false,
                 has_named_parent: place.has_named_parent || has_field_names,
                 referenced_patient: referenced_patient.as_deref().filter(|_| name == "display"),
@@ -665,8 +671,8 @@ impl<'a> Planner<'a> {
             }
             if has_own_subjects && self.keys.stores_people() {
                 part.collect_listed_people(false, &mut listed_people);
-            } else if may_be_listed_visit && self.keys.stores_people() && is_group_of_people(&name) {
-                part.collect_listed_people(false, &mut possible_attendees);
+            } else if may_be_visit && !place.is_fhir && is_group_of_people(&name) {
+                possible_attendees.extend(self.appearances.iter().skip(start.1));
             }
             let is_known = rule.is_some() || fhir.element.is_some();
             if has_field_names && !is_empty && (self.fields.len() == field_count || matches!(part, Part::Removed)) {
@@ -683,14 +689,14 @@ impl<'a> Planner<'a> {
         }
         self.note_doubts(first_field, &owners);
         self.note_related_people(first_field, owners.people.first().copied().filter(|_| !place.is_fhir));
-        self.guard_members(&mut parts, &possible_attendees);
+        self.guard_members(&mut parts, possible_attendees);
         let object = Part::record(owners.people.into_iter().chain(listed_people), Part::Object(parts));
-        if may_be_other_range && matches!(object, Part::Record(..)) {
+        if has_doubtful_id && matches!(object, Part::Record(..)) {
             self.notices
                 .add(NoticeKind::DoubtfulId, &format!("{}.id", place.printable_name()));
         }
         // A list loses only its item anyway.
-        match (may_be_other_range || has_doubtful_owner) && !place.is_item && matches!(object, Part::Record(..)) {
+        match is_doubtful && !place.is_item && matches!(object, Part::Record(..)) {
             true => Part::Doubtful(Box::new(object)),
             false => object,
         }

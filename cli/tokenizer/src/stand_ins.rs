@@ -158,13 +158,14 @@ impl<'a> StandInWriter<'a> {
                 }
                 name => matches!(name, MemberName::Field(_)),
             };
-            let is_unpaired = self.is_unpaired_list(part) && !name.printable().is_some_and(is_page_list);
+            let is_unpaired =
+                self.is_unpaired_list(part.without_doubt()) && !name.printable().is_some_and(is_page_list);
             let value = match is_map_of_records || is_entry {
                 _ if is_map_by_id && self.is_id_of_lost_record(name) && self.is_plain_item(part) => {
                     self.tokenizer.notices.add_removed("(unnamed)");
                     None
                 }
-                _ if is_unpaired => self.render_unpaired_list(part, name.printable()),
+                _ if is_unpaired => self.render_unpaired_list(part.without_doubt(), name.printable()),
                 true => self.render_item(part).unwrap_or_default(),
                 false => self.render(part)?,
             };

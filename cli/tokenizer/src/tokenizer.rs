@@ -22,6 +22,7 @@ use crate::moved_dates::{MovedDates, ShownDates};
 use crate::name_owners::NamePart;
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::numbers::digits_of;
+use crate::person_fields::is_named_id;
 use crate::person_ids::{is_person_id, usual_spelling};
 use crate::planner::Planner;
 use crate::reader::Record;
@@ -472,6 +473,7 @@ impl Tokenizer {
             let Some(first) = fields.first() else { continue };
             let person = first.person.and_then(|person| people.get(person)?.as_ref());
             let (mut values, mut resource_ids) = (Vec::new(), Vec::new());
+            let is_choice = first.person.is_none() && fields.iter().all(|field| field.kind != Kind::Name);
             for field in fields {
                 let is_message = (is_error
                     || field
@@ -484,7 +486,7 @@ impl Tokenizer {
                         .is_some_and(|(_, last_word)| last_word.starts_with(char::is_lowercase));
                 let value = self
                     .class_of(field, person)
-                    .filter(|_| !is_message)
+                    .filter(|_| !is_message && !(is_choice && is_word_as_id(field)))
                     .map(|class| (class, searched_part(field)));
                 // Another patient's procedure can be called like this one's ward.
                 if self.serves_prompts && field.is_display() && field.referenced_patient.is_none() {
@@ -609,7 +611,7 @@ impl Tokenizer {
             // Notion has the id `title`, which is also a keyword of JSON schemas.
             Kind::Id if ["title", "name", "type", "description"].contains(&value) => return None,
             // The keys of a lookup table are ordinary words, as in `smoking_status_id: never`.
-            Kind::Id if is_word_of_lookup(field) => return None,
+            Kind::Id if value.chars().all(char::is_alphabetic) && is_key_of_lookup(&field.rule.field) => return None,
             Kind::Alias => ValueClass::of_alias(&field.rule.field),
             // In FHIR, the identifiers of many results must not displace the patient's own.
             Kind::Id | Kind::IntegerId | Kind::Person(PersonForm::Token | PersonForm::Integer) => ValueClass::Id(
@@ -623,18 +625,24 @@ impl Tokenizer {
     }
 }
 
-/// Returns whether `field` has a word that is the key of a list of choices: in a field such as `status_id`, or in an `id`
-/// outside people's records.
-fn is_word_of_lookup(field: &Field) -> bool {
+/// Returns whether `field` is an `id` with an ordinary word, such as `never`. A random id is longer, or mixes cases.
+fn is_word_as_id(field: &Field) -> bool {
+    const WORD_BYTES_MAX: usize = 12;
+    let value = field.value.canonical();
+    field.kind == Kind::Id
+        && !field.is_guarded
+        && is_named_id(&field.rule.field)
+        && value.len() <= WORD_BYTES_MAX
+        && value.starts_with(char::is_alphabetic)
+        && (value.chars().skip(1).all(char::is_lowercase) || value.chars().all(char::is_uppercase))
+}
+
+/// Returns whether a field such as `status_id` refers to a list of choices.
+fn is_key_of_lookup(field: &str) -> bool {
     const CHOICES: &str = "category class frequency kind laterality level method outcome priority reason result role route \
                            severity side site state status type unit";
     let is_choice = |word: &String| CHOICES.split(' ').any(|choice| choice == word);
-    let is_key = || match &*field_words(&field.rule.field) {
-        [.., noun, last] => last == "id" && is_choice(noun),
-        [last] => last == "id" && field.person.is_none(),
-        [] => false,
-    };
-    field.value.canonical().chars().all(char::is_alphabetic) && is_key()
+    matches!(&*field_words(field), [.., noun, last] if last == "id" && is_choice(noun))
 }
 
 /// Returns the part of a value that is looked for in text. A reference can describe its patient, as in `Ann Lee with asthma`.

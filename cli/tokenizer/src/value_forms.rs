@@ -12,6 +12,7 @@ use crate::json::Value;
 use crate::known_person::BARE_DIGITS_MIN;
 use crate::numbers::{digits_of, without_country_code};
 use crate::text::is_unspaced;
+use crate::units::starts_with_unit;
 use crate::value_classes::ValueClass;
 
 /// Returns how else people type a full name or a number. These forms are not remembered, to save memory.
@@ -225,7 +226,7 @@ pub(crate) fn find_with_other_separators<'a>(value: &'a str, text: &'a str) -> i
 }
 
 /// Returns each series of groups in a folded `text` that could be one identifier, such as `xyz-884-210-397`, with its letters
-/// and digits. It has enough of them not to equal a known one by chance, and no decimal point.
+/// and digits. It has enough of them not to equal a known one by chance, and is no decimal, date or quantity.
 pub(crate) fn joined_groups(text: &str) -> impl Iterator<Item = (Range<usize>, String)> + '_ {
     const SIGNS: Range<usize> = 7..35;
     const GROUPS_MAX: usize = 9;
@@ -241,10 +242,17 @@ pub(crate) fn joined_groups(text: &str) -> impl Iterator<Item = (Range<usize>, S
             .chain(later_starts)
             .map(move |start| start..series.end())
     });
-    let is_in_decimal = move |range: &Range<usize>| {
-        let before = text[..range.start].strip_suffix('.').unwrap_or_default();
-        let after = text[range.end..].strip_prefix('.').unwrap_or_default();
-        before.ends_with(char::is_numeric) || after.starts_with(char::is_numeric)
+    static DATE: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r"(?-u)^(?:(?:19|20)\d\d[/-]\d\d[/-]\d\d|\d\d?/\d\d?/(?:19|20)\d\d)\b"));
+    let is_measurement = move |range: &Range<usize>| {
+        let (value, after) = (&text[range.clone()], &text[range.end..]);
+        let before = text[..range.start].strip_suffix(['.', ':']).unwrap_or_default();
+        before.ends_with(char::is_numeric) && value.starts_with(char::is_numeric)
+            || after
+                .strip_prefix(['.', ':'])
+                .is_some_and(|rest| rest.starts_with(char::is_numeric))
+            || starts_with_unit(after)
+            || DATE.is_match(value)
     };
     starts.flat_map(move |rest| {
         let groups = text[rest.clone()].split([' ', '/', '#', '-']).take(GROUPS_MAX);
@@ -262,6 +270,6 @@ pub(crate) fn joined_groups(text: &str) -> impl Iterator<Item = (Range<usize>, S
                 let could_be_id = separator_count > 0 && id.len() >= signs_min && 2 * digit_count >= id.len();
                 Some(could_be_id.then(|| (rest.start..rest.start + id.len() + separator_count, id.clone())))
             });
-        joined.flatten().filter(move |(range, _)| !is_in_decimal(range))
+        joined.flatten().filter(move |(range, _)| !is_measurement(range))
     })
 }

@@ -43,6 +43,21 @@ fn an_erasure_does_not_remove_a_record_whose_owner_or_ward_has_the_same_id() {
 }
 
 #[test]
+fn the_values_beside_an_erased_relative_go_with_them() {
+    let mut run = run_with("id=person; name=name; dob=birthday; code=keep", KeyVersion::Two);
+    for (list, role) in [
+        ("dependents", "member"),
+        ("family_history", "parent"),
+        ("exposures", "contact"),
+        ("births", "child"),
+    ] {
+        let item = json!({role: {"id": 3, "name": "Ann Lee"}, "code": "B20"});
+        let shown = run.hide(&json!({"id": 7, "dob": "1980-05-15", "code": "I10", list: [item]}).to_string());
+        assert!(shown.contains("I10") && !shown.contains("B20"), "{list}: {shown}");
+    }
+}
+
+#[test]
 fn a_visit_of_several_people_loses_its_own_values_if_one_of_them_is_erased() {
     let mut run = run_with("id=person; name=name; dob=birthday; code=keep", KeyVersion::Two);
     let visit = |code: &str, ids: [u8; 2]| {
@@ -52,6 +67,19 @@ fn a_visit_of_several_people_loses_its_own_values_if_one_of_them_is_erased() {
     let shown = run.json(&json!([visit("B20", [3, 7]), visit("Z63", [7, 8])]));
     assert_eq!(shown[0]["patients"].as_array().unwrap().len(), 1);
     assert_eq!([&shown[0]["code"], &shown[1]["code"]], [&json!(null), &json!("Z63")]);
+    let patients = &visit("", [3, 7])["patients"];
+    let couple = json!([{"id": "8;3", "dob": "1980-05-15"}, patients[1]]);
+    let unreadable = json!([{"id": "1e+05", "dob": "1980-05-15"}, patients[1]]);
+    for document in [
+        json!({"data": visit("B20", [3, 7])}),
+        json!([{"id": 90, "diagnosis": {"code": "B20"}, "patients": patients}]),
+        json!([{"id": 90, "code": "B20", "patients": {"data": patients}}]),
+        json!([{"id": 90, "code": "B20", "patients": couple}]),
+        json!([{"id": 90, "code": ["B20", "I10"], "patients": unreadable}]),
+    ] {
+        let shown = run.hide(&document.to_string());
+        assert!(shown.contains("dob") && !shown.contains("B20"), "{document}: {shown}");
+    }
 }
 
 #[test]

@@ -10,7 +10,16 @@ fn the_id_of_a_user_or_a_visit_does_not_bring_an_erased_person_back() {
         let mut run = Run::with_keys(rules("id=person; name=name; dob=birthday; code=keep"), true, version);
         run.release("3");
         assert!(run.hide("id,dob,user.id,code\n3,1980-05-15,3,B20\n").contains("B20"));
-        for column in ["hl7_patient_id", "users[0].id", "visits[0].id", "parent1_id"] {
+        for column in [
+            "hl7_patient_id",
+            "users[0].id",
+            "visits[0].id",
+            "parent1_id",
+            "insurance_1_member_id",
+            "care_team.members.0.id",
+            "visits.0.employee_id",
+            "patient_id2",
+        ] {
             let table = format!("id,dob,{column},code\n3,1980-05-15,7,B20\n");
             assert!(run.hide(&table).contains("B20"), "{column}");
         }
@@ -33,6 +42,7 @@ fn the_id_of_a_user_or_a_visit_does_not_bring_an_erased_person_back() {
             "id,patient_ids.0,code\n3,7,B20\n",
             "id,patient2Id,code\n3,7,B20\n",
             "ID,PATIENTS.0.ID,CODE\n3,7,B20\n",
+            "id,patients[0],code\n3,7,B20\n",
             "id,persons[0].id,code\n3,7,B20\n",
             "id,members.0.id,code\n3,7,B20\n",
             "id,customers/data/1/id,code\n3,7,B20\n",

@@ -32,6 +32,8 @@ fn a_kept_id_that_is_unlike_those_of_its_table_is_a_caption() {
     }
     for records in [
         "ada,ICU,,7\nbob,,,\n",
+        "jd1,ICU,1,7\nalice,,1,7\nControl 12,ICU,1,7\n",
+        "Subject 1,ICU,1,7\nSubject 2,,,7\n",
         "Subject 1,,1,7\nSubject 2,ICU,,7\n",
         "a4f0c9e1,ICU,1,7\nabcdefab,,1,7\n",
     ] {
@@ -44,10 +46,27 @@ fn a_kept_id_that_is_unlike_those_of_its_table_is_a_caption() {
 }
 
 #[test]
+fn one_unusual_id_does_not_let_later_captions_pass() {
+    let records = "id,ward,count,amount\n1001,ICU,1,7\nJones,ICU,2,100\n";
+    let shown = Run::new("id=person keep; ward=keep; count=keep; amount=keep").hide(&format!("{records}SMITH ,,,\n"));
+    assert_eq!(shown, records);
+}
+
+#[test]
+fn a_measurement_without_an_id_is_no_heading() {
+    for table in [
+        "id,test,value\n,Body Height,170\n,Total Protein,7\n",
+        "test,id,value\nBody Height,,170\nTotal Protein,,7\n",
+    ] {
+        assert_eq!(Run::new("id=person; test=keep; value=keep").hide(table), table);
+    }
+}
+
+#[test]
 fn a_heading_or_a_total_without_an_id_shows_no_name_in_a_kept_column() {
     let mut run = Run::new("ward=keep; id=person; count=keep; amount=keep");
     let shown = run
-        .hide("ward,id,count,amount\nJONES,,,\nTotal for Ann Jones,,,100\n\"Li,Bo\",,,7\nICU,,,7\nNorth Wing,,1,7\n");
+        .hide("ward,id,count,amount\nJONES,,,\nJones total,,,7\nAnn Jones,-,,\nJones,Subtotal,,7\nTotal for Ann Jones,,,100\n\"Li,Bo\",,,7\nICU,,,7\nNorth Wing,,1,7\n");
     assert_eq!(shown, "ward,id,count,amount\nICU,,,7\nNorth Wing,,1,7\n");
 }
 

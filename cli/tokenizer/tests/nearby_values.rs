@@ -42,6 +42,7 @@ fn an_identifier_with_other_punctuation_is_replaced_anywhere_but_no_measurement(
     for prompt in [
         "Eve Stone, policy XYZ-884-210-397 or XYZ 884210397",
         "Is 12 xyz 884/210/397 4 valid?",
+        "1.XYZ-884210397",
     ] {
         let shown = run.prompt(prompt);
         assert!(
@@ -49,8 +50,16 @@ fn an_identifier_with_other_punctuation_is_replaced_anywhere_but_no_measurement(
             "{shown}"
         );
     }
-    run.json(&json!({"id": 48101, "visit_id": "P1234567", "insurance_id": "20260301"}));
-    for prompt in ["p 1234567.5", "p 1.234567", "on 2026-03-01", "XYZ 884-210397b"] {
+    run.json(&json!({"id": 48101, "visit_id": "P1234567", "insurance_id": "2026030110"}));
+    run.json(&json!({"id": 48101, "visit_id": "B121000"}));
+    for prompt in [
+        "p 1234567.5",
+        "p 1.234567",
+        "on 2026-03-01 10:45",
+        "on 2026-03-01 10 came",
+        "B12 1000 mcg daily",
+        "XYZ 884-210397b",
+    ] {
         assert!(!run.prompt(prompt).contains("TKN"), "{prompt}");
     }
 }
@@ -63,6 +72,7 @@ fn a_birthday_that_many_people_have_is_replaced_beside_any_of_them() {
     for id in 1000..1200 {
         for prompt in [
             format!("patient {id}, born 1990-01-01"),
+            format!("Ann came. Mrs Lee{} was born 1990-01-01", id / 2),
             format!("Ann Lee{}, born 1990-01-01", id / 2),
         ] {
             assert!(!run.prompt(&prompt).contains("1990"), "{prompt}");
@@ -72,12 +82,18 @@ fn a_birthday_that_many_people_have_is_replaced_beside_any_of_them() {
 
 #[test]
 fn a_word_that_is_the_id_of_a_choice_stays() {
-    let mut run = Run::with_keys(rules("patient_id=person; id=id; username=id"), false, KeyVersion::Two);
+    let mut run = Run::with_keys(
+        rules("patient_id=person; id=id; username=id; name=name"),
+        false,
+        KeyVersion::Two,
+    );
     run.json(&json!([{"id": "never"}, {"patient_id": 7, "id": "annlee", "username": "sunshine"}]));
     assert_eq!(
         crate::blank(&run.prompt("never tell annlee or sunshine")),
         "never tell _ or _"
     );
+    run.json(&json!([{"id": "bobray", "name": "Bob Ray"}, {"id": "kXqPzRtLmWv"}]));
+    assert_eq!(crate::blank(&run.prompt("bobray has kXqPzRtLmWv")), "_ has _");
 }
 
 #[test]

@@ -33,7 +33,9 @@ pub(crate) use sql_rows::{RowIds, has_things};
 pub use sql_writes::is_sql_write;
 pub(crate) use sql_writes::{StoredValue, has_syntax_of_storing, resembles_storing, stored_values};
 pub use statements::has_parameters;
-pub(crate) use statements::{assignments, bound_values, compile, is_graphql_request, may_have_statement};
+pub(crate) use statements::{
+    assignments, bound_values, compile, is_graphql_request, may_have_statement, with_bound_values,
+};
 use statements::{in_statement, only_table, where_clause};
 
 /// The maximum number of people that one request may name.

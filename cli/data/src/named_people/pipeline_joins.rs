@@ -1,8 +1,8 @@
 //! Finds the stages of a MongoDB pipeline that put other people's visits into a person's record, or the reverse.
 
-use symbolon_tokenizer::Rules;
 use symbolon_tokenizer::field_names::{is_foreign_key, is_word_for_relative};
 use symbolon_tokenizer::json::Value;
+use symbolon_tokenizer::{Rules, field_words};
 
 use super::sql_joins::{has_relative, is_key, names_owner};
 use super::sql_rows::has_things;
@@ -25,29 +25,46 @@ pub(super) fn is_join_without_key(name: &str, stage: &Value, rules: &Rules) -> b
     let is_link = |(local, foreign): (&str, &str)| {
         let [local, foreign] = [local, foreign].map(column_of);
         let is_reference = |name: &str| is_foreign_key(name.trim_end_matches('s')) || has_things(name);
+        let stem = local.trim_end_matches("_id");
         match has_people {
             // A relative's record has its own id, under a name that says so.
-            true if has_relative(local, rules) => {
-                is_key(foreign, rules) && text("as").is_some_and(is_word_for_relative)
+            true if has_relative(&local, rules) => {
+                is_key(&foreign, rules) && text("as").is_some_and(is_word_for_relative)
             }
-            true => is_key(foreign, rules),
-            false if has_relative(local, rules) || has_relative(foreign, rules) => false,
-            false if names_owner(foreign, rules) => is_key(local, rules),
-            false if rules.is_own_key(foreign) => is_reference(local),
-            false => {
-                rules.is_own_key(local) && is_reference(foreign)
-                    || local == foreign && has_things(local.trim_end_matches("_id"))
+            true => is_key(&foreign, rules) || rules.is_own_key(&local),
+            false if has_relative(&local, rules) || has_relative(&foreign, rules) => false,
+            // An earlier stage may have converted the id, as in `idStr`.
+            false if names_owner(&foreign, rules) => {
+                is_key(&local, rules) || field_words(&local).first().is_some_and(|word| word == "id")
             }
+            false if rules.is_own_key(&foreign) => is_reference(&local),
+            // A catalogue of drugs or diagnoses has its entries by code.
+            false => rules.is_own_key(&local) || has_things(stem) && is_reference(&foreign) || foreign == "code",
         }
     };
     !pairs.into_iter().any(is_link)
 }
 
-/// Returns the `patient_id` of `$visit.patient_id`, and the `patient` of `patient.$id`.
-fn column_of(path: &str) -> &str {
+/// Returns the `patient_id` of `$visit.patient_id`, and `mother_id` for `mother._id`.
+fn column_of(path: &str) -> String {
     let mut names = path.rsplit('.').map(|name| name.trim_start_matches('$'));
-    let last = names.next().unwrap_or_default();
-    names.next().filter(|_| path.ends_with(".$id")).unwrap_or(last)
+    match (names.next().unwrap_or_default(), names.next()) {
+        ("id" | "_id", Some(parent)) => format!("{parent}_id"),
+        (name, _) => name.to_owned(),
+    }
+}
+
+/// Returns the name of the field or the variable in an operand. A conversion such as `$toString` keeps its id.
+fn name_in(operand: &Value) -> Option<&str> {
+    match operand {
+        Value::Object(members)
+            if let [(name, inner)] = &**members
+                && name.starts_with("$to") =>
+        {
+            name_in(inner)
+        }
+        operand => operand.as_text(),
+    }
 }
 
 /// Adds the local and the foreign field of each condition such as `"$eq": ["$patient_id", "$$id"]` that all documents meet.
@@ -55,13 +72,8 @@ fn collect_equalities<'v>(name: &str, value: &'v Value, variables: &'v Value, pa
     match (name, value) {
         ("$eq" | "$in", Value::Array(operands)) if let [left, right] = &**operands => {
             let pair = |variable: &'v Value, field: &'v Value| {
-                let local = variables.member(variable.as_text()?.strip_prefix("$$")?)?;
-                // A conversion such as `$toString` keeps the id.
-                let local = local
-                    .member("$toString")
-                    .or(local.member("$toObjectId"))
-                    .unwrap_or(local);
-                local.as_text().zip(field.as_text())
+                let local = variables.member(name_in(variable)?.strip_prefix("$$")?)?;
+                name_in(local).zip(name_in(field))
             };
             pairs.extend(pair(left, right).or(pair(right, left)));
         }
@@ -96,13 +108,18 @@ mod tests {
             ("labs", "visit_id", "visit_id", false),
             ("patients", "patient_id", "_id", false),
             ("wards", "ward", "name", false),
+            ("patients", "_id", "doctor_id", false),
+            ("medications", "drug", "code", false),
+            ("visits", "idStr", "patient_id", false),
+            ("visits", "mother._id", "patient_id", true),
+            ("visits", "ward._id", "ward_id", true),
             ("visits", "ward", "ward", true),
             ("visits", "doctor_id", "doctor_id", true),
             ("visits", "mother_id", "patient_id", true),
             ("patients", "ward", "ward", true),
             ("patients", "mother_id", "_id", true),
         ] {
-            let condition = json!({"$and": [{"$eq": [format!("${foreign}"), "$$key"]}]});
+            let condition = json!({"$and": [{"$eq": [format!("${foreign}"), {"$toString": "$$key"}]}]});
             for stage in [
                 json!({"from": from, "localField": local, "foreignField": foreign, "as": from}),
                 json!({"from": from, "let": {"key": format!("${local}")}, "pipeline": [{"$match": {"$expr": condition}}]}),

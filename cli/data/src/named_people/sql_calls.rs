@@ -14,12 +14,12 @@ use super::statements::compile;
 /// The functions of the usual databases with which a query compares, searches or formats a value. They store nothing.
 const PURE_FUNCTIONS: &str = "array_contains array_position btrim charindex coalesce concat concat_ws contains count decode \
     difference ends_with field find_in_set format freetext greatest if ifnull iif initcap instr isnull json_contains \
-    json_each least left length levenshtein locate lower ltrim max min nullif nvl patindex phraseto_tsquery \
-    plainto_tsquery regexp_like regexp_replace replace right rtrim similarity soundex split_part starts_with string_split \
+    jaro_winkler_similarity json_each least left length levenshtein locate lower ltrim max min nullif nvl patindex phraseto_tsquery \
+    plainto_tsquery regexp_contains regexp_like regexp_match regexp_matches regexp_replace replace right rtrim similarity soundex split_part starts_with string_split \
     string_to_array strpos substr sum to_tsquery trim ts_headline ts_rank ts_rank_cd unaccent unnest upper \
     websearch_to_tsquery word_similarity";
 
-/// Returns whether `statement` is SQL that passes a stand-in to a procedure or an unknown function, or may do so.
+/// Returns whether `statement` is SQL that calls a procedure, or passes a token to an unknown function.
 pub(crate) fn is_call(statement: &str) -> bool {
     static SELECT: LazyLock<Regex> = LazyLock::new(|| compile(r"(?is-u)\bselect\b(?u:.*)\("));
     let has_call = |statements: Vec<Statement>| {
@@ -56,9 +56,8 @@ impl Calls {
             .split(' ')
             .any(|pure| pure.eq_ignore_ascii_case(last_part(name)));
         let has_stand_in = || {
-            let literals = Literals::of(arguments);
             let has_token = |text: &String| find_tokens(&with_usual_prefixes(text)).next().is_some();
-            literals.placeholder_count > 0 || literals.texts.iter().any(has_token)
+            Literals::of(arguments).texts.iter().any(has_token)
         };
         match self.comparison_depth == 0 && !is_pure && has_stand_in() {
             true => ControlFlow::Break(()),
@@ -100,7 +99,7 @@ mod tests {
     fn an_unknown_function_may_store_its_argument() {
         for (sql, expected) in [
             ("SELECT set_status(id, NAME) FROM visits WHERE id = 9", true),
-            ("SELECT id, app.flag(id, upper(?)) FROM visits", true),
+            ("SELECT id, app.flag(id, upper(NAME)) FROM visits", true),
             ("WITH v AS (SELECT flag(NAME) FROM visits) SELECT * FROM v", true),
             ("SELECT * FROM visits v, LATERAL flag(v.id, NAME)", true),
             (

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 
 use sqlparser::ast::{
-    Expr, FromTable, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, OutputClause, Query,
+    Expr, FromTable, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, InTarget, ObjectName, OutputClause, Query,
     SelectItem, SelectItemQualifiedWildcardKind, SetExpr, SetOperator, Statement, TableAlias, TableFactor, TableObject,
     TableWithJoins, UpdateTableFromKind, Visit, Visitor, WildcardAdditionalOptions,
 };
@@ -27,7 +27,7 @@ pub(super) struct Source {
     pub(super) column: Option<String>,
     /// A number that differs for each time that the statement reads the table.
     pub(super) mention: u64,
-    /// Whether the values are counts, sums or averages.
+    /// Whether the values summarize many rows, as counts and averages do.
     pub(super) is_total: bool,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Column {
 #[derive(Clone)]
 pub(super) struct Relation {
     name: String,
-    columns: Vec<Column>,
+    pub(super) columns: Vec<Column>,
 }
 
 /// What is known of the results of some statements.
@@ -78,6 +78,7 @@ pub(super) fn trace(sql: &str, has_column: &(dyn Fn(&str, &str) -> bool + Sync))
             mention_count: 0,
             equalities: Vec::new(),
             joins: Vec::new(),
+            mentions: Vec::new(),
         };
         let results: Option<Vec<_>> = statements.iter().map(|statement| tracer.statement(statement)).collect();
         Some(Trace {
@@ -98,6 +99,8 @@ pub(super) struct Tracer<'a> {
     mention_count: u64,
     pub(super) equalities: Vec<Equality>,
     joins: Vec<BTreeSet<Source>>,
+    /// The first sources that each mention of a table has.
+    mentions: Vec<Source>,
 }
 
 impl Tracer<'_> {
@@ -263,6 +266,9 @@ impl Tracer<'_> {
             column.sources = sources.map(|source| source.renumbered(number)).collect();
         }
         self.repeat_equalities(equalities, number);
+        let room = SOURCES_MAX.saturating_sub(self.mentions.len());
+        self.mentions
+            .extend(all_sources(std::slice::from_ref(&relation)).into_iter().take(room));
         relation
     }
 
@@ -272,7 +278,7 @@ impl Tracer<'_> {
         let (mut columns, mut totals) = (Vec::new(), Vec::new());
         for item in items {
             if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
-                totals.extend(is_total(expr).then_some(columns.len()));
+                totals.extend(References::of(expr).has_total.then_some(columns.len()));
             }
             match item {
                 SelectItem::UnnamedExpr(expr) => columns.push(Column {
@@ -314,10 +320,10 @@ impl Tracer<'_> {
         Some(columns)
     }
 
-    /// Notes the sources of `columns`, unless one relation in `scope` has them all. The totals of a subquery describe nobody.
+    /// Notes the sources of `columns`, unless one relation in `scope` has them all.
     fn note_row(&mut self, columns: &[Column], scope: &[Relation]) {
         let sources = columns.iter().flat_map(|column| &column.sources);
-        let sources: BTreeSet<Source> = sources.filter(|source| !source.is_total).cloned().collect();
+        let sources: BTreeSet<Source> = sources.cloned().collect();
         let has_all = |relation: &Relation| {
             let own_sources = relation.columns.iter().flat_map(|column| &column.sources);
             let mentions: BTreeSet<u64> = own_sources.map(|source| source.mention).collect();
@@ -338,20 +344,35 @@ impl Tracer<'_> {
             .iter()
             .flat_map(|name| self.look_up(name, scope))
             .collect();
+        let (first_mention, mut returned) = (self.mentions.len(), Vec::new());
         let mut subqueries = Subqueries {
             tracer: self,
             scope,
             depth: 0,
-            sources: &mut sources,
+            compared: None,
+            sources: &mut returned,
         };
-        if expr.visit(&mut subqueries).is_break() {
-            for name in &references.tables {
-                sources.extend(all_sources(&[self.table(name)]));
-            }
+        let is_traced = expr.visit(&mut subqueries).is_continue();
+        // The tables by which a subquery selects its rows decide its value too.
+        let mut tables: BTreeSet<String> = returned.iter().map(|source| source.table.to_lowercase()).collect();
+        let others = self.mentions.iter().skip(first_mention);
+        returned.extend(
+            others
+                .filter(|source| !tables.contains(&source.table.to_lowercase()))
+                .cloned(),
+        );
+        tables.extend(returned.iter().map(|source| source.table.to_lowercase()));
+        sources.append(&mut returned);
+        for name in &references.tables {
+            let untraced = all_sources(&[self.table(name)]).into_iter();
+            sources.extend(untraced.filter(|source| !is_traced || !tables.contains(&source.table.to_lowercase())));
         }
-        // `count(*)` describes all tables.
+        // `count(*)` describes all tables, but shows none of their values.
         if sources.is_empty() {
-            sources.extend(all_sources(scope));
+            sources.extend(all_sources(scope).into_iter().map(|source| Source {
+                is_total: true,
+                ..source
+            }));
         }
         sources.into_iter().map(Source::computed).collect()
     }
@@ -399,6 +420,8 @@ struct Subqueries<'a, 't> {
     scope: &'a [Relation],
     /// The number of queries around the current node.
     depth: usize,
+    /// The left side of the `IN` whose subquery comes next.
+    compared: Option<BTreeSet<Source>>,
     sources: &'a mut Vec<Source>,
 }
 
@@ -408,7 +431,11 @@ impl Visitor for Subqueries<'_, '_> {
     fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
         if self.depth == 0 {
             match self.tracer.subquery(query, self.scope) {
-                Some(sources) if self.sources.len() <= SOURCES_MAX => self.sources.extend(sources),
+                Some(sources) if self.sources.len() <= SOURCES_MAX => {
+                    self.tracer
+                        .note_pairs(self.compared.take().unwrap_or_default(), sources.clone());
+                    self.sources.extend(sources);
+                }
                 _ => return ControlFlow::Break(()),
             }
         }
@@ -421,12 +448,17 @@ impl Visitor for Subqueries<'_, '_> {
         ControlFlow::Continue(())
     }
 
-    // `x IN visits` reads a table without a subquery.
-    fn pre_visit_relation(&mut self, _: &ObjectName) -> ControlFlow<()> {
-        match self.depth {
-            0 => ControlFlow::Break(()),
-            _ => ControlFlow::Continue(()),
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+        if let Expr::In {
+            expr,
+            target: InTarget::Subquery(_),
+            ..
+        } = expr
+            && self.depth == 0
+        {
+            self.compared = column_name(expr).map(|name| self.tracer.look_up(name, self.scope));
         }
+        ControlFlow::Continue(())
     }
 }
 
@@ -436,6 +468,8 @@ struct References {
     columns: BTreeSet<Vec<Ident>>,
     tables: BTreeSet<ObjectName>,
     has_query: bool,
+    /// Whether a function that precedes any subquery summarizes many rows in one figure.
+    has_total: bool,
 }
 
 impl References {
@@ -461,6 +495,7 @@ impl Visitor for References {
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Self::Break> {
         self.columns.extend(column_name(expr).map(<[Ident]>::to_vec));
+        self.has_total |= !self.has_query && is_total(expr);
         ControlFlow::Continue(())
     }
 }
@@ -491,18 +526,14 @@ pub(super) fn call_in(expr: &Expr) -> Option<(String, Vec<&Expr>)> {
     Some((last_part(&function.name).to_lowercase(), expressions.collect()))
 }
 
-/// Returns whether `expr` is a count, a sum or an average, rounded or not.
-fn is_total(mut expr: &Expr) -> bool {
-    while let Expr::Nested(inner) | Expr::Cast { expr: inner, .. } = expr {
-        expr = inner;
-    }
-    call_in(expr).is_some_and(|(name, arguments)| match &*name {
-        "round" => arguments.first().is_some_and(|argument| is_total(argument)),
-        name => ["avg", "count", "sum"].contains(&name),
-    })
+/// Returns whether `expr` is a count, an average or the like.
+fn is_total(expr: &Expr) -> bool {
+    const FUNCTIONS: &str = "avg count max median min percentile_cont stddev stddev_pop stddev_samp sum variance";
+    let is_window = matches!(expr, Expr::Function(function) if function.over.is_some());
+    !is_window && call_in(expr).is_some_and(|(name, _)| FUNCTIONS.split(' ').any(|other| other == name))
 }
 
-pub(super) fn all_sources(relations: &[Relation]) -> BTreeSet<Source> {
+fn all_sources(relations: &[Relation]) -> BTreeSet<Source> {
     let columns = relations.iter().flat_map(|relation| &relation.columns);
     columns.flat_map(|column| column.sources.clone()).collect()
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use sqlparser::ast::{BinaryOperator, Expr, InTarget, JoinConstraint, JoinOperator};
+use sqlparser::ast::{BinaryOperator, Expr, Ident, InTarget, JoinConstraint, JoinOperator};
 
-use super::sql_columns::{Relation, Source, Tracer, all_sources, call_in, column_name};
+use super::sql_columns::{Relation, Source, Tracer, call_in, column_name};
 
 /// The maximum number of equalities. Any further ones are ignored, so that their tables count as unrelated.
 const EQUALITIES_MAX: usize = 10_000;
@@ -44,7 +44,13 @@ impl Tracer<'_> {
                     self.note_pairs(self.look_up(name, left), self.look_up(name, right));
                 }
             }
-            JoinConstraint::Natural => self.note_pairs(all_sources(left), all_sources(right)),
+            JoinConstraint::Natural => {
+                let columns = scope.iter().flat_map(|relation| &relation.columns);
+                for name in columns.map(|column| &column.name).collect::<BTreeSet<_>>() {
+                    let name = [Ident::new(name)];
+                    self.note_pairs(self.look_up(&name, left), self.look_up(&name, right));
+                }
+            }
             JoinConstraint::None => {}
         }
     }
@@ -108,7 +114,7 @@ impl Tracer<'_> {
     }
 
     /// Notes that one of the `left` sources equals one of the `right` ones. A union or a name without a table has several.
-    fn note_pairs(&mut self, left: BTreeSet<Source>, right: BTreeSet<Source>) {
+    pub(super) fn note_pairs(&mut self, left: BTreeSet<Source>, right: BTreeSet<Source>) {
         let pairs = left
             .iter()
             .flat_map(|left| right.iter().map(move |right| [left.clone(), right.clone()]));

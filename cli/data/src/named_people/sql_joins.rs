@@ -122,15 +122,19 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
         return false;
     }
     let links = links_among(&trace.equalities, rules);
+    let selections = selections_by_person(&trace.equalities, rules);
     trace.joins.iter().any(|sources| {
-        let mentions_of = |tables: &BTreeSet<&str>| -> Vec<u64> {
-            let sources = sources.iter().filter(|source| tables.contains(&*source.table));
-            sources.map(|source| source.mention).collect()
+        let sources_of = |tables: &BTreeSet<&str>| -> Vec<&Source> {
+            sources
+                .iter()
+                .filter(|source| tables.contains(&*source.table))
+                .collect()
         };
-        let mut pending = mentions_of(&people);
-        if pending.is_empty() {
+        let own_mentions: BTreeSet<u64> = sources_of(&people).iter().map(|source| source.mention).collect();
+        if own_mentions.is_empty() {
             return false;
         }
+        let mut pending: Vec<u64> = own_mentions.iter().copied().collect();
         // A function such as `unnest` can list the ids of a person's visits. Its rows have this number.
         pending.push(0);
         let mut linked = BTreeSet::new();
@@ -144,8 +148,39 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
             );
             linked.insert(mention);
         }
-        mentions_of(&things).iter().any(|mention| !linked.contains(mention))
+        let is_personal = |source: &Source| {
+            let is_own = |other: &Option<u64>| other.is_none_or(|other| own_mentions.contains(&other));
+            !source.is_total
+                || selections
+                    .get(&source.mention)
+                    .is_some_and(|others| others.iter().any(is_own))
+        };
+        sources_of(&things)
+            .into_iter()
+            .any(|source| !linked.contains(&source.mention) && is_personal(source))
     })
+}
+
+/// Returns the mentions whose rows are selected by person, so that their totals may be one person's. Each has the mentions
+/// that select them, and `None` for a constant.
+fn selections_by_person(equalities: &[Equality], rules: &Rules) -> BTreeMap<u64, BTreeSet<Option<u64>>> {
+    let names_person = |source: &Source| {
+        let column = source.column.as_deref();
+        column.is_some_and(|column| names_owner(column, rules) || has_relative(column, rules))
+    };
+    let mut selections: BTreeMap<u64, BTreeSet<Option<u64>>> = BTreeMap::new();
+    let mut add = |source: &Source, other| selections.entry(source.mention).or_default().insert(other);
+    for equality in equalities {
+        match equality {
+            Equality::Columns([left, right]) if names_person(left) || names_person(right) => {
+                add(left, Some(right.mention));
+                add(right, Some(left.mention));
+            }
+            Equality::Constant(source, _) if names_person(source) => drop(add(source, None)),
+            _ => {}
+        }
+    }
+    selections
 }
 
 /// Returns for each mention of a table those whose rows belong to the same person as its own.
@@ -181,14 +216,18 @@ fn has_id_of_person(source: &Source, rules: &Rules) -> bool {
 
 /// Returns whether the equality of two columns makes the row of `to` belong to the same person as the row of `from`.
 fn is_link(from: &Source, to: &Source, rules: &Rules) -> bool {
-    let Some(to_column) = to.column.as_deref().filter(|column| !has_relative(column, rules)) else {
-        return false;
+    let (from_column, to_column) = match (from.column.as_deref(), to.column.as_deref()) {
+        (_, Some(column)) if has_relative(column, rules) => return false,
+        (Some(from_column), Some(to_column)) => (from_column, to_column),
+        // As in `v.id = (SELECT max(id) FROM visits WHERE …)`.
+        (None, Some(column)) => return rules.is_own_key(column) && from.table.eq_ignore_ascii_case(&to.table),
+        // A subquery has computed its key, as with `data->>'patient_id'`.
+        (Some(column), None) => {
+            return rules.cover_people(&from.table) && rules.is_own_key(column) && !to.table.is_empty();
+        }
+        (None, None) => return false,
     };
     let to_key = rules.is_own_key(to_column);
-    let Some(from_column) = from.column.as_deref() else {
-        // As in `v.id = (SELECT max(id) FROM visits WHERE …)`.
-        return to_key && (from.table.is_empty() || from.table.eq_ignore_ascii_case(&to.table));
-    };
     let is_reference = to_key && is_foreign_key(from_column) && !is_word_for_staff(&to.table);
     match rules.cover_people(&from.table) {
         _ if has_relative(from_column, rules) => false,
@@ -294,6 +333,10 @@ mod tests {
             "SELECT p.id, v.code FROM patients p JOIN visits v ON trim(v.COLUMN) = lower(p.KEY)",
             "WITH p AS (SELECT * FROM patients WHERE KEY = 7), v AS (SELECT * FROM visits WHERE COLUMN = 7) \
              SELECT p.id, v.code FROM p, v",
+            "SELECT p.id, (SELECT c.label FROM visits v JOIN icd c ON c.code = v.code WHERE COLUMN = p.KEY) FROM patients p",
+            "SELECT p.id, p.KEY IN (SELECT COLUMN FROM visits WHERE code = 'B20') FROM patients p",
+            "SELECT p.id, v.code FROM (SELECT id, KEY AS k FROM patients) p NATURAL JOIN (SELECT COLUMN AS k, code FROM visits) v",
+            "SELECT p.id, v.code FROM patients p JOIN visits v ON v.COLUMN = p.KEY JOIN (VALUES (1)) x(i) ON v.id = x.i",
             "SELECT 1; UPDATE visits v SET seen = 1 FROM patients p WHERE v.COLUMN = p.KEY RETURNING p.id, v.code",
         ] {
             for (column, key, expected) in [
@@ -314,8 +357,17 @@ mod tests {
             "SELECT p.id, (SELECT count(*) FROM visits) FROM patients p",
             "SELECT * FROM (SELECT id, dob FROM patients UNION ALL SELECT patient_id, day FROM visits) days",
             "SELECT id FROM patients; SELECT code FROM visits",
+            "WITH c AS (SELECT code FROM visits LIMIT 5) SELECT p.id, count(*) FROM patients p JOIN visits v ON v.patient_id = p.id JOIN c USING (code)",
+            "WITH s AS (SELECT coalesce(stddev(result), 1) s FROM labs) SELECT p.id, weight / s.s FROM patients p, s",
+            "SELECT p.id, (SELECT max(day) FROM visits) - max(v.day) FROM patients p JOIN visits v ON v.patient_id = p.id",
+            "WITH o AS (SELECT data->>'patient' AS k, code FROM visits) SELECT p.id, o.code FROM patients p JOIN o ON o.k = p.id",
         ] {
             assert!(!is_crossed(sql), "{sql}");
+        }
+        for person in ["p.mother_id", "8"] {
+            assert!(is_crossed(&format!(
+                "SELECT p.id, (SELECT avg(result) FROM labs WHERE patient_id = {person}) FROM patients p"
+            )));
         }
     }
 }

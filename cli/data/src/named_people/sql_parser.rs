@@ -11,7 +11,7 @@ use sqlparser::tokenizer::{Token, Tokenizer};
 
 use super::statements::compile;
 
-const STATEMENT_BYTES_MAX: usize = 256 * 1024;
+pub(super) const STATEMENT_BYTES_MAX: usize = 256 * 1024;
 /// The maximum number of names and operators, which limits the depth of the syntax tree.
 const CODE_TOKENS_MAX: usize = 4_000;
 /// The stack that suffices to visit and to drop the deepest such tree.

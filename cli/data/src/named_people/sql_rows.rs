@@ -331,6 +331,7 @@ mod tests {
     fn a_join_of_the_people_with_themselves_mixes_them() {
         for sql in [
             "select a.id as patient_id, b.dob from patients a join patients b on b.id = a.mother_id",
+            "select p.id, (select w.label from patients m join wards w on w.id = m.ward where m.id = p.mother_id) from patients p",
             "select v.patient_id, m.dob from visits v join patients a on true join patients m on true",
             "with p as (select * from patients) select a.id, coalesce(b.status, a.status) from p a, p b",
         ] {

@@ -181,7 +181,7 @@ impl Writes<'_> {
 #[derive(Default)]
 pub(super) struct Literals {
     pub(super) texts: Vec<String>,
-    pub(super) placeholder_count: usize,
+    placeholder_count: usize,
     comparison_depth: usize,
 }
 

@@ -12,6 +12,7 @@ use symbolon_tokenizer::{Rules, field_words};
 
 use super::filters::is_syntax;
 use super::mutations::written_values;
+use super::sql_parser::STATEMENT_BYTES_MAX;
 use super::sql_writes::stored_values;
 use super::{PEOPLE_MAX, add, add_all, names_people};
 
@@ -320,6 +321,39 @@ pub(crate) fn bound_values<'a>(
     values
 }
 
+/// Returns an SQL `statement` with the values of its `request` in place of its placeholders, as strings. Returns `None` if
+/// that changes nothing, or if the result is too long to be parsed.
+pub(crate) fn with_bound_values(statement: &str, request: &Value) -> Option<String> {
+    static PART: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)'(?u:[^']*)'|::\w+|[$:@?]\w+|\?|%s|%\(\w+\)s"));
+    let (statement, mut positions) = (without_comments(statement), 0..);
+    let mut named = HashMap::new();
+    for (name, value) in named_values(request) {
+        named.entry(name).or_insert(value);
+    }
+    let (mut result, mut end) = (String::new(), 0);
+    for part in PART.find_iter(&statement) {
+        let name = part.as_str().trim_start_matches(['$', ':', '@', '?', '%', '(']);
+        let value = match part.as_str() {
+            "?" | "%s" => positional_value(request, positions.next()?),
+            text if text.starts_with('\'') || text.starts_with("::") => None,
+            _ if let Ok(number) = name.parse::<usize>() => positional_value(request, number.wrapping_sub(1)),
+            _ => named.get(name.strip_suffix(")s").unwrap_or(name)).copied(),
+        };
+        // Drivers put a single value into an object that states its type.
+        if let Some(Value::Scalar(value)) = value.map(|value| value.member("value").unwrap_or(value)) {
+            result.extend([
+                &statement[end..part.start()],
+                "'",
+                &value.as_str().replace('\'', "''"),
+                "'",
+            ]);
+            end = part.end();
+            (result.len() <= STATEMENT_BYTES_MAX).then_some(())?;
+        }
+    }
+    (end > 0).then(|| result + &statement[end..])
+}
+
 /// Returns the number of values that the placeholders outside the strings of `statement` take by their position.
 fn count_placeholders(statement: &str) -> usize {
     static PART: LazyLock<Regex> = LazyLock::new(|| compile(r"'[^']*'|\?[0-9]*|%s|[$:@][0-9]+"));
@@ -401,6 +435,14 @@ mod tests {
             );
         }
         assert_eq!(assignments("SELECT last_update FROM visits WHERE status = 'x'"), None);
+    }
+
+    #[test]
+    fn placeholders_of_any_style_get_their_values() {
+        let request =
+            Value::parse(r#"{"params": ["O'Neil", {"type": "text", "value": 2}], "args": {"day": 3}}"#).unwrap();
+        let bound = with_bound_values("SELECT ?, '?', %s, $2::day, :day, %(day)s, @other", &request);
+        assert_eq!(bound.unwrap(), "SELECT 'O''Neil', '?', '2', '2'::day, '3', '3', @other");
     }
 
     #[test]
