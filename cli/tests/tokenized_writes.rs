@@ -629,12 +629,16 @@ async fn a_shown_date_and_the_integer_of_another_run_are_not_stored() {
             ["403", "repeats the date"],
         ),
         (
-            json!({"sql": "SELECT * FROM patients WHERE id = :id AND admitted >= :admitted", "params": {"id": 77, "admitted": admission}}),
+            json!({"sql": "WITH p AS (SELECT * FROM patients WHERE id = :id AND admitted >= :admitted) SELECT * FROM p", "params": {"id": 77, "admitted": admission}}),
             ["200", "OK"],
         ),
         (
             json!({"pipeline": [{"$match": {"patient_id": 77, "admitted": {"$gte": admission}}}]}),
             ["200", "OK"],
+        ),
+        (
+            json!({"sql": "SELECT set_dob(id, :dob) FROM patients WHERE id = :id", "params": {"id": 77, "dob": birthday}}),
+            ["403", "repeats the date"],
         ),
         (json!({"dob": birthday}), ["200", "OK"]),
         (

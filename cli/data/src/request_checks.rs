@@ -30,7 +30,7 @@ impl Session {
     /// Does the same for a query or a form, and for the path.
     pub(crate) fn check_parameters(&self, origin: &mut Origin, form: &str) {
         let path = origin.path.clone();
-        self.search_integers(origin, |search| search.add_path(&path));
+        self.search_integers(origin, |search| search.add_text(&path));
         for (name, value) in form_urlencoded::parse(form.as_bytes()) {
             self.search_integers(origin, |search| search.add_text(&format!("{name} {value}")));
         }

@@ -18,18 +18,12 @@ pub(crate) struct IntegerSearch<'a> {
 }
 
 impl IntegerSearch<'_> {
-    pub(crate) fn add_path(&mut self, path: &str) {
-        for (name, segment) in path.split('/').zip(path.split('/').skip(1)) {
-            self.add_text(&format!("{name} {segment}"));
-        }
-    }
-
     /// Searches a `document`, which is written as `json`.
     pub(crate) fn add_json(&mut self, json: &str, document: &Value) {
         let text = unescape(json);
         if self.may_have_stand_in(&text) {
             self.add_text(&text);
-            self.add_value(document, true);
+            self.add_value(document, false);
         }
     }
 
@@ -59,7 +53,7 @@ impl IntegerSearch<'_> {
                 has_integer_field |= !is_real;
             } else if value.eq_ignore_ascii_case("id")
                 || is_foreign_key(value)
-                || value.starts_with(char::is_alphabetic) && is_compared()
+                || value.starts_with(char::is_alphabetic) && (is_compared() || part.ends_with("s/"))
             {
                 is_real = false;
             }
@@ -68,15 +62,18 @@ impl IntegerSearch<'_> {
     }
 
     /// Adds the numbers that the structure of a `value` gives to another field than the last one before them. If it
-    /// `may_be_real`, something around it names a field with real numbers, or does not name its field at all.
+    /// `may_be_real`, something around it names a field with real numbers.
     fn add_value(&mut self, value: &Value, may_be_real: bool) {
         match value {
             Value::Scalar(text) if is_integer_stand_in(text.as_str()) => {
                 self.numbers.extend((!may_be_real).then(|| text.as_str().to_owned()));
             }
             Value::Scalar(text) => self.add_statement(text.as_str()),
-            Value::Array(items) => items.iter().for_each(|item| self.add_value(item, may_be_real)),
-            Value::Object(members) => self.add_members(value, members, false),
+            Value::Array(items) => {
+                let may_be_real = may_be_real || self.names_real_field(value);
+                items.iter().for_each(|item| self.add_value(item, may_be_real));
+            }
+            Value::Object(members) => self.add_members(value, members, may_be_real),
             Value::Null | Value::Unreadable => {}
         }
     }
@@ -100,10 +97,7 @@ impl IntegerSearch<'_> {
                     .split(['[', ']', '.'])
                     .flat_map(|part| part.split("__"))
                     .any(|part| self.has_real_numbers(part));
-            match value {
-                Value::Object(members) => self.add_members(value, members, is_real),
-                value => self.add_value(value, is_real),
-            }
+            self.add_value(value, is_real);
         }
     }
 
@@ -138,6 +132,7 @@ impl IntegerSearch<'_> {
         };
         match value {
             Value::Array(items) => items.iter().any(is_name),
+            Value::Object(members) => matches!(&**members, [(_, name)] if is_name(name)),
             value => is_name(value),
         }
     }
@@ -179,6 +174,8 @@ mod tests {
             ("WHERE v.code IN (@)", 0),
             ("dose 0.@, a-@, @1", 0),
             ("WHERE code = 'E11' AND referrer = @", 1),
+            ("/code/7/referrers/@", 1),
+            ("/code/snomed/@", 0),
             ("INSERT INTO visits (referrer, code) VALUES (@, 'E11')", 1),
         ] {
             assert_eq!(
@@ -200,6 +197,18 @@ mod tests {
             ),
             (
                 json!({"query": "{ visits(code: $c) { day } }", "variables": {"c": "@"}}),
+                false,
+            ),
+            (
+                json!({"sql": "SELECT 1 WHERE code = ?", "args": [{"type": "integer", "value": "@"}]}),
+                false,
+            ),
+            (
+                json!({"code": [{"system": "sct", "value": "@"}], "domain": [["code", "=", "@"]]}),
+                false,
+            ),
+            (
+                json!({"field": {"fieldPath": "code"}, "op": "EQUAL", "value": {"integerValue": "@"}}),
                 false,
             ),
             (json!({"match": {"code": {"query": "@"}}}), false),

@@ -552,7 +552,8 @@ impl<'a> FieldChecker<'a> {
         }
     }
 
-    /// Notes a `text` that was shown in place of a date, if it goes to a `field` of dates or to an unknown one.
+    /// Notes a `text` that was shown in place of a date, if it goes to a `field` of dates or to an unknown one. A query can
+    /// call a function that stores it, but has no use for a false birthday.
     fn check_date(&mut self, field: Option<&str>, text: &str) {
         let (name, date) = (field.unwrap_or_default(), text.trim().trim_matches(['\'', '"']));
         let may_be_date = date.len() <= NAME_BYTES_MAX && date.contains(char::is_numeric);
@@ -564,7 +565,7 @@ impl<'a> FieldChecker<'a> {
         if may_be_date
             && !self.is_search
             && !self.is_in_condition
-            && !self.is_in_read
+            && (!self.is_in_read || self.tokenizer.has_birthday_in(name))
             && is_stored_date()
             && self.tokenizer.people_with_moved_date(name, date).is_some()
         {
@@ -612,9 +613,18 @@ fn only_reads(members: &[(String, Value)]) -> bool {
         .iter()
         .filter_map(|(name, value)| Some((name.as_str(), value.as_text()?)));
     let mut statements = texts.clone().filter(|(name, _)| may_have_statement(name)).peekable();
-    let is_query = |text: &str| is_statement(text) && assignments(text).is_none() && !resembles_storing(text);
+    let is_query = |text: &str| {
+        let verb = text.split_whitespace().next().unwrap_or_default();
+        let has_verb = ["match", "select", "with"]
+            .iter()
+            .any(|other| verb.eq_ignore_ascii_case(other));
+        (has_verb || is_graphql_request("query", text))
+            && assignments(text).is_none()
+            && !resembles_storing(text)
+            && !is_call(text)
+    };
     statements.peek().is_some() && statements.all(|(_, text)| is_query(text))
-        || texts.clone().any(|member| member == ("op", "test"))
+        || texts.clone().any(|member| member == ("op", "test")) && texts.clone().any(|(name, _)| name == "path")
         || matches!(members, [(name, _)] if name == "$match")
 }
 

@@ -23,20 +23,18 @@ enum IdForm {
     Code,
     /// Only letters.
     Word,
-    /// Several words and a number, as in `Subject 12` and `1001 Total`.
-    NumberedPhrase,
-    /// Several words.
+    /// Several words, as in `Subject 12` and `1001 Total`.
     Phrase,
 }
 
 impl IdForm {
-    const COUNT: usize = 5;
+    const COUNT: usize = 4;
 
     fn of(id: &str) -> Self {
         let letter_count = id.matches(char::is_alphabetic).count();
         match (id.contains([' ', ',']), id.contains(char::is_numeric)) {
             (true, false) => Self::Phrase,
-            (true, true) if letter_count >= PHRASE_LETTERS_MIN => Self::NumberedPhrase,
+            (true, true) if letter_count >= PHRASE_LETTERS_MIN => Self::Phrase,
             (_, true) if letter_count <= PREFIX_LETTERS_MAX && !id.contains(char::is_lowercase) => Self::Number,
             (false, false) if !id.contains('@') => Self::Word,
             _ => Self::Code,
@@ -65,7 +63,7 @@ impl CaptionFilter {
             return false;
         };
         let form = IdForm::of(id);
-        let is_caption = !self.is_usual(form) && self.is_unlike_record(&row, id, form);
+        let is_caption = self.is_unlike_record(&row, id, form);
         if let Some(count) = self.counts.get_mut(form as usize).filter(|_| !is_caption) {
             *count += 1;
         }
@@ -79,7 +77,7 @@ impl CaptionFilter {
             .is_some_and(|count| 2 * count > self.counts.iter().sum())
     }
 
-    /// Returns whether a row whose `id` has an unusual `form` lacks too much to be a record.
+    /// Returns whether a row whose `id` has this `form` lacks too much to be a record.
     fn is_unlike_record(&self, row: &Row<'_>, id: &str, form: IdForm) -> bool {
         let filled_count = row.filled_cells().count();
         let has_gap = filled_count < row.values.len() && row.values.len() > TOTAL_CELLS_MAX;
@@ -90,11 +88,13 @@ impl CaptionFilter {
         let is_among_numbers = || self.is_usual(IdForm::Number) && lacks_identity();
         match form {
             IdForm::Number | IdForm::Code => false,
+            IdForm::Word if self.is_usual(form) => false,
             IdForm::Word => has_gap && (filled_count == 1 || id.starts_with(char::is_uppercase) && is_among_numbers()),
-            IdForm::NumberedPhrase => {
-                has_gap && (filled_count <= TOTAL_CELLS_MAX || has_word_for_total(id) || is_among_numbers())
+            IdForm::Phrase => {
+                has_gap && filled_count <= TOTAL_CELLS_MAX
+                    || has_word_for_total(id)
+                    || is_among_numbers() && (has_gap || !id.contains(char::is_numeric))
             }
-            IdForm::Phrase => has_gap || has_word_for_total(id) || is_among_numbers(),
         }
     }
 }

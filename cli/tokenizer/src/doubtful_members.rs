@@ -41,8 +41,10 @@ pub(crate) fn may_be_no_person(name: &str, parent: &str, is_record: bool) -> boo
 }
 
 fn is_organization(name: &str) -> bool {
-    let last_word = field_words(name).pop().unwrap_or_default();
-    is_type_of_other_range(&last_word) || ORGANIZATIONS.contains(&last_word.trim_end_matches('s'))
+    // A `treatment_plan` is none, and describes the people in it.
+    let is_known = |word: &String| is_type_of_other_range(word) || ORGANIZATIONS.contains(&word.trim_end_matches('s'));
+    let words = field_words(name);
+    !words.is_empty() && words.iter().all(is_known)
 }
 
 impl Planner<'_> {

@@ -65,6 +65,7 @@ pub(crate) fn is_id_of_listed_person(column: &str) -> bool {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let is_path = column.contains(['.', '/', '[']);
     let (parents, noun) = match *words {
+        ["patients", POSITION, "ids", POSITION] => return true,
         [ref parents @ .., noun, POSITION, "id" | "ids"] | [ref parents @ .., noun, "ids", POSITION] => (parents, noun),
         // In `patient_id2`, the digit is no position.
         [ref parents @ .., noun, "id", POSITION]
@@ -72,8 +73,14 @@ pub(crate) fn is_id_of_listed_person(column: &str) -> bool {
         {
             (parents, noun)
         }
-        [ref parents @ .., noun, POSITION] if is_path && noun.ends_with('s') => (parents, noun),
-        [.., POSITION, "patient", "id"] => return is_path,
+        [ref parents @ .., noun, POSITION] if column.ends_with(']') && noun.ends_with('s') => (parents, noun),
+        ["patients", POSITION, .., "id"] if words.ends_with(&["patient", "id"]) => return true,
+        // In `hl7_patient_id`, it is none either.
+        [.., POSITION, "patient", "id"] => {
+            return column
+                .split(|sign: char| !sign.is_alphanumeric())
+                .any(|word| word.parse::<u32>().is_ok());
+        }
         _ => return false,
     };
     let singular = noun.trim_end_matches('s');

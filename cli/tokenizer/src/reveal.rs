@@ -160,7 +160,7 @@ fn find_table(text: &str, is_table: Option<bool>) -> Option<(char, usize)> {
         let rows =
             rows(&text[start..], separator).filter(|row| row.as_ref().is_none_or(|(text, _)| !text.trim().is_empty()));
         let (mut widths, mut has_header, mut has_token_cell) = (BTreeMap::new(), false, false);
-        let mut first_width = None;
+        let (mut first_width, mut has_titles) = (None, false);
         for row in rows {
             let (_, row) = row?;
             let is_header = || row.cells.len() > 1 && row.cells.iter().all(|cell| is_heading(&cell.text));
@@ -173,6 +173,7 @@ fn find_table(text: &str, is_table: Option<bool>) -> Option<(char, usize)> {
                 && is_header()
             {
                 (widths, first_width, has_header) = (BTreeMap::new(), None, true);
+                has_titles = earlier_count > 0;
             }
             first_width.get_or_insert(row.cells.len());
             *widths.entry(row.cells.len()).or_insert(0_usize) += 1;
@@ -184,7 +185,7 @@ fn find_table(text: &str, is_table: Option<bool>) -> Option<(char, usize)> {
         let row_count: usize = widths.values().sum();
         let (width, count) = widths.into_iter().max_by_key(|(width, count)| (*count, *width))?;
         // A table in Markdown begins with its separator, and has no quoting.
-        let is_single_row = width > 2 && !text.contains(&format!("{separator} "));
+        let is_single_row = width > 2 && !has_titles && !text.contains(&format!("{separator} "));
         let looks_like_table = (has_header || has_token_cell)
             && (count >= 2 || is_single_row)
             && count + usize::from(width > 1) + usize::from(width > 2 && has_token_cell) >= row_count

@@ -262,6 +262,12 @@ impl Tokenizer {
         self.moved_dates.appear_in(text)
     }
 
+    /// Returns whether `field` is for birthdays.
+    pub fn has_birthday_in(&self, field: &str) -> bool {
+        let rule = self.rules.for_column(field);
+        rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Birthday))
+    }
+
     /// Returns whether a member or a column of this name may be for dates. In FHIR, only an element's type says so.
     pub fn may_have_date_in(&self, field: &str) -> bool {
         let rule = self.rules.for_column(field);
@@ -271,9 +277,7 @@ impl Tokenizer {
     /// Returns the people for whom `date`, a value for `field`, would be false, because it is the stand-in of one of
     /// their dates.
     pub fn people_with_moved_date(&self, field: &str, date: &str) -> Option<&BTreeSet<PersonToken>> {
-        let rule = self.rules.for_column(field);
-        let is_birthday = rule.is_some_and(|rule| rule.kind == Kind::Date(Shift::Birthday));
-        self.shown_dates.people_with(date, !is_birthday)
+        self.shown_dates.people_with(date, !self.has_birthday_in(field))
     }
 
     /// Returns the name and the value of each kept element in the FHIR resource that a program is about to write.
@@ -500,7 +504,13 @@ impl Tokenizer {
                     && let Some((patient, _)) = field.person.and_then(|person| document.people.get(person))
                 {
                     let identifier = self.keys.token_for_identifier(field.value.canonical());
-                    self.known_values.remember_spelling(*patient, identifier);
+                    // Two systems can have the same value, which then selects nobody.
+                    let is_unique = self
+                        .known_values
+                        .with_other_spelling(identifier)
+                        .is_none_or(|other| other == *patient);
+                    self.known_values
+                        .remember_spelling(if is_unique { *patient } else { identifier }, identifier);
                 }
                 match field.is_fhir && field.is_about_other && field.rule.field == "id" && person.is_some() {
                     true => resource_ids.extend(value),

@@ -50,6 +50,7 @@ fn the_values_beside_an_erased_relative_go_with_them() {
         ("family_history", "parent"),
         ("exposures", "contact"),
         ("births", "child"),
+        ("treatment_plans", "partner"),
     ] {
         let item = json!({role: {"id": 3, "name": "Ann Lee"}, "code": "B20"});
         let shown = run.hide(&json!({"id": 7, "dob": "1980-05-15", "code": "I10", list: [item]}).to_string());

@@ -19,6 +19,7 @@ fn the_id_of_a_user_or_a_visit_does_not_bring_an_erased_person_back() {
             "care_team.members.0.id",
             "visits.0.employee_id",
             "patient_id2",
+            "patients.2023",
         ] {
             let table = format!("id,dob,{column},code\n3,1980-05-15,7,B20\n");
             assert!(run.hide(&table).contains("B20"), "{column}");
@@ -42,6 +43,9 @@ fn the_id_of_a_user_or_a_visit_does_not_bring_an_erased_person_back() {
             "id,patient_ids.0,code\n3,7,B20\n",
             "id,patient2Id,code\n3,7,B20\n",
             "ID,PATIENTS.0.ID,CODE\n3,7,B20\n",
+            "patient_id,patients_0_patient_id,code\n3,7,B20\n",
+            "id,patients[0].info.patient_id,code\n3,7,B20\n",
+            "id,patients[0].ids[0],code\n3,7,B20\n",
             "id,patients[0],code\n3,7,B20\n",
             "id,persons[0].id,code\n3,7,B20\n",
             "id,members.0.id,code\n3,7,B20\n",

@@ -33,7 +33,7 @@ fn a_kept_id_that_is_unlike_those_of_its_table_is_a_caption() {
     for records in [
         "ada,ICU,,7\nbob,,,\n",
         "jd1,ICU,1,7\nalice,,1,7\nControl 12,ICU,1,7\n",
-        "Subject 1,ICU,1,7\nSubject 2,,,7\n",
+        "Subject A,ICU,,7\nSubject B,ICU,,7\n",
         "Subject 1,,1,7\nSubject 2,ICU,,7\n",
         "a4f0c9e1,ICU,1,7\nabcdefab,,1,7\n",
     ] {
@@ -47,9 +47,15 @@ fn a_kept_id_that_is_unlike_those_of_its_table_is_a_caption() {
 
 #[test]
 fn one_unusual_id_does_not_let_later_captions_pass() {
-    let records = "id,ward,count,amount\n1001,ICU,1,7\nJones,ICU,2,100\n";
-    let shown = Run::new("id=person keep; ward=keep; count=keep; amount=keep").hide(&format!("{records}SMITH ,,,\n"));
-    assert_eq!(shown, records);
+    for (records, caption) in [
+        ("1001,ICU,1,7\nJones,ICU,2,100\n", "SMITH ,,,"),
+        ("Subject 1,ICU,1,7\n", "Total for Ann Jones (2 visits),,2,14"),
+        ("Subject A,ICU,1,7\n", "\"JONES,ANN\",,,"),
+    ] {
+        let table = format!("id,ward,count,amount\n{records}");
+        let mut run = Run::new("id=person keep; ward=keep; count=keep; amount=keep");
+        assert_eq!(run.hide(&format!("{table}{caption}\n")), table);
+    }
 }
 
 #[test]
@@ -161,4 +167,10 @@ fn the_text_of_a_code_loses_the_surname_of_a_conditional_subject() {
         crate::blank(condition["code"]["text"].as_str().unwrap()),
         "rash of Mrs _"
     );
+    run.json(&json!({
+        "resourceType": "Patient", "id": "p2", "name": [{"family": "Rash"}], "identifier": [{"system": "urn:lab", "value": "M-77"}],
+    }));
+    let subject = json!({"reference": "Patient?identifier=urn:clinic|M-77"});
+    let condition = run.json(&json!({"resourceType": "Condition", "subject": subject, "code": {"text": "Rash"}}));
+    assert_eq!(condition["code"]["text"], "Rash");
 }

@@ -13,6 +13,11 @@ fn a_revealed_value_is_escaped_for_the_place_where_it_stands() {
             "<script>'#'</script>",
             r"<script>'O\u0027Neil, A_B'</script>",
         ),
+        (
+            None,
+            "Call # today.\nWe need these.\nid,name,ward\n",
+            "Call O'Neil, A_B today.\nWe need these.\nid,name,ward\n",
+        ),
         (Some(Markdown), "`#` #", r"`O'Neil, A_B` O'Neil, A_B"),
         (
             Some(Html),

@@ -1,11 +1,14 @@
 //! Finds the stages of a MongoDB pipeline that put other people's visits into a person's record, or the reverse.
 
-use symbolon_tokenizer::field_names::{is_foreign_key, is_word_for_relative};
+use symbolon_tokenizer::field_names::is_foreign_key;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{Rules, field_words};
 
 use super::sql_joins::{has_relative, is_key, names_owner};
 use super::sql_rows::has_things;
+
+/// The collections that more often list drugs or codes than what patients have had.
+const CATALOGUES: [&str; 4] = ["diagnoses", "drugs", "medications", "procedures"];
 
 /// Returns whether the member `name` is a stage that joins people or visits through anything but keys.
 pub(super) fn is_join_without_key(name: &str, stage: &Value, rules: &Rules) -> bool {
@@ -29,17 +32,17 @@ pub(super) fn is_join_without_key(name: &str, stage: &Value, rules: &Rules) -> b
         match has_people {
             // A relative's record has its own id, under a name that says so.
             true if has_relative(&local, rules) => {
-                is_key(&foreign, rules) && text("as").is_some_and(is_word_for_relative)
+                is_key(&foreign, rules) && text("as").is_some_and(|name| has_relative(name, rules))
             }
-            true => is_key(&foreign, rules) || rules.is_own_key(&local),
+            true => is_key(&foreign, rules) || rules.is_own_key(&local) || foreign.ends_with("number"),
             false if has_relative(&local, rules) || has_relative(&foreign, rules) => false,
             // An earlier stage may have converted the id, as in `idStr`.
             false if names_owner(&foreign, rules) => {
                 is_key(&local, rules) || field_words(&local).first().is_some_and(|word| word == "id")
             }
+            false if CATALOGUES.iter().any(|name| name.eq_ignore_ascii_case(collection)) => true,
             false if rules.is_own_key(&foreign) => is_reference(&local),
-            // A catalogue of drugs or diagnoses has its entries by code.
-            false => rules.is_own_key(&local) || has_things(stem) && is_reference(&foreign) || foreign == "code",
+            false => rules.is_own_key(&local) || has_things(stem) && is_reference(&foreign),
         }
     };
     !pairs.into_iter().any(is_link)
@@ -113,6 +116,9 @@ mod tests {
             ("visits", "idStr", "patient_id", false),
             ("visits", "mother._id", "patient_id", true),
             ("visits", "ward._id", "ward_id", true),
+            ("medications", "rxnorm", "_id", false),
+            ("patients", "nhs_number", "nhs_number", false),
+            ("visits", "code", "code", true),
             ("visits", "ward", "ward", true),
             ("visits", "doctor_id", "doctor_id", true),
             ("visits", "mother_id", "patient_id", true),

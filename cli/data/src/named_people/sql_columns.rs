@@ -27,8 +27,18 @@ pub(super) struct Source {
     pub(super) column: Option<String>,
     /// A number that differs for each time that the statement reads the table.
     pub(super) mention: u64,
-    /// Whether the values summarize many rows, as counts and averages do.
-    pub(super) is_total: bool,
+    pub(super) usage: Usage,
+}
+
+/// How much of its source a column shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Usage {
+    /// The values of single rows.
+    Values,
+    /// Only a figure or a condition that depends on the rows, as `count(*)` and most subqueries in an expression do.
+    Context,
+    /// The totals, or the names of the groups, from a subquery that is joined like a table.
+    Totals,
 }
 
 impl Source {
@@ -38,6 +48,10 @@ impl Source {
             mention: self.mention.wrapping_mul(1_000_003).wrapping_add(number),
             ..self
         }
+    }
+
+    fn used_as(self, usage: Usage) -> Self {
+        Self { usage, ..self }
     }
 
     fn computed(self) -> Self {
@@ -78,7 +92,6 @@ pub(super) fn trace(sql: &str, has_column: &(dyn Fn(&str, &str) -> bool + Sync))
             mention_count: 0,
             equalities: Vec::new(),
             joins: Vec::new(),
-            mentions: Vec::new(),
         };
         let results: Option<Vec<_>> = statements.iter().map(|statement| tracer.statement(statement)).collect();
         Some(Trace {
@@ -99,8 +112,6 @@ pub(super) struct Tracer<'a> {
     mention_count: u64,
     pub(super) equalities: Vec<Equality>,
     joins: Vec<BTreeSet<Source>>,
-    /// The first sources that each mention of a table has.
-    mentions: Vec<Source>,
 }
 
 impl Tracer<'_> {
@@ -166,6 +177,19 @@ impl Tracer<'_> {
         Some(columns?.into_iter().flat_map(|column| column.sources).collect())
     }
 
+    /// Returns the sources of all subqueries in `expr` that can be traced.
+    pub(super) fn subqueries_in(&mut self, expr: &Expr, scope: &[Relation]) -> Vec<Source> {
+        let mut subqueries = Subqueries {
+            tracer: self,
+            scope,
+            depth: 0,
+            compared: None,
+            sources: Vec::new(),
+        };
+        let ControlFlow::Continue(()) = expr.visit(&mut subqueries);
+        subqueries.sources
+    }
+
     fn body(&mut self, body: &SetExpr) -> Option<Vec<Column>> {
         // A long union is a deep tree on its left side, which is therefore followed without recursion.
         let (mut first, mut others) = (body, Vec::new());
@@ -188,7 +212,7 @@ impl Tracer<'_> {
                     table: String::new(),
                     column: None,
                     mention: 0,
-                    is_total: false,
+                    usage: Usage::Values,
                 };
                 let constant = Column {
                     name: String::new(),
@@ -266,19 +290,16 @@ impl Tracer<'_> {
             column.sources = sources.map(|source| source.renumbered(number)).collect();
         }
         self.repeat_equalities(equalities, number);
-        let room = SOURCES_MAX.saturating_sub(self.mentions.len());
-        self.mentions
-            .extend(all_sources(std::slice::from_ref(&relation)).into_iter().take(room));
         relation
     }
 
     fn projection(&mut self, items: &[SelectItem], scope: &[Relation]) -> Option<Vec<Column>> {
         let keeps_names =
             |options: &WildcardAdditionalOptions| options.opt_replace.is_none() && options.opt_rename.is_none();
-        let (mut columns, mut totals) = (Vec::new(), Vec::new());
+        let (mut columns, mut has_totals) = (Vec::new(), false);
         for item in items {
             if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
-                totals.extend(References::of(expr).has_total.then_some(columns.len()));
+                has_totals |= References::of(expr).has_total;
             }
             match item {
                 SelectItem::UnnamedExpr(expr) => columns.push(Column {
@@ -309,13 +330,11 @@ impl Tracer<'_> {
             (source_count(&columns) <= SOURCES_MAX).then_some(())?;
         }
         self.note_row(&columns, scope);
-        for position in totals {
-            let sources = &mut columns.get_mut(position)?.sources;
-            let to_total = |source| Source {
-                is_total: true,
-                ..source
-            };
-            *sources = std::mem::take(sources).into_iter().map(to_total).collect();
+        for Column { sources, .. } in columns.iter_mut().filter(|_| has_totals) {
+            *sources = std::mem::take(sources)
+                .into_iter()
+                .map(|source| source.used_as(Usage::Totals))
+                .collect();
         }
         Some(columns)
     }
@@ -339,40 +358,27 @@ impl Tracer<'_> {
             return self.look_up(name, scope);
         }
         let references = References::of(expr);
-        let mut sources: Vec<Source> = references
-            .columns
-            .iter()
-            .flat_map(|name| self.look_up(name, scope))
-            .collect();
-        let (first_mention, mut returned) = (self.mentions.len(), Vec::new());
-        let mut subqueries = Subqueries {
-            tracer: self,
-            scope,
-            depth: 0,
-            compared: None,
-            sources: &mut returned,
-        };
-        let is_traced = expr.visit(&mut subqueries).is_continue();
+        let mut sources = Vec::new();
+        let returned = self.subqueries_in(expr, scope).into_iter();
+        sources.extend(returned.map(|source| match source.usage {
+            Usage::Totals => source.used_as(Usage::Context),
+            _ => source,
+        }));
         // The tables by which a subquery selects its rows decide its value too.
-        let mut tables: BTreeSet<String> = returned.iter().map(|source| source.table.to_lowercase()).collect();
-        let others = self.mentions.iter().skip(first_mention);
-        returned.extend(
-            others
-                .filter(|source| !tables.contains(&source.table.to_lowercase()))
-                .cloned(),
-        );
-        tables.extend(returned.iter().map(|source| source.table.to_lowercase()));
-        sources.append(&mut returned);
+        let traced_tables: BTreeSet<String> = sources.iter().map(|source| source.table.clone()).collect();
         for name in &references.tables {
-            let untraced = all_sources(&[self.table(name)]).into_iter();
-            sources.extend(untraced.filter(|source| !is_traced || !tables.contains(&source.table.to_lowercase())));
+            let others = all_sources(&[self.table(name)]).into_iter();
+            let others = others.filter(|source| !traced_tables.contains(&source.table));
+            sources.extend(others.map(|source| source.used_as(Usage::Context)));
         }
-        // `count(*)` describes all tables, but shows none of their values.
+        sources.extend(references.columns.iter().flat_map(|name| self.look_up(name, scope)));
+        // `count(*)` describes all tables.
         if sources.is_empty() {
-            sources.extend(all_sources(scope).into_iter().map(|source| Source {
-                is_total: true,
-                ..source
-            }));
+            sources.extend(
+                all_sources(scope)
+                    .into_iter()
+                    .map(|source| source.used_as(Usage::Context)),
+            );
         }
         sources.into_iter().map(Source::computed).collect()
     }
@@ -414,7 +420,7 @@ impl Tracer<'_> {
     }
 }
 
-/// Collects the sources of the subqueries in an expression. It stops at one that cannot be traced.
+/// Collects the sources of the subqueries in an expression.
 struct Subqueries<'a, 't> {
     tracer: &'a mut Tracer<'t>,
     scope: &'a [Relation],
@@ -422,36 +428,33 @@ struct Subqueries<'a, 't> {
     depth: usize,
     /// The left side of the `IN` whose subquery comes next.
     compared: Option<BTreeSet<Source>>,
-    sources: &'a mut Vec<Source>,
+    sources: Vec<Source>,
 }
 
 impl Visitor for Subqueries<'_, '_> {
-    type Break = ();
+    type Break = std::convert::Infallible;
 
-    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
-        if self.depth == 0 {
-            match self.tracer.subquery(query, self.scope) {
-                Some(sources) if self.sources.len() <= SOURCES_MAX => {
-                    self.tracer
-                        .note_pairs(self.compared.take().unwrap_or_default(), sources.clone());
-                    self.sources.extend(sources);
-                }
-                _ => return ControlFlow::Break(()),
-            }
+    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<Self::Break> {
+        if self.depth == 0 && self.sources.len() <= SOURCES_MAX {
+            let sources = self.tracer.subquery(query, self.scope).unwrap_or_default();
+            self.tracer
+                .note_pairs(self.compared.take().unwrap_or_default(), sources.clone());
+            self.sources.extend(sources);
         }
         self.depth += 1;
         ControlFlow::Continue(())
     }
 
-    fn post_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
+    fn post_visit_query(&mut self, _: &Query) -> ControlFlow<Self::Break> {
         self.depth -= 1;
         ControlFlow::Continue(())
     }
 
-    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Self::Break> {
         if let Expr::In {
             expr,
             target: InTarget::Subquery(_),
+            negated: false,
             ..
         } = expr
             && self.depth == 0
@@ -543,7 +546,7 @@ fn whole_table(table: &str) -> Relation {
         table: table.to_owned(),
         column: Some(ALL_COLUMNS.to_owned()),
         mention: 0,
-        is_total: false,
+        usage: Usage::Values,
     };
     Relation {
         name: table.to_lowercase(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use sqlparser::ast::{BinaryOperator, Expr, Ident, InTarget, JoinConstraint, JoinOperator};
+use sqlparser::ast::{BinaryOperator, Expr, Ident, JoinConstraint, JoinOperator};
 
 use super::sql_columns::{Relation, Source, Tracer, call_in, column_name};
 
@@ -16,6 +16,15 @@ pub(super) enum Equality {
     Columns([Source; 2]),
     /// A column, and a literal or a placeholder as it is written.
     Constant(Source, String),
+}
+
+impl Equality {
+    pub(super) fn sources(&self) -> &[Source] {
+        match self {
+            Self::Columns(pair) => pair,
+            Self::Constant(source, _) => std::slice::from_ref(source),
+        }
+    }
 }
 
 impl Tracer<'_> {
@@ -55,33 +64,28 @@ impl Tracer<'_> {
         }
     }
 
-    /// Notes the equalities in `condition` that no `OR` or `NOT` is around.
+    /// Notes the equalities in `condition` that no `OR` is around.
     pub(super) fn note_condition(&mut self, condition: Option<&Expr>, scope: &[Relation]) {
         let mut terms: Vec<&Expr> = condition.into_iter().collect();
         while let Some(term) = terms.pop() {
             match term {
                 Expr::Nested(inner) => terms.push(inner),
-                Expr::BinaryOp { left, op, right } => match op {
-                    BinaryOperator::And => terms.extend([&**left, &**right]),
-                    BinaryOperator::Eq | BinaryOperator::Spaceship => self.note_equality(left, right, scope),
-                    _ => {}
-                },
-                Expr::IsNotDistinctFrom(left, right) => self.note_equality(left, right, scope),
-                Expr::In {
-                    expr,
-                    target: InTarget::Subquery(query),
-                    negated: false,
-                    ..
-                } => {
-                    let (left, right) = (self.operand(expr, scope), self.subquery(query, scope));
-                    self.note_pairs(left, right.unwrap_or_default());
+                Expr::BinaryOp {
+                    left,
+                    op: BinaryOperator::And,
+                    right,
+                } => terms.extend([&**left, &**right]),
+                Expr::BinaryOp {
+                    op: BinaryOperator::Or, ..
+                } => {}
+                Expr::BinaryOp {
+                    left,
+                    op: BinaryOperator::Eq | BinaryOperator::Spaceship,
+                    right,
                 }
-                // Only the conditions inside it matter.
-                Expr::Exists {
-                    subquery,
-                    negated: false,
-                } => drop(self.subquery(subquery, scope)),
-                _ => {}
+                | Expr::IsNotDistinctFrom(left, right) => self.note_equality(left, right, scope),
+                // The conditions inside its subqueries link their tables.
+                term => drop(self.subqueries_in(term, scope)),
             }
         }
     }

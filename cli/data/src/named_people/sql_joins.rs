@@ -8,7 +8,7 @@ use sqlparser::ast::{BinaryOperator, Expr, TableFactor, Visit as _, Visitor};
 use symbolon_tokenizer::field_names::{is_foreign_key, is_word_for_relative, is_word_for_staff};
 use symbolon_tokenizer::{Rules, field_words};
 
-use super::sql_columns::{ALL_COLUMNS, Source, Trace, column_name};
+use super::sql_columns::{ALL_COLUMNS, Source, Trace, Usage, column_name};
 use super::sql_equalities::Equality;
 use super::sql_parser::{last_part, with_statements};
 use super::sql_rows::has_things;
@@ -123,6 +123,13 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
     }
     let links = links_among(&trace.equalities, rules);
     let selections = selections_by_person(&trace.equalities, rules);
+    let mut mentions_by_table: HashMap<String, BTreeSet<u64>> = HashMap::new();
+    for source in trace.equalities.iter().flat_map(Equality::sources) {
+        mentions_by_table
+            .entry(source.table.to_lowercase())
+            .or_default()
+            .insert(source.mention);
+    }
     trace.joins.iter().any(|sources| {
         let sources_of = |tables: &BTreeSet<&str>| -> Vec<&Source> {
             sources
@@ -148,16 +155,25 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
             );
             linked.insert(mention);
         }
-        let is_personal = |source: &Source| {
+        let has_key = |source: &Source| {
             let is_own = |other: &Option<u64>| other.is_none_or(|other| own_mentions.contains(&other));
-            !source.is_total
-                || selections
+            let is_personal = || {
+                selections
                     .get(&source.mention)
                     .is_some_and(|others| others.iter().any(is_own))
+            };
+            let is_table_linked = || {
+                let mentions = mentions_by_table.get(&source.table.to_lowercase());
+                mentions.is_some_and(|mentions| !mentions.is_disjoint(&linked))
+            };
+            match source.usage {
+                _ if linked.contains(&source.mention) => true,
+                Usage::Values => false,
+                Usage::Context => !is_personal() && is_table_linked(),
+                Usage::Totals => !is_personal(),
+            }
         };
-        sources_of(&things)
-            .into_iter()
-            .any(|source| !linked.contains(&source.mention) && is_personal(source))
+        !sources_of(&things).into_iter().all(has_key)
     })
 }
 
@@ -220,7 +236,10 @@ fn is_link(from: &Source, to: &Source, rules: &Rules) -> bool {
         (_, Some(column)) if has_relative(column, rules) => return false,
         (Some(from_column), Some(to_column)) => (from_column, to_column),
         // As in `v.id = (SELECT max(id) FROM visits WHERE …)`.
-        (None, Some(column)) => return rules.is_own_key(column) && from.table.eq_ignore_ascii_case(&to.table),
+        (None, Some(column)) if rules.is_own_key(column) => return from.table.eq_ignore_ascii_case(&to.table),
+        (None, Some(column)) => {
+            return has_things(&from.table) && is_foreign_key(column) && has_things(column.trim_end_matches("_id"));
+        }
         // A subquery has computed its key, as with `data->>'patient_id'`.
         (Some(column), None) => {
             return rules.cover_people(&from.table) && rules.is_own_key(column) && !to.table.is_empty();
@@ -354,7 +373,13 @@ mod tests {
     fn totals_and_separate_rows_need_no_key() {
         for sql in [
             "WITH a AS (SELECT ward, round(avg(cost)) c FROM visits GROUP BY ward) SELECT p.id, a.c FROM patients p JOIN a USING (ward)",
-            "SELECT p.id, (SELECT count(*) FROM visits) FROM patients p",
+            "WITH a AS (SELECT ward, avg(cost) c FROM visits GROUP BY ward) SELECT p.id, a.ward, a.c FROM patients p JOIN a USING (ward)",
+            "SELECT p.id, (SELECT count(*) FROM visits v WHERE v.patient_id = p.id \
+             AND NOT EXISTS (SELECT 1 FROM labs l WHERE l.visit_id = v.id)) FROM patients p",
+            "SELECT p.id, (SELECT count(*) FROM labs l WHERE l.patient_id = p.id \
+             AND l.day > (SELECT max(day) FROM visits v WHERE v.patient_id = p.id)) FROM patients p",
+            "SELECT p.id, l.code FROM patients p JOIN (SELECT patient_id, max(id) last FROM visits GROUP BY 1) x \
+             ON x.patient_id = p.id JOIN labs l ON l.visit_id = x.last",
             "SELECT * FROM (SELECT id, dob FROM patients UNION ALL SELECT patient_id, day FROM visits) days",
             "SELECT id FROM patients; SELECT code FROM visits",
             "WITH c AS (SELECT code FROM visits LIMIT 5) SELECT p.id, count(*) FROM patients p JOIN visits v ON v.patient_id = p.id JOIN c USING (code)",
@@ -364,10 +389,18 @@ mod tests {
         ] {
             assert!(!is_crossed(sql), "{sql}");
         }
-        for person in ["p.mother_id", "8"] {
-            assert!(is_crossed(&format!(
-                "SELECT p.id, (SELECT avg(result) FROM labs WHERE patient_id = {person}) FROM patients p"
-            )));
+    }
+
+    #[test]
+    fn the_totals_of_another_person_are_not_this_ones() {
+        for sql in [
+            "SELECT p.id, (SELECT avg(result) FROM labs WHERE patient_id = p.mother_id) FROM patients p",
+            "SELECT p.id, (SELECT max(code) FROM visits WHERE patient_id IN (p.mother_id, p.father_id)) FROM patients p",
+            "SELECT p.id, (SELECT max(code) FROM visits WHERE id = 90) FROM patients p",
+            "SELECT p.id, count(*) FROM patients p JOIN visits v ON v.patient_id IN (p.mother_id, p.father_id) GROUP BY 1",
+            "WITH a AS (SELECT avg(result) r FROM labs WHERE patient_id = 8) SELECT p.id, a.r FROM patients p, a",
+        ] {
+            assert!(is_crossed(sql), "{sql}");
         }
     }
 }

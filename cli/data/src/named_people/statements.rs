@@ -325,18 +325,19 @@ pub(crate) fn bound_values<'a>(
 /// that changes nothing, or if the result is too long to be parsed.
 pub(crate) fn with_bound_values(statement: &str, request: &Value) -> Option<String> {
     static PART: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)'(?u:[^']*)'|::\w+|[$:@?]\w+|\?|%s|%\(\w+\)s"));
-    let (statement, mut positions) = (without_comments(statement), 0..);
+    let (statement, mut positions) = (without_comments(statement), 0_usize..);
     let mut named = HashMap::new();
     for (name, value) in named_values(request) {
         named.entry(name).or_insert(value);
     }
+    let listed = parameter_list(request).unwrap_or_default();
     let (mut result, mut end) = (String::new(), 0);
     for part in PART.find_iter(&statement) {
         let name = part.as_str().trim_start_matches(['$', ':', '@', '?', '%', '(']);
         let value = match part.as_str() {
-            "?" | "%s" => positional_value(request, positions.next()?),
+            "?" | "%s" => listed.get(positions.next()?),
             text if text.starts_with('\'') || text.starts_with("::") => None,
-            _ if let Ok(number) = name.parse::<usize>() => positional_value(request, number.wrapping_sub(1)),
+            _ if let Ok(number) = name.parse::<usize>() => listed.get(number.wrapping_sub(1)),
             _ => named.get(name.strip_suffix(")s").unwrap_or(name)).copied(),
         };
         // Drivers put a single value into an object that states its type.
