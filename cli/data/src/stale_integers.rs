@@ -53,7 +53,8 @@ impl IntegerSearch<'_> {
                 has_integer_field |= !is_real;
             } else if value.eq_ignore_ascii_case("id")
                 || is_foreign_key(value)
-                || value.starts_with(char::is_alphabetic) && (is_compared() || part.ends_with("s/"))
+                || value.starts_with(char::is_alphabetic)
+                    && (is_compared() || text.starts_with('/') && part.ends_with("s/"))
             {
                 is_real = false;
             }
@@ -174,8 +175,7 @@ mod tests {
             ("WHERE v.code IN (@)", 0),
             ("dose 0.@, a-@, @1", 0),
             ("WHERE code = 'E11' AND referrer = @", 1),
-            ("/code/7/referrers/@", 1),
-            ("/code/snomed/@", 0),
+            ("code http://example.org/concepts/@", 0),
             ("INSERT INTO visits (referrer, code) VALUES (@, 'E11')", 1),
         ] {
             assert_eq!(
@@ -183,6 +183,15 @@ mod tests {
                 count > 0,
                 "{text}"
             );
+        }
+        for (path, count) in [("/code/7/referrers/", 1), ("/code/snomed/", 0)] {
+            let mut numbers = BTreeSet::new();
+            IntegerSearch {
+                rules: &rules,
+                numbers: &mut numbers,
+            }
+            .add_text(&format!("{path}428191000124101"));
+            assert_eq!(numbers.len(), count, "{path}");
         }
         for (body, expected) in [
             (json!({"code": "E11", "referrer": "@"}), true),

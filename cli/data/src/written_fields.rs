@@ -12,7 +12,7 @@ use crate::fhir_patches::patched_resources;
 use crate::named_people::{
     ASSIGNING_OPERATORS, PEOPLE_MAX, Reach, StoredValue, assignments, bound_values, has_parameters,
     has_syntax_of_storing, is_call, is_graphql_request, may_have_statement, resembles_storing, stored_values,
-    with_bound_values,
+    with_bound_values, without_comments,
 };
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
@@ -614,7 +614,11 @@ fn only_reads(members: &[(String, Value)]) -> bool {
         .filter_map(|(name, value)| Some((name.as_str(), value.as_text()?)));
     let mut statements = texts.clone().filter(|(name, _)| may_have_statement(name)).peekable();
     let is_query = |text: &str| {
-        let verb = text.split_whitespace().next().unwrap_or_default();
+        let code = without_comments(text);
+        let verb = code
+            .split(|sign: char| sign.is_whitespace() || sign == '(')
+            .find(|word| !word.is_empty())
+            .unwrap_or_default();
         let has_verb = ["match", "select", "with"]
             .iter()
             .any(|other| verb.eq_ignore_ascii_case(other));

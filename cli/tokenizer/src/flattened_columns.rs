@@ -59,13 +59,15 @@ pub(crate) fn is_id_of_listed_person(column: &str) -> bool {
     if !column.bytes().any(|byte| byte.is_ascii_digit()) {
         return false;
     }
+    if has_position_after_patient(column) {
+        return true;
+    }
     let mut words = field_words(&column.replace(|sign: char| sign.is_ascii_digit(), " 0 "));
     words.dedup();
     words.retain(|word| !is_wrapper(word));
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let is_path = column.contains(['.', '/', '[']);
     let (parents, noun) = match *words {
-        ["patients", POSITION, "ids", POSITION] => return true,
         [ref parents @ .., noun, POSITION, "id" | "ids"] | [ref parents @ .., noun, "ids", POSITION] => (parents, noun),
         // In `patient_id2`, the digit is no position.
         [ref parents @ .., noun, "id", POSITION]
@@ -74,7 +76,6 @@ pub(crate) fn is_id_of_listed_person(column: &str) -> bool {
             (parents, noun)
         }
         [ref parents @ .., noun, POSITION] if column.ends_with(']') && noun.ends_with('s') => (parents, noun),
-        ["patients", POSITION, .., "id"] if words.ends_with(&["patient", "id"]) => return true,
         // In `hl7_patient_id`, it is none either.
         [.., POSITION, "patient", "id"] => {
             return column
@@ -86,6 +87,18 @@ pub(crate) fn is_id_of_listed_person(column: &str) -> bool {
     let singular = noun.trim_end_matches('s');
     // The members of a `care_team` are not among the people, and `parent1_id` is more often a key into another table.
     singular == "patient" || parents.is_empty() && (is_subject_of_record(singular) || is_path && has_subjects(noun))
+}
+
+/// Returns whether a column ends with a patient's id, and has a position anywhere after the first such word.
+fn has_position_after_patient(column: &str) -> bool {
+    let (_, rest) = column.split_once("atient").unwrap_or_default();
+    if !rest.contains(char::is_numeric)
+        || rest.trim_end_matches(char::is_numeric).ends_with(['d', 'D']) && rest.ends_with(char::is_numeric)
+    {
+        return false;
+    }
+    let words = field_words(&column.replace(char::is_numeric, " "));
+    matches!(&*words, [.., noun, last] if (last == "id" || last == "ids") && ["patient", "patients"].contains(&&**noun))
 }
 
 /// Returns whether a column with the `rule` for a name may have another one than that of its row's person.

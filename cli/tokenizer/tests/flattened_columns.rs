@@ -46,6 +46,8 @@ fn the_id_of_a_user_or_a_visit_does_not_bring_an_erased_person_back() {
             "patient_id,patients_0_patient_id,code\n3,7,B20\n",
             "id,patients[0].info.patient_id,code\n3,7,B20\n",
             "id,patients[0].ids[0],code\n3,7,B20\n",
+            "id,patient1_patient_id,code\n3,7,B20\n",
+            "id,ward.patients[0].id[0],code\n3,7,B20\n",
             "id,patients[0],code\n3,7,B20\n",
             "id,persons[0].id,code\n3,7,B20\n",
             "id,members.0.id,code\n3,7,B20\n",

@@ -34,7 +34,7 @@ pub use sql_writes::is_sql_write;
 pub(crate) use sql_writes::{StoredValue, has_syntax_of_storing, resembles_storing, stored_values};
 pub use statements::has_parameters;
 pub(crate) use statements::{
-    assignments, bound_values, compile, is_graphql_request, may_have_statement, with_bound_values,
+    assignments, bound_values, compile, is_graphql_request, may_have_statement, with_bound_values, without_comments,
 };
 use statements::{in_statement, only_table, where_clause};
 
@@ -53,6 +53,11 @@ const BATCH_NAMES: [&str; 4] = ["requests", "batch", "batchRequests", "composite
 /// Returns whether a parameter with this name has people's ids. `subject` is the request's path or its tool's name, on
 /// which the meaning of a plain `id` depends.
 fn names_people(name: &str, subject: &str, rules: &Rules) -> bool {
+    // This runs for each item of a list, so a long name must not cost its length each time.
+    const NAME_BYTES_MAX: usize = 256;
+    if name.len() > NAME_BYTES_MAX {
+        return false;
+    }
     let name = ["_eq", "_in"]
         .iter()
         .find_map(|end| name.strip_suffix(end))

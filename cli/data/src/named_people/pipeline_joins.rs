@@ -2,13 +2,15 @@
 
 use symbolon_tokenizer::field_names::is_foreign_key;
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{Rules, field_words};
+use symbolon_tokenizer::{Rules, field_words, is_second_id};
 
 use super::sql_joins::{has_relative, is_key, names_owner};
 use super::sql_rows::has_things;
 
-/// The collections that more often list drugs or codes than what patients have had.
-const CATALOGUES: [&str; 4] = ["diagnoses", "drugs", "medications", "procedures"];
+/// The last words in the names of the collections that can list drugs or codes, instead of what patients have had.
+const CATALOGUES: &str = "allergies conditions diagnoses drugs medications procedures tests vaccines";
+/// The words in the names of the fields by which such a catalogue is looked up.
+const CODE_WORDS: &str = "code cpt icd icd10 loinc name ndc rxnorm";
 
 /// Returns whether the member `name` is a stage that joins people or visits through anything but keys.
 pub(super) fn is_join_without_key(name: &str, stage: &Value, rules: &Rules) -> bool {
@@ -34,18 +36,31 @@ pub(super) fn is_join_without_key(name: &str, stage: &Value, rules: &Rules) -> b
             true if has_relative(&local, rules) => {
                 is_key(&foreign, rules) && text("as").is_some_and(|name| has_relative(name, rules))
             }
-            true => is_key(&foreign, rules) || rules.is_own_key(&local) || foreign.ends_with("number"),
+            true => {
+                is_key(&foreign, rules) || rules.is_own_key(&local) || is_second_id(&foreign) || foreign == "nhs_number"
+            }
             false if has_relative(&local, rules) || has_relative(&foreign, rules) => false,
             // An earlier stage may have converted the id, as in `idStr`.
             false if names_owner(&foreign, rules) => {
                 is_key(&local, rules) || field_words(&local).first().is_some_and(|word| word == "id")
             }
-            false if CATALOGUES.iter().any(|name| name.eq_ignore_ascii_case(collection)) => true,
+            false
+                if ends_with_any(collection, CATALOGUES)
+                    && (rules.is_own_key(&foreign) || ends_with_any(&foreign, CODE_WORDS)) =>
+            {
+                true
+            }
             false if rules.is_own_key(&foreign) => is_reference(&local),
             false => rules.is_own_key(&local) || has_things(stem) && is_reference(&foreign),
         }
     };
     !pairs.into_iter().any(is_link)
+}
+
+fn ends_with_any(name: &str, words: &str) -> bool {
+    field_words(name)
+        .last()
+        .is_some_and(|last| words.split(' ').any(|word| word == last))
 }
 
 /// Returns the `patient_id` of `$visit.patient_id`, and `mother_id` for `mother._id`.
@@ -118,6 +133,9 @@ mod tests {
             ("visits", "ward._id", "ward_id", true),
             ("medications", "rxnorm", "_id", false),
             ("patients", "nhs_number", "nhs_number", false),
+            ("lab_tests", "code", "code", false),
+            ("diagnoses", "ward", "ward", true),
+            ("patients", "room_number", "room_number", true),
             ("visits", "code", "code", true),
             ("visits", "ward", "ward", true),
             ("visits", "doctor_id", "doctor_id", true),

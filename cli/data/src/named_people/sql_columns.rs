@@ -37,7 +37,7 @@ pub(super) enum Usage {
     Values,
     /// Only a figure or a condition that depends on the rows, as `count(*)` and most subqueries in an expression do.
     Context,
-    /// The totals, or the names of the groups, from a subquery that is joined like a table.
+    /// The totals, or the names of the groups, from a subquery that is joined like a table or named by `WITH`.
     Totals,
 }
 
@@ -79,6 +79,8 @@ pub(super) struct Trace {
     pub(super) equalities: Vec<Equality>,
     /// For each query that puts the columns of several relations into one row, their sources.
     pub(super) joins: Vec<BTreeSet<Source>>,
+    /// The names of the columns that appear anywhere in the statements.
+    pub(super) column_names: BTreeSet<String>,
 }
 
 /// Traces the results of the statements in `sql`, if that is possible. `has_column` says whether a table is known to have
@@ -98,6 +100,11 @@ pub(super) fn trace(sql: &str, has_column: &(dyn Fn(&str, &str) -> bool + Sync))
             columns: results?.concat(),
             equalities: tracer.equalities,
             joins: tracer.joins,
+            column_names: References::of(&statements)
+                .columns
+                .iter()
+                .filter_map(|name| name.last().map(lower_case))
+                .collect(),
         })
     })
 }
@@ -360,8 +367,14 @@ impl Tracer<'_> {
         let references = References::of(expr);
         let mut sources = Vec::new();
         let returned = self.subqueries_in(expr, scope).into_iter();
+        let is_definition = |name: &ObjectName| {
+            self.definitions
+                .iter()
+                .any(|(relation, _)| relation.name.eq_ignore_ascii_case(last_part(name)))
+        };
+        let reads_tables = !references.tables.iter().all(is_definition);
         sources.extend(returned.map(|source| match source.usage {
-            Usage::Totals => source.used_as(Usage::Context),
+            Usage::Totals if reads_tables => source.used_as(Usage::Context),
             _ => source,
         }));
         // The tables by which a subquery selects its rows decide its value too.
@@ -437,8 +450,11 @@ impl Visitor for Subqueries<'_, '_> {
     fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<Self::Break> {
         if self.depth == 0 && self.sources.len() <= SOURCES_MAX {
             let sources = self.tracer.subquery(query, self.scope).unwrap_or_default();
-            self.tracer
-                .note_pairs(self.compared.take().unwrap_or_default(), sources.clone());
+            self.tracer.note_pairs(
+                self.compared.take().unwrap_or_default(),
+                sources.clone(),
+                Equality::Membership,
+            );
             self.sources.extend(sources);
         }
         self.depth += 1;

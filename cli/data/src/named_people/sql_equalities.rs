@@ -14,17 +14,10 @@ const EQUALITIES_MAX: usize = 10_000;
 #[derive(Clone)]
 pub(super) enum Equality {
     Columns([Source; 2]),
+    /// A column, and the subquery in which `IN` looks for it.
+    Membership([Source; 2]),
     /// A column, and a literal or a placeholder as it is written.
     Constant(Source, String),
-}
-
-impl Equality {
-    pub(super) fn sources(&self) -> &[Source] {
-        match self {
-            Self::Columns(pair) => pair,
-            Self::Constant(source, _) => std::slice::from_ref(source),
-        }
-    }
 }
 
 impl Tracer<'_> {
@@ -50,14 +43,14 @@ impl Tracer<'_> {
             JoinConstraint::Using(names) | JoinConstraint::UsingAlias(names, _) => {
                 for name in names.iter().filter_map(|name| name.0.last()?.as_ident()) {
                     let name = std::slice::from_ref(name);
-                    self.note_pairs(self.look_up(name, left), self.look_up(name, right));
+                    self.note_pairs(self.look_up(name, left), self.look_up(name, right), Equality::Columns);
                 }
             }
             JoinConstraint::Natural => {
                 let columns = scope.iter().flat_map(|relation| &relation.columns);
                 for name in columns.map(|column| &column.name).collect::<BTreeSet<_>>() {
                     let name = [Ident::new(name)];
-                    self.note_pairs(self.look_up(&name, left), self.look_up(&name, right));
+                    self.note_pairs(self.look_up(&name, left), self.look_up(&name, right), Equality::Columns);
                 }
             }
             JoinConstraint::None => {}
@@ -96,6 +89,7 @@ impl Tracer<'_> {
         let originals = self.equalities.get(positions).unwrap_or_default().iter().take(room);
         let copies = originals.cloned().map(|equality| match equality {
             Equality::Columns(pair) => Equality::Columns(pair.map(|source| source.renumbered(number))),
+            Equality::Membership(pair) => Equality::Membership(pair.map(|source| source.renumbered(number))),
             Equality::Constant(source, constant) => Equality::Constant(source.renumbered(number), constant),
         });
         let mut copies: Vec<Equality> = copies.collect();
@@ -112,17 +106,22 @@ impl Tracer<'_> {
             }
             _ => {
                 let (left, right) = (self.operand(left, scope), self.operand(right, scope));
-                self.note_pairs(left, right);
+                self.note_pairs(left, right, Equality::Columns);
             }
         }
     }
 
     /// Notes that one of the `left` sources equals one of the `right` ones. A union or a name without a table has several.
-    pub(super) fn note_pairs(&mut self, left: BTreeSet<Source>, right: BTreeSet<Source>) {
+    pub(super) fn note_pairs(
+        &mut self,
+        left: BTreeSet<Source>,
+        right: BTreeSet<Source>,
+        kind: fn([Source; 2]) -> Equality,
+    ) {
         let pairs = left
             .iter()
             .flat_map(|left| right.iter().map(move |right| [left.clone(), right.clone()]));
-        self.add_equalities(pairs.map(Equality::Columns));
+        self.add_equalities(pairs.map(kind));
     }
 
     fn add_equalities(&mut self, equalities: impl Iterator<Item = Equality>) {

@@ -121,10 +121,19 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
     if people.is_empty() || things.is_empty() {
         return false;
     }
-    let links = links_among(&trace.equalities, rules);
+    // Whatever such a statement computes may be a relative's.
+    let mentions_relative = trace
+        .column_names
+        .iter()
+        .any(|name| is_foreign_key(name) && has_relative(name, rules));
+    let links = links_among(&trace.equalities, !mentions_relative, rules);
     let selections = selections_by_person(&trace.equalities, rules);
     let mut mentions_by_table: HashMap<String, BTreeSet<u64>> = HashMap::new();
-    for source in trace.equalities.iter().flat_map(Equality::sources) {
+    let joined_sources = trace.equalities.iter().flat_map(|equality| match equality {
+        Equality::Columns(pair) => &pair[..],
+        _ => &[],
+    });
+    for source in joined_sources {
         mentions_by_table
             .entry(source.table.to_lowercase())
             .or_default()
@@ -158,9 +167,10 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
         let has_key = |source: &Source| {
             let is_own = |other: &Option<u64>| other.is_none_or(|other| own_mentions.contains(&other));
             let is_personal = || {
-                selections
-                    .get(&source.mention)
-                    .is_some_and(|others| others.iter().any(is_own))
+                mentions_relative
+                    || selections
+                        .get(&source.mention)
+                        .is_some_and(|others| others.iter().any(is_own))
             };
             let is_table_linked = || {
                 let mentions = mentions_by_table.get(&source.table.to_lowercase());
@@ -188,7 +198,9 @@ fn selections_by_person(equalities: &[Equality], rules: &Rules) -> BTreeMap<u64,
     let mut add = |source: &Source, other| selections.entry(source.mention).or_default().insert(other);
     for equality in equalities {
         match equality {
-            Equality::Columns([left, right]) if names_person(left) || names_person(right) => {
+            Equality::Columns([left, right]) | Equality::Membership([left, right])
+                if names_person(left) || names_person(right) =>
+            {
                 add(left, Some(right.mention));
                 add(right, Some(left.mention));
             }
@@ -200,11 +212,12 @@ fn selections_by_person(equalities: &[Equality], rules: &Rules) -> BTreeMap<u64,
 }
 
 /// Returns for each mention of a table those whose rows belong to the same person as its own.
-fn links_among(equalities: &[Equality], rules: &Rules) -> BTreeMap<u64, BTreeSet<u64>> {
+fn links_among(equalities: &[Equality], accepts_computed_keys: bool, rules: &Rules) -> BTreeMap<u64, BTreeSet<u64>> {
     let mut links: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
     let mut add_pair = |left: &Source, right: &Source| {
         for (from, to) in [(left, right), (right, left)] {
-            if from.mention != to.mention && is_link(from, to, rules) {
+            let is_plain = from.column.is_some() && to.column.is_some();
+            if from.mention != to.mention && (is_plain || accepts_computed_keys) && is_link(from, to, rules) {
                 links.entry(from.mention).or_default().insert(to.mention);
             }
         }
@@ -212,7 +225,7 @@ fn links_among(equalities: &[Equality], rules: &Rules) -> BTreeMap<u64, BTreeSet
     let mut columns_by_constant: HashMap<&str, Vec<&Source>> = HashMap::new();
     for equality in equalities {
         match equality {
-            Equality::Columns([left, right]) => add_pair(left, right),
+            Equality::Columns([left, right]) | Equality::Membership([left, right]) => add_pair(left, right),
             // Patient 7 has nothing to do with visit 7, or with the visits on ward 7.
             Equality::Constant(source, constant) if has_id_of_person(source, rules) => {
                 let columns = columns_by_constant.entry(constant).or_default();
@@ -238,7 +251,9 @@ fn is_link(from: &Source, to: &Source, rules: &Rules) -> bool {
         // As in `v.id = (SELECT max(id) FROM visits WHERE …)`.
         (None, Some(column)) if rules.is_own_key(column) => return from.table.eq_ignore_ascii_case(&to.table),
         (None, Some(column)) => {
-            return has_things(&from.table) && is_foreign_key(column) && has_things(column.trim_end_matches("_id"));
+            return column
+                .strip_suffix("_id")
+                .is_some_and(|stem| stem.eq_ignore_ascii_case(from.table.trim_end_matches('s')));
         }
         // A subquery has computed its key, as with `data->>'patient_id'`.
         (Some(column), None) => {
@@ -255,7 +270,13 @@ fn is_link(from: &Source, to: &Source, rules: &Rules) -> bool {
         _ if from.table.is_empty() => to_key,
         true => is_key(from_column, rules) || is_reference && has_things(&to.table),
         false if names_owner(from_column, rules) => names_owner(to_column, rules) || to_key,
-        false => rules.is_own_key(from_column) || is_reference || from_column == to_column && is_foreign_key(to_column),
+        false => {
+            rules.is_own_key(from_column)
+                || is_reference
+                || from_column == to_column
+                    && is_foreign_key(to_column)
+                    && !is_word_for_staff(to_column.trim_end_matches("_id"))
+        }
     }
 }
 
@@ -382,6 +403,7 @@ mod tests {
              ON x.patient_id = p.id JOIN labs l ON l.visit_id = x.last",
             "SELECT * FROM (SELECT id, dob FROM patients UNION ALL SELECT patient_id, day FROM visits) days",
             "SELECT id FROM patients; SELECT code FROM visits",
+            "WITH a AS (SELECT avg(result) a FROM labs) SELECT p.id, (SELECT a FROM a) FROM patients p",
             "WITH c AS (SELECT code FROM visits LIMIT 5) SELECT p.id, count(*) FROM patients p JOIN visits v ON v.patient_id = p.id JOIN c USING (code)",
             "WITH s AS (SELECT coalesce(stddev(result), 1) s FROM labs) SELECT p.id, weight / s.s FROM patients p, s",
             "SELECT p.id, (SELECT max(day) FROM visits) - max(v.day) FROM patients p JOIN visits v ON v.patient_id = p.id",
@@ -392,11 +414,16 @@ mod tests {
     }
 
     #[test]
-    fn the_totals_of_another_person_are_not_this_ones() {
+    fn totals_and_computed_keys_do_not_lead_to_another_person() {
         for sql in [
             "SELECT p.id, (SELECT avg(result) FROM labs WHERE patient_id = p.mother_id) FROM patients p",
             "SELECT p.id, (SELECT max(code) FROM visits WHERE patient_id IN (p.mother_id, p.father_id)) FROM patients p",
-            "SELECT p.id, (SELECT max(code) FROM visits WHERE id = 90) FROM patients p",
+            "SELECT p.id, (SELECT max(code) FROM visits WHERE id = 90) FROM patients p \
+             WHERE p.id IN (SELECT patient_id FROM visits WHERE code = 'E11')",
+            "SELECT p.id, x.code FROM patients p, LATERAL (SELECT code, count(*) FROM visits WHERE patient_id IN (p.mother_id) GROUP BY 1) x",
+            "SELECT p.id, l.result FROM patients p JOIN labs l ON l.test_id = (SELECT max(test_id) FROM orders WHERE patient_id = p.id)",
+            "SELECT p.id, l.result FROM patients p JOIN labs l ON l.visit_id = (SELECT max(mother_visit_id) FROM visits WHERE patient_id = p.id)",
+            "SELECT p.id, v.code FROM patients p, visits v WHERE p.id IN (SELECT patient_id FROM visits w WHERE w.doctor_id = v.doctor_id)",
             "SELECT p.id, count(*) FROM patients p JOIN visits v ON v.patient_id IN (p.mother_id, p.father_id) GROUP BY 1",
             "WITH a AS (SELECT avg(result) r FROM labs WHERE patient_id = 8) SELECT p.id, a.r FROM patients p, a",
         ] {

@@ -66,7 +66,7 @@ pub(super) fn only_table(statement: &str) -> Option<&str> {
 }
 
 /// Returns `statement` with a space in place of each comment of SQL.
-fn without_comments(statement: &str) -> Cow<'_, str> {
+pub(crate) fn without_comments(statement: &str) -> Cow<'_, str> {
     static PART: LazyLock<Regex> = LazyLock::new(|| {
         compile(concat!(
             r#"(?s)('[^']*'|"[^"]*"|\$\$.*?(?:\$\$|$)|\)<?--[>(])|/\*(?:[^!].*?)??(?:\*/|($))"#,
