@@ -1,6 +1,7 @@
 //! What the name of a field says: whether it has a person, and which kind of value.
 
 use crate::csv::KNOWN_COLUMN_SCORE;
+use crate::envelopes::{is_named_thing, is_type_of_other_range};
 use crate::field_words::field_words;
 use crate::name_owners::has_other_owner;
 use crate::person_fields::is_named_id;
@@ -398,6 +399,11 @@ pub fn has_only_staff(name: &str) -> bool {
 pub fn is_word_for_staff(name: &str) -> bool {
     let name = normalize(name);
     STAFF.iter().any(|word| name.trim_end_matches('s').ends_with(word))
+}
+
+/// Returns whether the records of many people can refer to the same `noun`, as to a doctor, a ward or a kind of test.
+pub fn is_shared_by_people(noun: &str) -> bool {
+    is_type_of_other_range(noun) || is_named_thing(noun)
 }
 
 /// Returns whether two person fields may number people differently, as `id` and `mrn` do, or `customer` and `employee`.

@@ -8,7 +8,7 @@ use super::sql_joins::{has_relative, is_key, names_owner};
 use super::sql_rows::has_things;
 
 /// The last words in the names of the collections that can list drugs or codes, instead of what patients have had.
-const CATALOGUES: &str = "allergies conditions diagnoses drugs medications procedures tests vaccines";
+const CATALOGUES: &str = "diagnoses drugs medications procedures vaccines";
 /// The words in the names of the fields by which such a catalogue is looked up.
 const CODE_WORDS: &str = "code cpt icd icd10 loinc name ndc rxnorm";
 
@@ -133,7 +133,8 @@ mod tests {
             ("visits", "ward._id", "ward_id", true),
             ("medications", "rxnorm", "_id", false),
             ("patients", "nhs_number", "nhs_number", false),
-            ("lab_tests", "code", "code", false),
+            ("vaccines", "code", "code", false),
+            ("allergies", "allergy", "name", true),
             ("diagnoses", "ward", "ward", true),
             ("patients", "room_number", "room_number", true),
             ("visits", "code", "code", true),

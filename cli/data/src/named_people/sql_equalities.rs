@@ -14,7 +14,7 @@ const EQUALITIES_MAX: usize = 10_000;
 #[derive(Clone)]
 pub(super) enum Equality {
     Columns([Source; 2]),
-    /// A column, and the subquery in which `IN` looks for it.
+    /// A column, and a subquery that has its value.
     Membership([Source; 2]),
     /// A column, and a literal or a placeholder as it is written.
     Constant(Source, String),
@@ -105,8 +105,17 @@ impl Tracer<'_> {
                 self.add_equalities(sources.map(|source| Equality::Constant(source, constant.to_string())));
             }
             _ => {
+                let has_subquery = [left, right].iter().any(|side| matches!(side, Expr::Subquery(_)));
                 let (left, right) = (self.operand(left, scope), self.operand(right, scope));
-                self.note_pairs(left, right, Equality::Columns);
+                self.note_pairs(
+                    left,
+                    right,
+                    if has_subquery {
+                        Equality::Membership
+                    } else {
+                        Equality::Columns
+                    },
+                );
             }
         }
     }

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{BinaryOperator, Expr, TableFactor, Visit as _, Visitor};
-use symbolon_tokenizer::field_names::{is_foreign_key, is_word_for_relative, is_word_for_staff};
+use symbolon_tokenizer::field_names::{is_foreign_key, is_shared_by_people, is_word_for_relative, is_word_for_staff};
 use symbolon_tokenizer::{Rules, field_words};
 
 use super::sql_columns::{ALL_COLUMNS, Source, Trace, Usage, column_name};
@@ -126,7 +126,9 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
         .column_names
         .iter()
         .any(|name| is_foreign_key(name) && has_relative(name, rules));
-    let links = links_among(&trace.equalities, !mentions_relative, rules);
+    let links = links_among(trace.equalities.iter(), !mentions_relative, rules);
+    let is_join = |equality: &&Equality| !matches!(equality, Equality::Membership(_));
+    let join_links = links_among(trace.equalities.iter().filter(is_join), !mentions_relative, rules);
     let selections = selections_by_person(&trace.equalities, rules);
     let mut mentions_by_table: HashMap<String, BTreeSet<u64>> = HashMap::new();
     let joined_sources = trace.equalities.iter().flat_map(|equality| match equality {
@@ -150,20 +152,9 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
         if own_mentions.is_empty() {
             return false;
         }
-        let mut pending: Vec<u64> = own_mentions.iter().copied().collect();
-        // A function such as `unnest` can list the ids of a person's visits. Its rows have this number.
-        pending.push(0);
-        let mut linked = BTreeSet::new();
-        while let Some(mention) = pending.pop() {
-            pending.extend(
-                links
-                    .get(&mention)
-                    .filter(|_| !linked.contains(&mention))
-                    .into_iter()
-                    .flatten(),
-            );
-            linked.insert(mention);
-        }
+        let linked = reachable(&own_mentions, &links);
+        // The subquery that selects a cohort says nothing about another mention of its table.
+        let joined = reachable(&own_mentions, &join_links);
         let has_key = |source: &Source| {
             let is_own = |other: &Option<u64>| other.is_none_or(|other| own_mentions.contains(&other));
             let is_personal = || {
@@ -174,7 +165,7 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
             };
             let is_table_linked = || {
                 let mentions = mentions_by_table.get(&source.table.to_lowercase());
-                mentions.is_some_and(|mentions| !mentions.is_disjoint(&linked))
+                mentions.is_some_and(|mentions| !mentions.is_disjoint(&joined))
             };
             match source.usage {
                 _ if linked.contains(&source.mention) => true,
@@ -185,6 +176,19 @@ pub(super) fn joins_without_key(trace: &Trace, rules: &Rules) -> bool {
         };
         !sources_of(&things).into_iter().all(has_key)
     })
+}
+
+/// Returns the mentions to which `links` lead from those of the `people`.
+fn reachable(people: &BTreeSet<u64>, links: &BTreeMap<u64, BTreeSet<u64>>) -> BTreeSet<u64> {
+    // A function such as `unnest` can list the ids of a person's visits. Its rows have the number 0.
+    let mut pending: Vec<u64> = people.iter().copied().chain([0]).collect();
+    let mut mentions = BTreeSet::new();
+    while let Some(mention) = pending.pop() {
+        if mentions.insert(mention) {
+            pending.extend(links.get(&mention).into_iter().flatten());
+        }
+    }
+    mentions
 }
 
 /// Returns the mentions whose rows are selected by person, so that their totals may be one person's. Each has the mentions
@@ -212,7 +216,11 @@ fn selections_by_person(equalities: &[Equality], rules: &Rules) -> BTreeMap<u64,
 }
 
 /// Returns for each mention of a table those whose rows belong to the same person as its own.
-fn links_among(equalities: &[Equality], accepts_computed_keys: bool, rules: &Rules) -> BTreeMap<u64, BTreeSet<u64>> {
+fn links_among<'e>(
+    equalities: impl Iterator<Item = &'e Equality>,
+    accepts_computed_keys: bool,
+    rules: &Rules,
+) -> BTreeMap<u64, BTreeSet<u64>> {
     let mut links: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
     let mut add_pair = |left: &Source, right: &Source| {
         for (from, to) in [(left, right), (right, left)] {
@@ -225,6 +233,8 @@ fn links_among(equalities: &[Equality], accepts_computed_keys: bool, rules: &Rul
     let mut columns_by_constant: HashMap<&str, Vec<&Source>> = HashMap::new();
     for equality in equalities {
         match equality {
+            // A subquery often returns a room, a code or the like.
+            Equality::Membership(pair) if !pair.iter().any(|source| identifies_record(source, rules)) => {}
             Equality::Columns([left, right]) | Equality::Membership([left, right]) => add_pair(left, right),
             // Patient 7 has nothing to do with visit 7, or with the visits on ward 7.
             Equality::Constant(source, constant) if has_id_of_person(source, rules) => {
@@ -236,6 +246,17 @@ fn links_among(equalities: &[Equality], accepts_computed_keys: bool, rules: &Rul
         }
     }
     links
+}
+
+/// Returns whether a column has the id of a person, or of one visit or the like.
+fn identifies_record(source: &Source, rules: &Rules) -> bool {
+    let is_id = |column: &str| match rules.is_own_key(column) {
+        true => has_things(&source.table),
+        false => column
+            .strip_suffix("_id")
+            .is_some_and(|stem| has_things(stem) && !is_shared_by_people(stem)),
+    };
+    has_id_of_person(source, rules) || source.column.as_deref().is_some_and(is_id)
 }
 
 fn has_id_of_person(source: &Source, rules: &Rules) -> bool {
@@ -251,9 +272,11 @@ fn is_link(from: &Source, to: &Source, rules: &Rules) -> bool {
         // As in `v.id = (SELECT max(id) FROM visits WHERE …)`.
         (None, Some(column)) if rules.is_own_key(column) => return from.table.eq_ignore_ascii_case(&to.table),
         (None, Some(column)) => {
-            return column
-                .strip_suffix("_id")
-                .is_some_and(|stem| stem.eq_ignore_ascii_case(from.table.trim_end_matches('s')));
+            return column.strip_suffix("_id").is_some_and(|stem| {
+                stem.eq_ignore_ascii_case(from.table.trim_end_matches('s'))
+                    && has_things(stem)
+                    && !is_shared_by_people(stem)
+            });
         }
         // A subquery has computed its key, as with `data->>'patient_id'`.
         (Some(column), None) => {
@@ -275,7 +298,7 @@ fn is_link(from: &Source, to: &Source, rules: &Rules) -> bool {
                 || is_reference
                 || from_column == to_column
                     && is_foreign_key(to_column)
-                    && !is_word_for_staff(to_column.trim_end_matches("_id"))
+                    && !is_shared_by_people(to_column.trim_end_matches("_id"))
         }
     }
 }
@@ -425,6 +448,13 @@ mod tests {
             "SELECT p.id, l.result FROM patients p JOIN labs l ON l.visit_id = (SELECT max(mother_visit_id) FROM visits WHERE patient_id = p.id)",
             "SELECT p.id, v.code FROM patients p, visits v WHERE p.id IN (SELECT patient_id FROM visits w WHERE w.doctor_id = v.doctor_id)",
             "SELECT p.id, count(*) FROM patients p JOIN visits v ON v.patient_id IN (p.mother_id, p.father_id) GROUP BY 1",
+            "SELECT p.id, v.code FROM patients p JOIN visits v ON v.room_id IN (SELECT room_id FROM stays WHERE patient_id = p.id)",
+            "SELECT p.id, v.code FROM patients p JOIN stays s ON s.patient_id = p.id JOIN visits v ON v.ward_id = s.ward_id",
+            "SELECT p.id, l.result FROM patients p JOIN labs l ON l.test_id = (SELECT test_id FROM orders WHERE patient_id = p.id)",
+            "SELECT p.id, (SELECT max(code) FROM visits v WHERE v.ward = p.ward) FROM patients p \
+             WHERE p.id IN (SELECT w.patient_id FROM visits w JOIN labs l ON l.visit_id = w.id)",
+            "SELECT p.id, v.code FROM patients p JOIN visits v ON v.clinic_id = \
+             (SELECT max(c.id) FROM clinics c JOIN stays s ON s.clinic_id = c.id WHERE s.patient_id = p.id)",
             "WITH a AS (SELECT avg(result) r FROM labs WHERE patient_id = 8) SELECT p.id, a.r FROM patients p, a",
         ] {
             assert!(is_crossed(sql), "{sql}");
