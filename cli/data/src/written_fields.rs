@@ -51,7 +51,7 @@ pub(crate) struct UnsafeFields {
     pub(crate) notes: WrittenNotes,
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
-    /// The values for fields of dates that were shown as stand-ins, each with one such field.
+    /// The shifted dates that the write repeats, each with a field that it is written to.
     pub(crate) shown_dates: BTreeMap<String, String>,
 }
 

@@ -175,7 +175,7 @@ impl StandInWriter<'_> {
             .mentioned_patients
             .and_then(|patients| patients.get(&field.resource));
         let patients = patients.into_iter().flat_map(|patients| patients.iter());
-        // A conditional reference has the token for one of its patient's identifiers.
+        // A conditional reference names its patient by an identifier, so look up who has it.
         let resolve = |patient: &PersonToken| known_values.with_other_spelling(*patient).unwrap_or(*patient);
         let patients: Vec<_> = patients.take(SEARCHED_PATIENTS_MAX + 1).map(resolve).collect();
         let are_known = patients.iter().take(SEARCHED_PATIENTS_MAX).all(is_known);
