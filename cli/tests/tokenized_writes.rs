@@ -691,6 +691,11 @@ async fn a_name_reaches_no_procedure_and_no_patched_field_of_an_unknown_person()
         ),
         (
             "POST",
+            json!({"sql": "SELECT set_status($1, $2) FROM visits", "params": ["a ".repeat(150_000), name]}),
+            "which column",
+        ),
+        (
+            "POST",
             json!({"sql": format!("{{call set_status(9, '{name}')}}")}),
             "which column",
         ),
@@ -728,4 +733,26 @@ async fn a_fhir_resource_is_not_written_back_with_its_moved_dates() {
     condition["onsetDateTime"] = json!("2026-03-01");
     fs::write(world.path("body.json"), condition.to_string()).unwrap();
     agent.expect("--json @body.json $clinic/Condition", ["200", "OK"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_is_not_believed_if_its_record_was_shown_as_another_persons() {
+    let world =
+        World::with_rule_set("--key prod/clinic --rule patient_id=person --rule note=text --rule visit_id=id").await;
+    let (api, agent) = start_writer(&world);
+    let fetch = |person: u8, name: &str| {
+        let record = json!({"patient_id": person, "name": name, "visit_id": format!("V90{person}")});
+        api.respond(JSON_HEAD, record.to_string().as_bytes());
+        agent.curl(&format!("$clinic/patients/{person}"))
+    };
+    let (own, other) = (fetch(7, "Smith"), fetch(8, "Baker"));
+    for (record, expected) in [(&other, ["403", "another's note"]), (&own, ["200", "OK"])] {
+        let body = json!({
+            "visit_id": after(record, r#""visit_id":""#),
+            "patient_id": after(&own, r#""patient_id":""#),
+            "note": after(&own, r#""name":""#),
+        });
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        agent.expect("--json @body.json $clinic/notes", expected);
+    }
 }

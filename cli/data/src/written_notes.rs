@@ -116,9 +116,19 @@ impl<'a> NoteChecker<'a> {
         }
     }
 
-    /// Returns the people whose record an object with these `members` is: those in its person fields, or else those in
-    /// whose records the run has shown its `id` or its `visit_id`.
+    /// Returns the people whose record an object with these `members` is: those in its person fields, and those in
+    /// whose records the run has shown its `id` or its `visit_id`. A request can be wrong about the first.
     pub(crate) fn people_of_record(&self, members: &[(String, Value)]) -> BTreeSet<PersonToken> {
+        let keys = members
+            .iter()
+            .filter(|(name, _)| !self.values.is_empty() && self.is_key(name))
+            .flat_map(|(_, key)| ids_in(key));
+        let mut people = self.people_in_person_fields(members);
+        people.extend(keys.filter_map(|key| self.owners.get(key)));
+        people
+    }
+
+    fn people_in_person_fields(&self, members: &[(String, Value)]) -> BTreeSet<PersonToken> {
         let rules = self.tokenizer.rules();
         let has_person = |(name, value): &&(String, Value)| {
             let is_reference = !matches!(value, Value::Scalar(_))
@@ -137,13 +147,7 @@ impl<'a> NoteChecker<'a> {
                 .map(|id| owner_of(id).unwrap_or_else(|| self.person_with_id(id)))
                 .collect();
         }
-        if !people.is_empty() {
-            return people;
-        }
-        let keys = members()
-            .filter(|(name, _)| self.is_key(name))
-            .flat_map(|(_, key)| ids_in(key));
-        keys.filter_map(|key| self.owners.get(key)).collect()
+        people
     }
 
     /// Returns whether a field such as `id` or `visit_id` has the id of a record.

@@ -120,6 +120,11 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
     let embedded_tables = loosely_embedded_tables(form);
     for (name, values) in parameters().filter(|(_, value)| only_table(value).is_none()) {
         let values = without_aliases(&values, &aliases);
+        // Lucene searches for the word "and", but in Kibana's language that is an operator too.
+        if is_kibana_query(&name, path) {
+            in_filter(&values.replace(" and ", " AND "), path, rules, ids);
+            continue;
+        }
         let parts = name.split("__").flat_map(|part| part.split(['[', ']', ':', '.']));
         let (mut named, is_widened) = (Vec::new(), parts.clone().any(is_widening));
         let is_widened = is_widened || name.starts_with('-') || name.contains(['!', '<', '>']);
@@ -158,6 +163,11 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
         });
         add_all(named.collect(), true, ids);
     }
+}
+
+/// Returns whether the parameter `name` of a request for `path` is written in Kibana's query language.
+fn is_kibana_query(name: &str, path: &str) -> bool {
+    ["kql", "kuery"].contains(&name) || name == "filter" && path.contains("/api/") && path.ends_with("/_find")
 }
 
 /// Returns the names of the records that PostgREST's `select` embeds without `!inner`. A parameter such as `patient.id`
@@ -623,6 +633,10 @@ mod tests {
             ("/visits?filter=patient=7||ward=3", "7 "),
             ("/visits?filter=!(patient=7)", "7 "),
             ("/visits?q=-patient_id:7", "7 "),
+            ("/visits?q=patient_id:7+and+code:B20", "7 "),
+            ("/visits?kuery=patient_id:7+and+code:B20", "7"),
+            ("/visits?kuery=patient_id:7+and+code:B20+or+ward:3", "7 "),
+            ("/api/visits/_find?filter=code:B20+and+patient_id:7", "7"),
             ("/visits?filter=patient_id==7,ward==3", "7 "),
             ("/visits?sysparm_query=patient_id=7^ORward=3", "7 "),
             ("/visits?where=(patient_id,eq,7)~or(ward,eq,3)", "7 "),

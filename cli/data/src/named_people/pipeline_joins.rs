@@ -1,11 +1,15 @@
 //! Finds the stages of a MongoDB pipeline that put other people's visits into a person's record, or the reverse.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
 use symbolon_tokenizer::field_names::is_foreign_key;
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{Rules, field_words, is_second_id};
 
 use super::sql_joins::{has_relative, is_key, names_owner};
 use super::sql_rows::has_things;
+use super::statements::compile;
 
 /// The last words in the names of the collections that can list drugs or codes, instead of what patients have had.
 const CATALOGUES: &str = "diagnoses drugs medications procedures vaccines";
@@ -55,6 +59,21 @@ pub(super) fn is_join_without_key(name: &str, stage: &Value, rules: &Rules) -> b
         }
     };
     !pairs.into_iter().any(is_link)
+}
+
+/// Does the same for the stages in a `script` for MongoDB's shell. Conditions in an inner pipeline are not read, and so are no keys.
+pub(super) fn has_shell_join_without_key(script: &str, rules: &Rules) -> bool {
+    static STAGE: LazyLock<Regex> = LazyLock::new(|| compile(r#"(?-u)\$(?:lookup|graphLookup)["']?\s*:"#));
+    static MEMBER: LazyLock<Regex> = LazyLock::new(|| {
+        compile(r#"\b(from|localField|foreignField|startWith|connectToField|as)["']?\s*:\s*["']([^"']*)["']"#)
+    });
+    STAGE.split(script).skip(1).any(|stage| {
+        let members = MEMBER.captures_iter(stage).map(|member| {
+            let (_, [name, value]) = member.extract();
+            (name.to_owned(), Value::text(value))
+        });
+        is_join_without_key("$lookup", &Value::Object(members.collect()), rules)
+    })
 }
 
 fn ends_with_any(name: &str, words: &str) -> bool {
@@ -144,6 +163,14 @@ mod tests {
             ("patients", "ward", "ward", true),
             ("patients", "mother_id", "_id", true),
         ] {
+            let script = format!(
+                "db.patients.aggregate([{{$lookup: {{from: '{from}', localField: '{local}', foreignField: '{foreign}', as: 'x'}}}}])"
+            );
+            assert_eq!(
+                RowIds::of_request(&Value::text(&*script), &rules),
+                is_mixed.then_some(RowIds::Mixed),
+                "{script}"
+            );
             let condition = json!({"$and": [{"$eq": [format!("${foreign}"), {"$toString": "$$key"}]}]});
             for stage in [
                 json!({"from": from, "localField": local, "foreignField": foreign, "as": from}),

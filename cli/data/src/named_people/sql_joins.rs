@@ -362,6 +362,14 @@ mod tests {
                 "JOIN doctors d ON d.id = p.doctor_id JOIN visits v ON v.doctor_id = d.id",
                 true,
             ),
+            (
+                "JOIN stays s ON s.patient_id = p.id JOIN visits v ON v.room_id = s.room_id",
+                true,
+            ),
+            (
+                "JOIN stays s ON s.patient_id = p.id JOIN visits v ON v.attending_doctor_id = s.attending_doctor_id",
+                true,
+            ),
             ("CROSS JOIN visits v", true),
             ("JOIN visits v USING (ward)", true),
             ("JOIN visits v ON v.patient_id = p.id OR v.ward = p.ward", true),

@@ -9,7 +9,7 @@ use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{Evidence, Rules, field_words};
 
 use super::evidence_for_owner;
-use super::pipeline_joins::is_join_without_key;
+use super::pipeline_joins::{has_shell_join_without_key, is_join_without_key};
 use super::sql_columns::{ALL_COLUMNS, Column, Source, Trace, trace};
 use super::sql_joins::{joins_through_other_person, joins_without_key};
 use super::statements::{compile, may_have_statement, only_table};
@@ -69,6 +69,9 @@ impl RowIds {
             && let Ok(pipeline @ (Value::Array(_) | Value::Object(_))) = Value::parse(sql)
         {
             return Self::of_member(name, &pipeline, rules);
+        }
+        if has_shell_join_without_key(sql, rules) {
+            return Some(Self::Mixed);
         }
         let is_named = may_have_statement(name);
         if !(is_named || CODE.is_match(sql)) || !READS_ROWS.is_match(sql) {

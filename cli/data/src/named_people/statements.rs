@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use regex::{Captures, Match, Regex};
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{Rules, field_words};
+use symbolon_tokenizer::{Rules, field_words, find_tokens};
 
 use super::filters::is_syntax;
 use super::mutations::written_values;
@@ -321,10 +321,11 @@ pub(crate) fn bound_values<'a>(
     values
 }
 
-/// Returns an SQL `statement` with the values of its `request` in place of its placeholders, as strings. Returns `None` if
-/// that changes nothing, or if the result is too long to be parsed.
+/// Returns an SQL `statement` with the values of its `request` in place of its placeholders, as strings. Of a long one, only
+/// its first token remains. Returns `None` if that changes nothing, or if the result is too long to be parsed.
 pub(crate) fn with_bound_values(statement: &str, request: &Value) -> Option<String> {
     static PART: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)'(?u:[^']*)'|::\w+|[$:@?]\w+|\?|%s|%\(\w+\)s"));
+    const BOUND_VALUE_BYTES_MAX: usize = 64;
     let (statement, mut positions) = (without_comments(statement), 0_usize..);
     let mut named = HashMap::new();
     for (name, value) in named_values(request) {
@@ -342,12 +343,13 @@ pub(crate) fn with_bound_values(statement: &str, request: &Value) -> Option<Stri
         };
         // Drivers put a single value into an object that states its type.
         if let Some(Value::Scalar(value)) = value.map(|value| value.member("value").unwrap_or(value)) {
-            result.extend([
-                &statement[end..part.start()],
-                "'",
-                &value.as_str().replace('\'', "''"),
-                "'",
-            ]);
+            let value = value.as_str();
+            // A long text is no date and no integer, and must not make the statement too long for those checks.
+            let value = match value.len() <= BOUND_VALUE_BYTES_MAX {
+                true => value,
+                false => find_tokens(value).next().map_or("text", |token| &value[token]),
+            };
+            result.extend([&statement[end..part.start()], "'", &value.replace('\'', "''"), "'"]);
             end = part.end();
             (result.len() <= STATEMENT_BYTES_MAX).then_some(())?;
         }
