@@ -87,9 +87,10 @@ impl CaptionFilter {
         };
         let is_among_numbers = || self.is_usual(IdForm::Number) && lacks_identity();
         match form {
-            IdForm::Number | IdForm::Code => false,
+            IdForm::Number => false,
+            IdForm::Code => has_gap && has_word(id) && is_among_numbers(),
             IdForm::Word if self.is_usual(form) => false,
-            IdForm::Word => has_gap && (filled_count == 1 || id.starts_with(char::is_uppercase) && is_among_numbers()),
+            IdForm::Word => has_gap && (filled_count == 1 || is_among_numbers()),
             IdForm::Phrase => {
                 has_gap && filled_count <= TOTAL_CELLS_MAX
                     || has_word_for_total(id)
@@ -97,6 +98,16 @@ impl CaptionFilter {
             }
         }
     }
+}
+
+/// Returns whether an id is like `Jones-1001`, and not like a UUID or `MRN-1001`.
+fn has_word(id: &str) -> bool {
+    let is_word = |part: &str| {
+        part.chars().all(char::is_alphabetic)
+            && !part.chars().all(|sign| sign.is_ascii_hexdigit())
+            && (part.chars().count() > PREFIX_LETTERS_MAX || part.contains(char::is_lowercase))
+    };
+    id.split(|sign: char| !sign.is_alphanumeric()).any(is_word)
 }
 
 fn has_word_for_total(text: &str) -> bool {

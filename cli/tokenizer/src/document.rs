@@ -10,6 +10,7 @@ use crate::field_words::field_words;
 use crate::free_text::KEPT_DIGITS_MAX;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, Keys, PersonToken};
+use crate::name_owners::is_place_or_condition;
 use crate::notices::Notice;
 use crate::person_ids::{is_person_id, long_salesforce_id, unpadded_spelling, upper_case_spelling, usual_spelling};
 use crate::related_people::RelatedPeople;
@@ -166,15 +167,17 @@ impl Document {
     }
 
     /// Keeps the names of the records from being looked for in texts, if the `subject` of their request ends with a word
-    /// such as `medications`.
+    /// such as `medications`. After one such as `conditions`, only their single words are not.
     pub fn note_subject(&mut self, subject: &str) {
         let words = field_words(subject);
-        if words.last().is_some_and(|word| is_word_for_drugs(word))
-            && !words.iter().any(|word| ["by", "on", "with"].contains(&&**word))
-        {
-            self.fields
-                .iter_mut()
-                .for_each(|field| field.names_thing |= field.is_name_of_record);
+        let is_selector = |word: &String| ["at", "by", "for", "in", "on", "with"].contains(&&**word);
+        let Some(noun) = words.last().filter(|_| !words.iter().any(is_selector)) else {
+            return;
+        };
+        let (has_drugs, has_places_or_conditions) = (is_word_for_drugs(noun), is_place_or_condition(noun));
+        for field in self.fields.iter_mut().filter(|field| field.is_name_of_record) {
+            field.names_thing |= has_drugs;
+            field.names_place_or_condition |= has_places_or_conditions;
         }
     }
 
@@ -239,6 +242,8 @@ pub(crate) struct Field {
     pub(crate) names_thing: bool,
     /// Whether the value is the `name` of a record that is no person. It may be a drug's, or a contact's.
     pub(crate) is_name_of_record: bool,
+    /// Whether the value is the name of a place or a condition.
+    pub(crate) names_place_or_condition: bool,
     /// Whether the value is the text of a FHIR code that no published system defines.
     pub(crate) has_local_code: bool,
     /// Whether the value is in MongoDB's wrapper `$oid`.

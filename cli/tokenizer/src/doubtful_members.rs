@@ -1,13 +1,15 @@
 //! Handles the members of which the rules do not say whether they describe a stored person.
 //!
-//! Either guess could be wrong: one shows an erased person, and the other removes somebody else's record. So such a member
-//! needs the person's key, and without it, the rest of the record stays.
+//! Either guess could be wrong: one shows an erased person, and the other removes somebody else's record. So a new rule
+//! set removes such a member. In an earlier one it needs the person's key, and without that, the rest of the record stays.
 
 use crate::document::{MemberName, Part};
-use crate::envelopes::{is_field_of_outcome, is_type_of_other_range};
+use crate::envelopes::{is_field_of_outcome, is_group_of_people, is_type_of_other_range};
 use crate::field_names::{embedded_subject, has_own_ids};
 use crate::field_words::field_words;
+use crate::implied_owners::Evidence;
 use crate::json::Value;
+use crate::notices::NoticeKind;
 use crate::person_fields::PersonFields;
 use crate::planner::{Place, Planner};
 use crate::rules::normalize;
@@ -47,6 +49,14 @@ fn is_organization(name: &str) -> bool {
     !words.is_empty() && words.iter().all(is_known)
 }
 
+/// The lengths of the planner's lists of people before an object.
+pub(crate) struct PeopleCounts {
+    people: usize,
+    appearances: usize,
+    shared_records: usize,
+    list_members: usize,
+}
+
 impl Planner<'_> {
     /// Returns whether the object at `place` has such a name, and an `id` that nothing confirms as a stored person's.
     pub(crate) fn has_doubtful_id(&self, fields: &PersonFields<'_, '_>, place: Place<'_>) -> bool {
@@ -65,6 +75,58 @@ impl Planner<'_> {
                 .rules
                 .for_column("member.id")
                 .is_some_and(|rule| rule.is_plain_person_id())
+    }
+
+    /// Returns whether an object with a list of people may be their visit. A session or a case can have a name too, so only
+    /// its parent or its type can say that it is a ward.
+    pub(crate) fn may_be_visit(
+        &self,
+        members: &[(String, Value)],
+        fields: &PersonFields<'_, '_>,
+        place: Place<'_>,
+    ) -> bool {
+        let is_ward = || {
+            let is_type = |(name, _): &&(String, Value)| name == "type" || name == "__typename";
+            let types = members.iter().filter(is_type).filter_map(|(_, value)| value.as_text());
+            types.chain([place.name]).any(is_type_of_other_range) || self.is_request(Evidence::Staff)
+        };
+        fields.has_id
+            && place.person.is_none()
+            && self.keys.stores_people()
+            && !fields.has_birthday
+            && members.iter().any(|(name, _)| is_group_of_people(name))
+            && (!fields.has_name || !fields.has_personal_name && !is_ward())
+    }
+
+    /// Removes a doubtful object with these `members`, and forgets the people whom it has added after the `counts`.
+    pub(crate) fn remove_doubtful(
+        &mut self,
+        members: &[(String, Value)],
+        place: Place<'_>,
+        counts: PeopleCounts,
+    ) -> Part {
+        self.people.truncate(counts.people);
+        self.appearances.truncate(counts.appearances);
+        self.shared_records.truncate(counts.shared_records);
+        self.list_members.truncate(counts.list_members);
+        for (name, value) in members {
+            self.note_removed_value(value, [name, ""], place.person);
+        }
+        let has_member = members.iter().any(|(name, _)| name == "member") && is_organization(place.name);
+        let owner = if has_member { "member" } else { place.printable_name() };
+        self.notices.add(NoticeKind::UndecidedId, &format!("{owner}.id"));
+        self.notices.add_removed(place.printable_name());
+        Part::Removed
+    }
+
+    /// Returns how many people have been noted so far.
+    pub(crate) fn people_counts(&self) -> PeopleCounts {
+        PeopleCounts {
+            people: self.people.len(),
+            appearances: self.appearances.len(),
+            shared_records: self.shared_records.len(),
+            list_members: self.list_members.len(),
+        }
     }
 
     /// Makes the `members` that belong to nobody need the keys of the people who may have attended their visit.

@@ -174,7 +174,11 @@ impl KnownPerson {
             // A postal code alone is more often an amount or the code of a procedure.
             ValueClass::Town if value.bytes().all(|byte| byte.is_ascii_digit()) => value.len() > POSTAL_DIGITS_MAX,
             ValueClass::Town => !value.chars().all(|sign| sign.is_ascii_alphabetic()),
-            ValueClass::Alias | ValueClass::Id(..) | ValueClass::Number | ValueClass::Guess(_) => true,
+            ValueClass::Alias
+            | ValueClass::ThingName
+            | ValueClass::Id(..)
+            | ValueClass::Number
+            | ValueClass::Guess(_) => true,
         };
         let mut values: Vec<_> = self.values.iter().filter(is_distinctive).cloned().collect();
         let mut parts: Vec<&str> = Vec::new();

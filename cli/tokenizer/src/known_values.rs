@@ -59,6 +59,8 @@ pub(crate) struct KnownValues {
     changed_people: HashSet<PersonToken>,
     /// The values in the searcher that only erased or denied people have.
     withheld_values: HashSet<String>,
+    /// The values in the searcher that are only names of places or conditions.
+    thing_names: HashSet<String>,
     /// The birthdays of the people in the searcher.
     pub(crate) birthdays: BirthdayIndex,
 }
@@ -74,6 +76,7 @@ impl KnownValues {
             searcher_bytes_max: MEMORY_BYTES,
             changed_people: HashSet::new(),
             withheld_values: HashSet::new(),
+            thing_names: HashSet::new(),
             birthdays: BirthdayIndex::default(),
         }
     }
@@ -193,6 +196,11 @@ impl KnownValues {
     /// Returns whether only such people have `value`, as of the last [`Self::prepare_for_anyone`].
     pub(crate) fn is_withheld(&self, value: &str) -> bool {
         !self.withheld_values.is_empty() && self.withheld_values.contains(&fold(value))
+    }
+
+    /// Returns whether `value` is only known as the name of a place or a condition, as of the last [`Self::prepare_for_anyone`].
+    pub(crate) fn is_thing_name(&self, value: &str) -> bool {
+        !self.thing_names.is_empty() && self.thing_names.contains(&fold(value))
     }
 
     /// Gives `person` the values that were remembered under `token` while their key was not released.
@@ -427,8 +435,10 @@ impl KnownValues {
         let changed_people = std::mem::take(&mut self.changed_people);
         let mut searcher = self.searcher.take().unwrap_or_default();
         let mut withheld_values = std::mem::take(&mut self.withheld_values);
+        let mut thing_names = std::mem::take(&mut self.thing_names);
         if is_new {
             withheld_values.clear();
+            thing_names.clear();
             self.birthdays = BirthdayIndex::default();
         }
         let mut birthdays = std::mem::take(&mut self.birthdays);
@@ -457,6 +467,11 @@ impl KnownValues {
                 } else if searcher.get(&value).is_none() {
                     withheld_values.insert(value.clone());
                 }
+                if class != ValueClass::ThingName {
+                    thing_names.remove(&value);
+                } else if searcher.get(&value).is_none() {
+                    thing_names.insert(value.clone());
+                }
                 // A name that several people have must not be attributed to one of them.
                 if let Replacement::Field(kind, person) = searcher.insert(&value, own_replacement) {
                     person.take_if(|other| known.person.as_ref().is_none_or(|own| own.token() != other.token()));
@@ -469,7 +484,7 @@ impl KnownValues {
                 }
             }
         }
-        (self.withheld_values, self.birthdays) = (withheld_values, birthdays);
+        (self.withheld_values, self.thing_names, self.birthdays) = (withheld_values, thing_names, birthdays);
         if is_new {
             self.searcher_bytes_max = MEMORY_BYTES.max(2 * searcher.bytes);
         }

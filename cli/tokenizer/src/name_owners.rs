@@ -105,6 +105,32 @@ pub(crate) fn is_name_of_other(field: &str) -> bool {
     has_unknown_owner(field) || has_other_owner(field)
 }
 
+/// Returns whether `name` ends with a word for a place or a condition, as `care_home` and `allergies` do.
+pub(crate) fn is_place_or_condition(name: &str) -> bool {
+    name.len() <= NAME_BYTES_MAX
+        && field_words(name)
+            .last()
+            .is_some_and(|word| is_word_for_place_or_condition(word))
+}
+
+fn is_word_for_place_or_condition(word: &str) -> bool {
+    const WORDS: &str = "allergies allergy carehome clinic condition department diagnoses diagnosis facilities facility home \
+                         hospital pharmacies pharmacy problem school symptom ward";
+    WORDS
+        .split(' ')
+        .any(|other| other == word || word.strip_suffix('s') == Some(other))
+}
+
+/// Returns whether a `field` under this `parent` has the name of a place or a condition, as `care_home_name` does.
+pub(crate) fn names_place_or_condition(field: &str, parent: &str) -> bool {
+    field.len() <= NAME_BYTES_MAX
+        && match &*field_words(field) {
+            [.., noun, last] if last == "name" => is_word_for_place_or_condition(noun),
+            [word] => word == "name" && is_place_or_condition(parent),
+            _ => false,
+        }
+}
+
 /// Returns whether a field is like `dentist_name`, `gp_surname`, `assignee.last_name` or `consultant`, and so names an owner
 /// that is not known to be the record's person.
 fn has_unknown_owner(field: &str) -> bool {

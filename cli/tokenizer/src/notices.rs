@@ -55,6 +55,8 @@ pub enum NoticeKind {
     UnknownForm,
     /// The `id` in this member was taken for a person's, although the rules do not say so.
     DoubtfulId,
+    /// The rules do not say whether an inner `id` is a stored person's, so its object was removed.
+    UndecidedId,
     /// The member may describe a person whose key is missing.
     DoubtfulMember,
     /// The record in a file has this field, and counts as a thing because the rules list its form.
@@ -96,6 +98,9 @@ impl NoticeKind {
             Self::DoubtfulId => {
                 "took some inner ids for those of its own people, and logs their use; confirm that with the kind person, or \
                  give the kind id to"
+            }
+            Self::UndecidedId => {
+                "removed members whose id may or may not be one of its own people's; to show them, give the kind person or id to"
             }
             Self::DoubtfulMember => "removed members that may describe an erased or denied person",
             Self::TooLong => "removed text with more than 8 MiB, or more than 200,000 values to replace",

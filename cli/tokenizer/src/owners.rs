@@ -17,7 +17,7 @@ use crate::field_words::{ends_with_word, field_words, has_id_abbreviation};
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Value, is_identifier, is_number};
 use crate::keys::KeyVersion;
-use crate::name_owners::{has_other_owner, is_role_at_work};
+use crate::name_owners::{has_other_owner, is_role_at_work, names_place_or_condition};
 use crate::notices::NoticeKind;
 use crate::ordinary_words::is_answer;
 use crate::person_fields::{PersonFields, is_name_of_type, is_named_id};
@@ -600,6 +600,7 @@ impl<'a> Planner<'a> {
                     })
                     .filter(|kind| fits_kind(name, scalar.canonical(), *kind));
                 let class = kind.map(|kind| match kind {
+                    Kind::Name if names_place_or_condition(name, names[1]) => ValueClass::ThingName,
                     Kind::Name => ValueClass::Display,
                     // Other digits would pass for a real result.
                     Kind::Number

@@ -24,6 +24,7 @@ use crate::keys::{KeyVersion, Keys, PersonToken};
 use crate::links::leads_to_page;
 use crate::name_owners::{
     groups_fields_of_other, is_labelled_value, is_nested_name_of_other, is_somebody_else, is_unknown_parent,
+    names_place_or_condition,
 };
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::person_fields::{PersonFields, is_labelled_id, is_own_key};
@@ -129,6 +130,8 @@ pub(crate) struct Place<'a> {
     pub(crate) names_thing: bool,
     /// Whether a name here is that of a record which is no person.
     pub(crate) is_name_of_record: bool,
+    /// Whether a name here is that of a place or a condition.
+    pub(crate) names_place_or_condition: bool,
     /// Whether the value is in a member whose name a program learns if it is removed.
     pub(crate) has_named_parent: bool,
     /// The id of the patient to whom the enclosing FHIR reference leads.
@@ -394,6 +397,7 @@ impl<'a> Planner<'a> {
             .filter(|_| place.is_fhir);
         let referenced_patient = reference.and_then(|text| self.patient_at(text)).map(str::to_owned);
         let names_thing = place.is_fhir && self.leads_to_thing(&object, place.name);
+        let leads_to_place = place.is_fhir && place.name == "location" && referenced_patient.is_none();
         let confirmed_member = definition.and_then(|_| FhirPlace::confirmed_member(&object));
         let may_be_code = confirmed_member.is_some()
             || definition.is_some()
@@ -428,6 +432,7 @@ impl<'a> Planner<'a> {
         let with_rules = with_rules.map(|((name, value), (rule, _))| (&**name, *rule, value));
         let person_fields =
             PersonFields::collect(with_rules, self.keys.version()).with_preferred_key(self.rules, self.keys.version());
+        let earlier_counts = self.people_counts();
         let mut listed_people = self.add_listed_people(&person_fields);
         listed_people.extend(self.add_possible_relative(&person_fields, place));
         let is_page = || {
@@ -453,7 +458,8 @@ impl<'a> Planner<'a> {
                 .any(|(name, value)| name == "type" && value.as_text().is_some_and(has_things));
         let has_name = person_fields.has_name || person_fields.has_birthday;
         let has_doubtful_id = self.has_doubtful_id(&person_fields, place);
-        let may_be_visit = person_fields.has_id && !has_name && place.person.is_none() && self.keys.stores_people();
+        let has_person_field = !person_fields.has_only_plain_id();
+        let may_be_visit = self.may_be_visit(&members, &person_fields, place);
         let owners = match place.is_fhir {
             true => self.find_owners(person_fields, subject_id.is_some() || place.person.is_some(), None),
             false => self.find_owners_of_object(&members, person_fields, place, nested_subject.as_ref()),
@@ -464,7 +470,16 @@ impl<'a> Planner<'a> {
         if owners.people.is_empty() {
             owners.people.extend(subject_id.map(|id| self.add_person(id)));
         }
-        let is_doubtful = has_doubtful_id || owners.is_implied && self.has_doubtful_member(&members, place);
+        let has_only_subject = self.keys.version() == KeyVersion::Two && nested_subject.is_some() && !has_person_field;
+        let is_doubtful =
+            has_doubtful_id || (owners.is_implied || has_only_subject) && self.has_doubtful_member(&members, place);
+        // Fetching the key would log an access to a person who may have nothing to do with this record.
+        if is_doubtful
+            && self.keys.version() == KeyVersion::Two
+            && !(owners.people.is_empty() && listed_people.is_empty())
+        {
+            return self.remove_doubtful(&members, place, earlier_counts);
+        }
         // An erasure must apply even if the member with the person is removed.
         if let Some(subject) = &nested_subject
             && owners.people.is_empty()
@@ -607,6 +622,10 @@ impl<'a> Planner<'a> {
                             // A prescription without a dose may have the name of a person.
                             && (has_dose || !place.name.to_ascii_lowercase().starts_with("prescription"))),
                 is_name_of_record: is_own_name && owners.is_thing && place.person.is_none(),
+                names_place_or_condition: match place.is_fhir {
+                    true => leads_to_place && name == "display",
+                    false => has_other_name && names_place_or_condition(&name, place.name),
+                },
                 has_certain_person: owners.is_certain || place.has_certain_person,
                 may_be_no_person: (owners.is_certain || place.has_certain_person)
                     && self.keys.stores_people()

@@ -8,6 +8,7 @@ use crate::fhir::identifier_of_patient;
 use crate::field_names::is_foreign_key;
 use crate::json::{Scalar, Value};
 use crate::keys::KeyVersion;
+use crate::name_owners::names_place_or_condition;
 use crate::notices::NoticeKind;
 use crate::person_fields::is_named_id;
 use crate::person_ids::{id_in_link, is_null_marker, is_person_id};
@@ -82,6 +83,7 @@ impl Planner<'_> {
         self.ruled_count += usize::from(!place.fhir.is_supplement);
         let displayed_patient = referenced_patient.as_deref().filter(|_| kind == Kind::Alias);
         let displayed_patient = displayed_patient.and_then(|id| self.add_displayed_patient(id, &value, place.person));
+        let is_about_other = place.fhir.is_about_other || place.has_other_name || rule.is_name_of_other;
         self.fields.push(Field {
             referenced_patient,
             value,
@@ -101,9 +103,11 @@ impl Planner<'_> {
             is_public: place.fhir.is_public(),
             names_thing: place.fhir.names_thing || place.names_thing && kind == Kind::Name,
             is_name_of_record: place.is_name_of_record && kind == Kind::Name,
+            names_place_or_condition: place.names_place_or_condition
+                || kind == Kind::Name && is_about_other && names_place_or_condition(place.name, ""),
             has_local_code: place.fhir.has_local_code,
             is_object_id: place.is_object_id,
-            is_about_other: place.fhir.is_about_other || place.has_other_name || rule.is_name_of_other,
+            is_about_other,
             has_inferred_person: place.fhir.has_inferred_person,
         });
         Part::Field(self.fields.len() - 1)

@@ -599,6 +599,11 @@ impl Tokenizer {
             // R writes NA for a missing value, but Na is a surname too.
             Kind::Name if value == "NA" && field.rule.name_part != Some(NamePart::Family) => return None,
             Kind::Name if field.names_thing && !field.is_fhir => return None,
+            // A place with a number is more likely an address.
+            Kind::Alias if field.names_place_or_condition && !is_word() && !value.contains(char::is_numeric) => {
+                ValueClass::ThingName
+            }
+            Kind::Name if field.names_place_or_condition && field.person.is_some() => ValueClass::ThingName,
             Kind::Name if field.is_about_other && field.person.is_some() => ValueClass::Display,
             // Beside the German `Vorname`, `Name` has the surname.
             Kind::Name

@@ -16,6 +16,8 @@ pub(crate) enum ValueClass {
     /// A `Display` such as "Low blood pressure", whose words form no full names.
     Phrase,
     Alias,
+    /// The name of a place or a condition, such as "Oak Care Home". Its words on their own are ordinary ones.
+    ThingName,
     /// A town, a postal code or a line of a FHIR address, which can be an ordinary word, as Normal and Mobile are.
     Town,
     /// An identifier, with the kind of its field and a checksum of that field's name.

@@ -205,7 +205,7 @@ pub(crate) fn find_with_other_separators<'a>(value: &'a str, text: &'a str) -> i
         && !value.contains('@')
         && signs().count() >= SIGNS_MIN;
     // A list of readings has commas.
-    let separators = if has_letter { " ,.-/#" } else { " .-/" };
+    let separators = if has_letter { " ,.-/#_" } else { " .-/" };
     let length_at = move |start: usize| {
         let mut rest = &text[start..];
         for sign in signs() {
@@ -230,18 +230,12 @@ pub(crate) fn find_with_other_separators<'a>(value: &'a str, text: &'a str) -> i
 pub(crate) fn joined_groups(text: &str) -> impl Iterator<Item = (Range<usize>, String)> + '_ {
     const SIGNS: Range<usize> = 7..35;
     const GROUPS_MAX: usize = 9;
-    static SERIES: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"(?-u)[a-z0-9]+(?:[ /#-][a-z0-9]+)+"));
+    static SERIES: LazyLock<Regex> = LazyLock::new(|| crate::compile(r"(?-u)[a-z0-9]+(?:(?: - |[ /#_-])[a-z0-9]+)+"));
     let series = SERIES
         .find_iter(text)
         .filter(|series| series.as_str().contains(char::is_numeric));
-    let starts = series.flat_map(|series| {
-        let separators = series.as_str().match_indices([' ', '/', '#', '-']);
-        let later_starts = separators.map(move |(offset, _)| series.start() + offset + 1);
-        [series.start()]
-            .into_iter()
-            .chain(later_starts)
-            .map(move |start| start..series.end())
-    });
+    let starts =
+        series.flat_map(move |series| groups_in(text, series.range()).map(move |group| group.start..series.end()));
     static DATE: LazyLock<Regex> =
         LazyLock::new(|| crate::compile(r"(?-u)^(?:(?:19|20)\d\d[/-]\d\d[/-]\d\d|\d\d?/\d\d?/(?:19|20)\d\d)\b"));
     let is_measurement = move |range: &Range<usize>| {
@@ -255,21 +249,30 @@ pub(crate) fn joined_groups(text: &str) -> impl Iterator<Item = (Range<usize>, S
             || DATE.is_match(value)
     };
     starts.flat_map(move |rest| {
-        let groups = text[rest.clone()].split([' ', '/', '#', '-']).take(GROUPS_MAX);
-        let joined = groups
-            .enumerate()
-            .scan(String::new(), move |id, (separator_count, group)| {
-                (id.len() + group.len() < SIGNS.end).then_some(())?;
-                id.push_str(group);
-                let digit_count = id.bytes().filter(u8::is_ascii_digit).count();
-                let signs_min = if digit_count == id.len() {
-                    BARE_DIGITS_MIN
-                } else {
-                    SIGNS.start
-                };
-                let could_be_id = separator_count > 0 && id.len() >= signs_min && 2 * digit_count >= id.len();
-                Some(could_be_id.then(|| (rest.start..rest.start + id.len() + separator_count, id.clone())))
-            });
+        let groups = groups_in(text, rest.clone()).take(GROUPS_MAX);
+        let joined = groups.scan(String::new(), move |id, group| {
+            (id.len() + group.len() < SIGNS.end).then_some(())?;
+            id.push_str(&text[group.clone()]);
+            let (range, digit_count) = (rest.start..group.end, id.bytes().filter(u8::is_ascii_digit).count());
+            let is_long = match digit_count == id.len() {
+                // These are more likely the ends of a range.
+                true => id.len() >= BARE_DIGITS_MIN && !text[range.clone()].contains(" - "),
+                false => id.len() >= SIGNS.start,
+            };
+            let could_be_id = group.start > rest.start && is_long && 2 * digit_count >= id.len();
+            Some(could_be_id.then(|| (range, id.clone())))
+        });
         joined.flatten().filter(move |(range, _)| !is_measurement(range))
     })
+}
+
+/// Returns the runs of ASCII letters and digits in a `part` of `text`.
+fn groups_in(text: &str, part: Range<usize>) -> impl Iterator<Item = Range<usize>> + '_ {
+    let pieces = text[part.clone()].split(|sign: char| !sign.is_ascii_alphanumeric());
+    let ranges = pieces.scan(part.start, |start, piece| {
+        let range = *start..*start + piece.len();
+        *start = range.end + 1;
+        Some(range)
+    });
+    ranges.filter(|range| !range.is_empty())
 }

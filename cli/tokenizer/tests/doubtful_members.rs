@@ -1,7 +1,7 @@
 //! A member that may or may not describe an erased person is removed, and the record around it stays.
 
 use serde_json::json;
-use symbolon_tokenizer::{KeyVersion, NoticeKind};
+use symbolon_tokenizer::{KeyVersion, NoticeKind, RecordReader};
 
 use crate::{Run, rules};
 
@@ -27,12 +27,18 @@ fn an_erasure_does_not_remove_a_record_whose_owner_or_ward_has_the_same_id() {
             let shown = run.hide(&record);
             assert!(shown.contains("I10") && !shown.contains("B20"), "{member}: {shown}");
             let notices = run.tokenizer.take_notices();
-            assert!(notices.iter().any(|notice| notice.kind == NoticeKind::DoubtfulMember));
-            assert!(
+            let has_notice = |kind| {
                 notices
                     .iter()
-                    .any(|notice| notice.kind == NoticeKind::DoubtfulId && notice.field == field)
-            );
+                    .any(|notice| notice.kind == kind && notice.field == field)
+            };
+            match version {
+                KeyVersion::One => {
+                    assert!(notices.iter().any(|notice| notice.kind == NoticeKind::DoubtfulMember));
+                    assert!(has_notice(NoticeKind::DoubtfulId));
+                }
+                KeyVersion::Two => assert!(has_notice(NoticeKind::UndecidedId)),
+            }
 
             // The rules can settle it either way.
             let fields = format!("id=person; name=name; dob=birthday; code=keep; {field}=");
@@ -95,4 +101,52 @@ fn the_full_name_of_a_drug_does_not_let_a_note_pass() {
         run.hide("patient_id,full_name,note\n7,Ann Lee,Ann Lee took it\n")
             .contains("took it")
     );
+}
+
+#[test]
+fn a_new_set_asks_for_no_key_of_an_undecided_id() {
+    let inner = json!({"id": 8, "last_name": "North", "code": "B20"});
+    for (member, value) in [
+        ("owner", inner.clone()),
+        ("managers", json!([inner])),
+        ("ward", json!({"parent": inner})),
+        ("insurance", json!({"id": 55, "member": inner})),
+    ] {
+        let mut run = run_with(
+            "id=person; last_name=name; dob=birthday; code=keep; note=text",
+            KeyVersion::Two,
+        );
+        let record =
+            json!({"id": 7, "last_name": "Lee", "dob": "1980-05-15", "note": "Ask North", member: value}).to_string();
+        let mut reader = RecordReader::new(None);
+        reader.push(record.as_bytes(), true).unwrap();
+        let document = run
+            .tokenizer
+            .plan_response(reader.next_record(&|_| 0).unwrap().unwrap(), None, false);
+        let own_token = run.tokenizer.keys().person_token("7");
+        assert!(document.people().all(|person| person == own_token), "{member}");
+        let shown = run.hide(&record);
+        assert!(shown.contains("Ask TKN") && !shown.contains("B20"), "{member}: {shown}");
+    }
+}
+
+#[test]
+fn only_its_parent_or_its_type_makes_a_named_group_a_ward() {
+    let mut run = run_with("id=person; name=name; dob=birthday; code=keep", KeyVersion::Two);
+    let patients = [3, 7].map(|id| json!({"id": id, "dob": "1980-05-15"}));
+    let group = json!({"id": 90, "name": "Couples therapy", "code": "Z63", "patients": patients});
+    let mut ward = group.clone();
+    ward["type"] = json!("ward");
+    for (document, is_ward) in [
+        (json!([group]), false),
+        (json!({"sessions": [group]}), false),
+        (json!({"wards": [group]}), true),
+        (json!([ward]), true),
+    ] {
+        let shown = run.hide(&document.to_string());
+        assert!(
+            shown.contains("dob") && shown.contains("Z63") == is_ward,
+            "{document}: {shown}"
+        );
+    }
 }

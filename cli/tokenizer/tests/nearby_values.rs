@@ -43,6 +43,8 @@ fn an_identifier_with_other_punctuation_is_replaced_anywhere_but_no_measurement(
         "Eve Stone, policy XYZ-884-210-397 or XYZ 884210397",
         "Is 12 xyz 884/210/397 4 valid?",
         "1.XYZ-884210397",
+        "XYZ_884210397",
+        "XYZ - 884210397",
     ] {
         let shown = run.prompt(prompt);
         assert!(
@@ -105,4 +107,33 @@ fn the_key_of_a_choice_and_a_kept_code_stay() {
     for prompt in ["Never change a dose", "rs12913", "HLA00001"] {
         assert_eq!(run.prompt(prompt), prompt);
     }
+}
+
+#[test]
+fn the_name_of_a_place_or_a_condition_is_replaced_only_as_a_whole() {
+    let fields = "id=person; patient_id=person; name=name; care_home_name=name; dob=birthday; note=text";
+    let note = "Ann needs care at home for her heart, not at Oak Care Home";
+    for member in [
+        json!({"care_home": {"name": "Oak Care Home"}, "primary_condition": {"name": "Heart Failure"}}),
+        json!({"care_home_name": "Oak Care Home"}),
+    ] {
+        let mut record = json!({"id": 7, "name": "Ann Lee", "dob": "1980-05-15", "note": note});
+        record
+            .as_object_mut()
+            .unwrap()
+            .extend(member.as_object().unwrap().clone());
+        let shown = Run::with_keys(rules(fields), false, KeyVersion::Two).json(&record);
+        assert_eq!(
+            crate::blank(shown["note"].as_str().unwrap()),
+            "_ needs care at home for her heart, not at _"
+        );
+    }
+    let shown = Run::with_keys(rules(fields), false, KeyVersion::Two).json(&json!({
+        "patients": [{"id": 7, "name": "Ann Lee", "dob": "1980-05-15"}],
+        "conditions": [{"patient_id": 7, "name": "Heart Failure", "note": "Ann has a weak heart"}],
+    }));
+    assert_eq!(
+        crate::blank(shown["conditions"][0]["note"].as_str().unwrap()),
+        "_ has a weak heart"
+    );
 }
