@@ -696,6 +696,14 @@ async fn a_name_reaches_no_procedure_and_no_patched_field_of_an_unknown_person()
         ),
         (
             "POST",
+            json!({
+                "sql": format!("SELECT set_status($1) FROM visits WHERE code IN ({}$2)", "$2,".repeat(5_000)),
+                "params": [name, "a".repeat(60)],
+            }),
+            "too long",
+        ),
+        (
+            "POST",
             json!({"sql": format!("{{call set_status(9, '{name}')}}")}),
             "which column",
         ),
@@ -737,11 +745,13 @@ async fn a_fhir_resource_is_not_written_back_with_its_moved_dates() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_is_not_believed_if_its_record_was_shown_as_another_persons() {
-    let world =
-        World::with_rule_set("--key prod/clinic --rule patient_id=person --rule note=text --rule visit_id=id").await;
+    let world = World::with_rule_set(
+        "--key prod/clinic --rule patient_id=person --rule note=text --rule visit_id=id --rule drug_id=id",
+    )
+    .await;
     let (api, agent) = start_writer(&world);
     let fetch = |person: u8, name: &str| {
-        let record = json!({"patient_id": person, "name": name, "visit_id": format!("V90{person}")});
+        let record = json!({"patient_id": person, "name": name, "visit_id": format!("V90{person}"), "drug_id": format!("D50{person}")});
         api.respond(JSON_HEAD, record.to_string().as_bytes());
         agent.curl(&format!("$clinic/patients/{person}"))
     };
@@ -749,6 +759,7 @@ async fn a_write_is_not_believed_if_its_record_was_shown_as_another_persons() {
     for (record, expected) in [(&other, ["403", "another's note"]), (&own, ["200", "OK"])] {
         let body = json!({
             "visit_id": after(record, r#""visit_id":""#),
+            "drug_id": after(&other, r#""drug_id":""#),
             "patient_id": after(&own, r#""patient_id":""#),
             "note": after(&own, r#""name":""#),
         });

@@ -84,16 +84,18 @@ impl IntegerSearch<'_> {
             .iter()
             .filter(|(name, _)| may_have_statement(name))
             .find_map(|(_, text)| text.as_text());
-        if let Some(statement) = statement.and_then(|statement| with_bound_values(statement, object)) {
-            self.add_text(&statement);
-            self.add_statement(&statement);
+        let filled_statement = statement.map(|statement| with_bound_values(statement, object));
+        if let Some(Ok(Some(statement))) = &filled_statement {
+            self.add_text(statement);
+            self.add_statement(statement);
         }
+        let has_checked_parameters = matches!(filled_statement, Some(Ok(_)));
         // As in `{"field": "code", "value": …}` and `{"columns": ["code"], "rows": …}`.
         let has_target = members.iter().any(|(_, value)| self.names_real_field(value));
         for (name, value) in members {
             let is_real = is_in_real_field && !self.rules.have_integer_stand_in(name)
                 || has_target
-                || has_parameters(name) && statement.is_some()
+                || has_parameters(name) && has_checked_parameters
                 || name
                     .split(['[', ']', '.'])
                     .flat_map(|part| part.split("__"))

@@ -346,7 +346,9 @@ impl<'a> FieldChecker<'a> {
         for (field, value) in bound_values(statement, request, |field| self.tokenizer.may_have_date_in(field)) {
             self.check_dates(field, value);
         }
-        if let Some(statement) = with_bound_values(statement, request) {
+        let filled_statement = with_bound_values(statement, request);
+        self.found.has_unparsed_write |= filled_statement.is_err() && !self.restored.is_empty();
+        if let Ok(Some(statement)) = filled_statement {
             self.check_stored_dates(&stored_values(&statement, self.tokenizer.rules()).unwrap_or_default());
             self.found.has_unknown_column |= self.personal_stand_in.is_some() && is_call(&statement);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use symbolon_tokenizer::field_names::is_word_for_patient;
+use symbolon_tokenizer::field_names::{is_shared_by_people, is_word_for_patient};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
     PersonToken, RestoredValue, Tokenizer, field_words, find_tokens, id_in_link, in_original_case, is_name_token,
@@ -119,11 +119,17 @@ impl<'a> NoteChecker<'a> {
     /// Returns the people whose record an object with these `members` is: those in its person fields, and those in
     /// whose records the run has shown its `id` or its `visit_id`. A request can be wrong about the first.
     pub(crate) fn people_of_record(&self, members: &[(String, Value)]) -> BTreeSet<PersonToken> {
+        let mut people = self.people_in_person_fields(members);
+        // Another patient can have had the same drug, or be the parent.
+        let may_be_shared = |name: &str| {
+            let words = field_words(name);
+            words.iter().any(|word| word == "parent" || is_shared_by_people(word))
+        };
+        let has_person = !people.is_empty();
         let keys = members
             .iter()
-            .filter(|(name, _)| !self.values.is_empty() && self.is_key(name))
+            .filter(|(name, _)| !self.values.is_empty() && self.is_key(name) && !(has_person && may_be_shared(name)))
             .flat_map(|(_, key)| ids_in(key));
-        let mut people = self.people_in_person_fields(members);
         people.extend(keys.filter_map(|key| self.owners.get(key)));
         people
     }

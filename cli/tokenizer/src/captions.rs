@@ -88,7 +88,7 @@ impl CaptionFilter {
         let is_among_numbers = || self.is_usual(IdForm::Number) && lacks_identity();
         match form {
             IdForm::Number => false,
-            IdForm::Code => has_gap && has_word(id) && is_among_numbers(),
+            IdForm::Code => has_gap && has_name(id) && is_among_numbers(),
             IdForm::Word if self.is_usual(form) => false,
             IdForm::Word => has_gap && (filled_count == 1 || is_among_numbers()),
             IdForm::Phrase => {
@@ -100,14 +100,14 @@ impl CaptionFilter {
     }
 }
 
-/// Returns whether an id is like `Jones-1001`, and not like a UUID or `MRN-1001`.
-fn has_word(id: &str) -> bool {
-    let is_word = |part: &str| {
-        part.chars().all(char::is_alphabetic)
-            && !part.chars().all(|sign| sign.is_ascii_hexdigit())
-            && (part.chars().count() > PREFIX_LETTERS_MAX || part.contains(char::is_lowercase))
+/// Returns whether an id is like `Jones-1001`, and not like `TEMP-1001`, a UUID or an email address.
+fn has_name(id: &str) -> bool {
+    let is_name = |word: &str| {
+        word.len() >= PREFIX_LETTERS_MAX
+            && word.starts_with(char::is_uppercase)
+            && word.chars().skip(1).all(char::is_lowercase)
     };
-    id.split(|sign: char| !sign.is_alphanumeric()).any(is_word)
+    !id.contains('@') && id.split(|sign: char| !sign.is_alphabetic()).any(is_name)
 }
 
 fn has_word_for_total(text: &str) -> bool {

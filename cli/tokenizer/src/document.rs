@@ -10,7 +10,7 @@ use crate::field_words::field_words;
 use crate::free_text::KEPT_DIGITS_MAX;
 use crate::json::{Scalar, Value, is_number};
 use crate::keys::{KeyVersion, Keys, PersonToken};
-use crate::name_owners::is_place_or_condition;
+use crate::name_owners::class_for_name_of;
 use crate::notices::Notice;
 use crate::person_ids::{is_person_id, long_salesforce_id, unpadded_spelling, upper_case_spelling, usual_spelling};
 use crate::related_people::RelatedPeople;
@@ -167,17 +167,18 @@ impl Document {
     }
 
     /// Keeps the names of the records from being looked for in texts, if the `subject` of their request ends with a word
-    /// such as `medications`. After one such as `conditions`, only their single words are not.
+    /// such as `medications`. After one such as `conditions`, only their ordinary words are not.
     pub fn note_subject(&mut self, subject: &str) {
         let words = field_words(subject);
-        let is_selector = |word: &String| ["at", "by", "for", "in", "on", "with"].contains(&&**word);
-        let Some(noun) = words.last().filter(|_| !words.iter().any(is_selector)) else {
+        let has_any = |others: [&str; 3]| words.iter().any(|word| others.contains(&&**word));
+        let Some(noun) = words.last().filter(|_| !has_any(["by", "on", "with"])) else {
             return;
         };
-        let (has_drugs, has_places_or_conditions) = (is_word_for_drugs(noun), is_place_or_condition(noun));
+        let class = class_for_name_of(noun).filter(|_| !has_any(["at", "for", "in"]));
+        let has_drugs = is_word_for_drugs(noun);
         for field in self.fields.iter_mut().filter(|field| field.is_name_of_record) {
             field.names_thing |= has_drugs;
-            field.names_place_or_condition |= has_places_or_conditions;
+            field.thing_class = field.thing_class.or(class);
         }
     }
 
@@ -242,8 +243,10 @@ pub(crate) struct Field {
     pub(crate) names_thing: bool,
     /// Whether the value is the `name` of a record that is no person. It may be a drug's, or a contact's.
     pub(crate) is_name_of_record: bool,
-    /// Whether the value is the name of a place or a condition.
-    pub(crate) names_place_or_condition: bool,
+    /// The class of the value, if it is the name of a place or a condition.
+    pub(crate) thing_class: Option<ValueClass>,
+    /// Whether the value is in a member that is removed, because it may describe another stored person.
+    pub(crate) is_undecided: bool,
     /// Whether the value is the text of a FHIR code that no published system defines.
     pub(crate) has_local_code: bool,
     /// Whether the value is in MongoDB's wrapper `$oid`.

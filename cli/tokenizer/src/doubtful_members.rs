@@ -4,14 +4,15 @@
 //! set removes such a member. In an earlier one it needs the person's key, and without that, the rest of the record stays.
 
 use crate::document::{MemberName, Part};
-use crate::envelopes::{is_field_of_outcome, is_group_of_people, is_type_of_other_range};
+use crate::envelopes::{NAME_BYTES_MAX, is_field_of_outcome, is_group_of_people, is_type_of_other_range};
 use crate::field_names::{embedded_subject, has_own_ids};
 use crate::field_words::field_words;
 use crate::implied_owners::Evidence;
 use crate::json::Value;
 use crate::notices::NoticeKind;
 use crate::person_fields::PersonFields;
-use crate::planner::{Place, Planner};
+use crate::place::Place;
+use crate::planner::Planner;
 use crate::rules::normalize;
 
 /// The words for the things in a record that have members or parents of their own, apart from wards and the like.
@@ -49,12 +50,20 @@ fn is_organization(name: &str) -> bool {
     !words.is_empty() && words.iter().all(is_known)
 }
 
-/// The lengths of the planner's lists of people before an object.
-pub(crate) struct PeopleCounts {
+/// Returns whether a member or a type of this name has wards or doctors, and so no visits.
+pub(crate) fn is_word_for_ward(name: &str) -> bool {
+    name.len() <= NAME_BYTES_MAX
+        && (is_type_of_other_range(name) || name.trim_end_matches('s').eq_ignore_ascii_case("unit"))
+}
+
+/// The lengths of the planner's lists before an object.
+pub(crate) struct Counts {
     people: usize,
     appearances: usize,
     shared_records: usize,
     list_members: usize,
+    fields: usize,
+    removed_values: usize,
 }
 
 impl Planner<'_> {
@@ -87,8 +96,8 @@ impl Planner<'_> {
     ) -> bool {
         let is_ward = || {
             let is_type = |(name, _): &&(String, Value)| name == "type" || name == "__typename";
-            let types = members.iter().filter(is_type).filter_map(|(_, value)| value.as_text());
-            types.chain([place.name]).any(is_type_of_other_range) || self.is_request(Evidence::Staff)
+            let mut types = members.iter().filter(is_type).filter_map(|(_, value)| value.as_text());
+            place.is_among_wards || types.any(is_word_for_ward) || self.is_request(Evidence::Staff)
         };
         fields.has_id
             && place.person.is_none()
@@ -98,35 +107,60 @@ impl Planner<'_> {
             && (!fields.has_name || !fields.has_personal_name && !is_ward())
     }
 
-    /// Removes a doubtful object with these `members`, and forgets the people whom it has added after the `counts`.
-    pub(crate) fn remove_doubtful(
-        &mut self,
-        members: &[(String, Value)],
-        place: Place<'_>,
-        counts: PeopleCounts,
-    ) -> Part {
-        self.people.truncate(counts.people);
-        self.appearances.truncate(counts.appearances);
-        self.shared_records.truncate(counts.shared_records);
-        self.list_members.truncate(counts.list_members);
-        for (name, value) in members {
-            self.note_removed_value(value, [name, ""], place.person);
-        }
-        let has_member = members.iter().any(|(name, _)| name == "member") && is_organization(place.name);
-        let owner = if has_member { "member" } else { place.printable_name() };
-        self.notices.add(NoticeKind::UndecidedId, &format!("{owner}.id"));
-        self.notices.add_removed(place.printable_name());
-        Part::Removed
+    /// Returns whether the object at `place` has a doubtful member, and no birthday confirms that as one of the people.
+    pub(crate) fn has_undecided_member(&mut self, members: &[(String, Value)], place: Place<'_>) -> bool {
+        let lacks_birthday = |(name, value): &(String, Value)| {
+            embedded_subject(name).is_some()
+                && self
+                    .person_fields_in(name, value)
+                    .is_some_and(|fields| !fields.has_birthday)
+        };
+        members.iter().any(lacks_birthday) && self.has_doubtful_member(members, place)
     }
 
-    /// Returns how many people have been noted so far.
-    pub(crate) fn people_counts(&self) -> PeopleCounts {
-        PeopleCounts {
+    /// Returns whether any of the `people` is not the one in whose record `place` is.
+    pub(crate) fn has_other_person<'p>(&self, mut people: impl Iterator<Item = &'p usize>, place: Place<'_>) -> bool {
+        let token_of = |person: usize| self.people.get(person).map(|(token, _)| *token);
+        people.any(|person| token_of(*person) != place.person.and_then(token_of))
+    }
+
+    pub(crate) fn counts(&self) -> Counts {
+        Counts {
             people: self.people.len(),
             appearances: self.appearances.len(),
             shared_records: self.shared_records.len(),
             list_members: self.list_members.len(),
+            fields: self.fields.len(),
+            removed_values: self.removed_values.len(),
         }
+    }
+
+    /// Forgets the people of an object whose members have not been planned yet.
+    pub(crate) fn forget_people_after(&mut self, counts: &Counts) {
+        self.people.truncate(counts.people);
+        self.appearances.truncate(counts.appearances);
+        self.shared_records.truncate(counts.shared_records);
+        self.list_members.truncate(counts.list_members);
+    }
+
+    /// Removes the object at `place`, which began at these `counts`. It either `has_doubtful_id`, or its `member` has.
+    pub(crate) fn remove_undecided(&mut self, place: Place<'_>, has_doubtful_id: bool, counts: &Counts) -> Part {
+        self.appearances.truncate(counts.appearances);
+        // The names of the people inside it would not be looked for in the notes around it.
+        for field in self.fields.iter_mut().skip(counts.fields) {
+            (field.person, field.is_undecided, field.is_about_other) = (place.person, true, true);
+        }
+        for (person, class, _) in self.removed_values.iter_mut().skip(counts.removed_values) {
+            (*person, *class) = (place.person.unwrap_or(*person), class.for_stranger());
+        }
+        let owner = if has_doubtful_id {
+            place.printable_name()
+        } else {
+            "member"
+        };
+        self.notices.add(NoticeKind::UndecidedId, &format!("{owner}.id"));
+        self.notices.add_removed(place.printable_name());
+        Part::Removed
     }
 
     /// Makes the `members` that belong to nobody need the keys of the people who may have attended their visit.

@@ -12,7 +12,8 @@ use crate::keys::KeyVersion;
 use crate::links::leads_to_page;
 use crate::name_owners::is_actor;
 use crate::person_fields::{PersonFields, RuledId};
-use crate::planner::{Place, Planner};
+use crate::place::Place;
+use crate::planner::Planner;
 use crate::rules::{Kind, normalize};
 
 /// The length beyond which the name of a member says nothing about its content.

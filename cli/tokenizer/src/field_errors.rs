@@ -4,7 +4,8 @@
 use crate::document::{MemberName, Part};
 use crate::envelopes::withheld_error;
 use crate::json::{Value, is_identifier};
-use crate::planner::{Place, Planner};
+use crate::place::Place;
+use crate::planner::Planner;
 
 impl Planner<'_> {
     /// Plans `object` if it has such errors. The names of fields with a rule stay, but no message, which may quote a value.

@@ -403,7 +403,7 @@ pub fn is_word_for_staff(name: &str) -> bool {
 
 /// Returns whether the records of many people can refer to the same `noun`, as to a doctor, a ward or a kind of test.
 pub fn is_shared_by_people(noun: &str) -> bool {
-    const WORDS: &str = "bed building category city code floor group insurer location payer plan room service specialty status \
+    const WORDS: &str = "bed building category city code floor insurer location payer room specialty status \
                          team type unit";
     let is_listed = |word: &String| WORDS.split(' ').any(|other| other == word) || is_type_of_other_range(word);
     is_type_of_other_range(noun) || is_named_thing(noun) || field_words(noun).last().is_some_and(is_listed)

@@ -131,11 +131,7 @@ impl StandInWriter<'_> {
                 findings.extend(known_values.find_for_person(other, text, kind));
             }
             if is_about_anyone {
-                // A question about intensive care has nothing to do with those who were there. A comment may have.
-                let is_general = field.is_public && field.rule.field != "comment";
-                let is_personal =
-                    |found: &Finding| !is_general || !known_values.is_thing_name(&text[found.range.clone()]);
-                findings.extend(known_values.find_for_anyone(text).into_iter().filter(is_personal));
+                findings.extend(known_values.find_for_anyone(text));
             }
             if let Some(person) = person.filter(|_| moves_dates) {
                 self.add_dates(text, &mut findings, person, kind);

@@ -10,7 +10,8 @@ use crate::keys::KeyVersion;
 use crate::owners::Owners;
 use crate::person_fields::{PersonFields, is_named_id, is_own_key, single_id};
 use crate::person_ids::{id_in_link, is_person_id};
-use crate::planner::{Place, Planner};
+use crate::place::Place;
+use crate::planner::Planner;
 use crate::record_forms::{field_names, has_grouped_identity};
 use crate::rules::{Kind, Rules, normalize};
 

@@ -13,7 +13,8 @@ use crate::json::{Scalar, Value};
 use crate::keys::KeyVersion;
 use crate::person_fields::is_named_id;
 use crate::person_ids::is_person_id;
-use crate::planner::{Place, Planner};
+use crate::place::Place;
+use crate::planner::Planner;
 use crate::rules::{Kind, Rule};
 
 impl<'a> Planner<'a> {

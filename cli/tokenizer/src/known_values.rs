@@ -15,7 +15,9 @@ use crate::name_matches::{
 };
 use crate::nearby_values::BirthdayIndex;
 use crate::numbers::find_regrouped;
-use crate::ordinary_words::{CONNECTIVES, PARTICLES, TITLES, has_word_of_name, without_credentials};
+use crate::ordinary_words::{
+    CONNECTIVES, PARTICLES, TITLES, has_word_of_name, without_credentials, without_words_for_places,
+};
 use crate::person_ids::is_person_id;
 use crate::recent::Recent;
 use crate::rules::Kind;
@@ -59,8 +61,6 @@ pub(crate) struct KnownValues {
     changed_people: HashSet<PersonToken>,
     /// The values in the searcher that only erased or denied people have.
     withheld_values: HashSet<String>,
-    /// The values in the searcher that are only names of places or conditions.
-    thing_names: HashSet<String>,
     /// The birthdays of the people in the searcher.
     pub(crate) birthdays: BirthdayIndex,
 }
@@ -76,7 +76,6 @@ impl KnownValues {
             searcher_bytes_max: MEMORY_BYTES,
             changed_people: HashSet::new(),
             withheld_values: HashSet::new(),
-            thing_names: HashSet::new(),
             birthdays: BirthdayIndex::default(),
         }
     }
@@ -120,6 +119,13 @@ impl KnownValues {
         };
         let mut towns = Vec::new();
         for (class, value) in values {
+            let unusual_words = (class == ValueClass::Place).then(|| without_words_for_places(value));
+            if unusual_words.is_some() && known.add(ValueClass::Term, value) && self.searcher.is_some() {
+                self.changed_people.insert(token);
+            }
+            let (class, value) = unusual_words
+                .as_deref()
+                .map_or((class, value), |words| (ValueClass::Display, words));
             let is_phrase = class == ValueClass::Display
                 && value.starts_with(char::is_uppercase)
                 && value
@@ -148,7 +154,7 @@ impl KnownValues {
             let mut is_new = known.add(class, value);
             match class {
                 ValueClass::Name => known.note_name_part(part, value, is_new),
-                ValueClass::Town if is_new => towns.push(value),
+                ValueClass::Town if is_new => towns.push(value.to_owned()),
                 _ => {}
             }
             for form in other_forms(class, value) {
@@ -164,7 +170,7 @@ impl KnownValues {
         let value_bytes = known.values.iter().map(|(_, value)| value.len() + ENTRY_OVERHEAD_BYTES);
         let weight = value_bytes.sum::<usize>() + 4 * ENTRY_OVERHEAD_BYTES;
         people.insert(token, known, weight);
-        towns.into_iter().for_each(|town| self.remember_possible_term(town));
+        towns.iter().for_each(|town| self.remember_possible_term(town));
     }
 
     /// Notes that `usual` is the token for the usual spelling of the id of `person`.
@@ -196,11 +202,6 @@ impl KnownValues {
     /// Returns whether only such people have `value`, as of the last [`Self::prepare_for_anyone`].
     pub(crate) fn is_withheld(&self, value: &str) -> bool {
         !self.withheld_values.is_empty() && self.withheld_values.contains(&fold(value))
-    }
-
-    /// Returns whether `value` is only known as the name of a place or a condition, as of the last [`Self::prepare_for_anyone`].
-    pub(crate) fn is_thing_name(&self, value: &str) -> bool {
-        !self.thing_names.is_empty() && self.thing_names.contains(&fold(value))
     }
 
     /// Gives `person` the values that were remembered under `token` while their key was not released.
@@ -350,7 +351,7 @@ impl KnownValues {
                         .chain(find_single_characters(value, &unspaced_names, text));
                     names.extend(ranges.map(to_finding));
                 }
-                ValueClass::Display => {
+                ValueClass::Display | ValueClass::StrangerName => {
                     names.extend(find_single_characters(value, &unspaced_names, text).map(to_finding))
                 }
                 ValueClass::Birthday => {
@@ -435,10 +436,8 @@ impl KnownValues {
         let changed_people = std::mem::take(&mut self.changed_people);
         let mut searcher = self.searcher.take().unwrap_or_default();
         let mut withheld_values = std::mem::take(&mut self.withheld_values);
-        let mut thing_names = std::mem::take(&mut self.thing_names);
         if is_new {
             withheld_values.clear();
-            thing_names.clear();
             self.birthdays = BirthdayIndex::default();
         }
         let mut birthdays = std::mem::take(&mut self.birthdays);
@@ -467,11 +466,6 @@ impl KnownValues {
                 } else if searcher.get(&value).is_none() {
                     withheld_values.insert(value.clone());
                 }
-                if class != ValueClass::ThingName {
-                    thing_names.remove(&value);
-                } else if searcher.get(&value).is_none() {
-                    thing_names.insert(value.clone());
-                }
                 // A name that several people have must not be attributed to one of them.
                 if let Replacement::Field(kind, person) = searcher.insert(&value, own_replacement) {
                     person.take_if(|other| known.person.as_ref().is_none_or(|own| own.token() != other.token()));
@@ -484,7 +478,7 @@ impl KnownValues {
                 }
             }
         }
-        (self.withheld_values, self.thing_names, self.birthdays) = (withheld_values, thing_names, birthdays);
+        (self.withheld_values, self.birthdays) = (withheld_values, birthdays);
         if is_new {
             self.searcher_bytes_max = MEMORY_BYTES.max(2 * searcher.bytes);
         }

@@ -45,6 +45,7 @@ mod partial_dates;
 mod patterns;
 mod person_fields;
 mod person_ids;
+mod place;
 mod planner;
 mod positions;
 pub mod prompt;

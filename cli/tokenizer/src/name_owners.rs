@@ -6,6 +6,7 @@ use crate::field_words::field_words;
 use crate::json::Value;
 use crate::keys::KeyVersion;
 use crate::rules::{Kind, Rules, normalize};
+use crate::value_classes::ValueClass;
 
 /// The words for the things and the other people that have names in a record.
 const OTHER_OWNERS: [&str; 22] = [
@@ -105,30 +106,29 @@ pub(crate) fn is_name_of_other(field: &str) -> bool {
     has_unknown_owner(field) || has_other_owner(field)
 }
 
-/// Returns whether `name` ends with a word for a place or a condition, as `care_home` and `allergies` do.
-pub(crate) fn is_place_or_condition(name: &str) -> bool {
-    name.len() <= NAME_BYTES_MAX
-        && field_words(name)
-            .last()
-            .is_some_and(|word| is_word_for_place_or_condition(word))
+/// Returns the class for the name of a `noun`, if that is a word for a place or a condition.
+pub(crate) fn class_for_name_of(noun: &str) -> Option<ValueClass> {
+    const PLACES: &str = "carehome clinic department facilities facility home hospital pharmacies pharmacy school ward";
+    const CONDITIONS: &str = "allergies allergy condition diagnoses diagnosis problem symptom";
+    let is_among = |words: &str| {
+        words
+            .split(' ')
+            .any(|word| word == noun || noun.strip_suffix('s') == Some(word))
+    };
+    is_among(PLACES)
+        .then_some(ValueClass::Place)
+        .or(is_among(CONDITIONS).then_some(ValueClass::Term))
 }
 
-fn is_word_for_place_or_condition(word: &str) -> bool {
-    const WORDS: &str = "allergies allergy carehome clinic condition department diagnoses diagnosis facilities facility home \
-                         hospital pharmacies pharmacy problem school symptom ward";
-    WORDS
-        .split(' ')
-        .any(|other| other == word || word.strip_suffix('s') == Some(other))
-}
-
-/// Returns whether a `field` under this `parent` has the name of a place or a condition, as `care_home_name` does.
-pub(crate) fn names_place_or_condition(field: &str, parent: &str) -> bool {
-    field.len() <= NAME_BYTES_MAX
-        && match &*field_words(field) {
-            [.., noun, last] if last == "name" => is_word_for_place_or_condition(noun),
-            [word] => word == "name" && is_place_or_condition(parent),
-            _ => false,
-        }
+/// Does the same for a `field` under this `parent`, as in `care_home_name` and `conditions.name`. The sets of earlier
+/// releases take those for any other name.
+pub(crate) fn class_of_thing_name(field: &str, parent: &str, version: KeyVersion) -> Option<ValueClass> {
+    (version == KeyVersion::Two && field.len().max(parent.len()) <= NAME_BYTES_MAX).then_some(())?;
+    match &*field_words(field) {
+        [.., noun, last] if last == "name" => class_for_name_of(noun),
+        [word] if word == "name" => class_for_name_of(field_words(parent).last()?),
+        _ => None,
+    }
 }
 
 /// Returns whether a field is like `dentist_name`, `gp_surname`, `assignee.last_name` or `consultant`, and so names an owner

@@ -186,3 +186,22 @@ pub(crate) fn is_answer(value: &str) -> bool {
         .iter()
         .any(|answer| answer.eq_ignore_ascii_case(value))
 }
+
+/// Returns the "Oak" of "Oak Care Home", and nothing of "Intensive Care".
+pub(crate) fn without_words_for_places(name: &str) -> String {
+    const WORDS: &str = "acute ambulatory and assisted care center centre clinic community critical day department emergency \
+                         facility general health home hospice hospital icu inpatient intensive living maternity medical medicine \
+                         nursing of operating outpatient pharmacy recovery rehabilitation residential room school surgery \
+                         surgical the theatre unit urgent ward";
+    let is_ordinary = |word: &str| {
+        let word = word.trim_matches([',', '(', ')']).to_ascii_lowercase();
+        WORDS.split(' ').any(|other| other == word)
+            || ["ology", "iatrics", "iatric", "iatry"]
+                .iter()
+                .any(|end| word.ends_with(end))
+    };
+    name.split(' ')
+        .filter(|word| !is_ordinary(word))
+        .collect::<Vec<_>>()
+        .join(" ")
+}

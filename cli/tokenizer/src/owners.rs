@@ -17,12 +17,13 @@ use crate::field_words::{ends_with_word, field_words, has_id_abbreviation};
 use crate::implied_owners::{Evidence, ImpliedOwner};
 use crate::json::{Value, is_identifier, is_number};
 use crate::keys::KeyVersion;
-use crate::name_owners::{has_other_owner, is_role_at_work, names_place_or_condition};
+use crate::name_owners::{class_of_thing_name, has_other_owner, is_role_at_work};
 use crate::notices::NoticeKind;
 use crate::ordinary_words::is_answer;
 use crate::person_fields::{PersonFields, is_name_of_type, is_named_id};
 use crate::person_ids::{has_thousands, id_in_link, ids_in_cell, is_person_id};
-use crate::planner::{Place, Planner, type_name};
+use crate::place::Place;
+use crate::planner::{Planner, type_name};
 use crate::record_forms::{FormVerdict, field_names, has_grouped_identity};
 use crate::rules::{Kind, Rule, normalize};
 use crate::value_classes::ValueClass;
@@ -600,8 +601,9 @@ impl<'a> Planner<'a> {
                     })
                     .filter(|kind| fits_kind(name, scalar.canonical(), *kind));
                 let class = kind.map(|kind| match kind {
-                    Kind::Name if names_place_or_condition(name, names[1]) => ValueClass::ThingName,
-                    Kind::Name => ValueClass::Display,
+                    Kind::Name => {
+                        class_of_thing_name(name, names[1], self.keys.version()).unwrap_or(ValueClass::Display)
+                    }
                     // Other digits would pass for a real result.
                     Kind::Number
                         if self.keys.version() == KeyVersion::Two && !has_fixed_format(&normalize(stem_of(name))) =>

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::dates::{MONGODB_FORMAT, Shift, is_present_time};
 use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, has_name_among, is_field_of_page};
-use crate::doubtful_members::may_be_no_person;
+use crate::doubtful_members::{is_word_for_ward, may_be_no_person};
 use crate::envelopes::{
     Failure, are_alike, are_answers, has_list_of_records, has_only_scalars, has_opaque_records, has_subjects,
     has_things, is_container, is_error_member, is_field_of_outcome, is_group_of_people, is_list_wrapper,
@@ -23,12 +23,14 @@ use crate::keyed_records::maps_with_keys_of_people;
 use crate::keys::{KeyVersion, Keys, PersonToken};
 use crate::links::leads_to_page;
 use crate::name_owners::{
-    groups_fields_of_other, is_labelled_value, is_nested_name_of_other, is_somebody_else, is_unknown_parent,
-    names_place_or_condition,
+    class_of_thing_name, groups_fields_of_other, is_labelled_value, is_nested_name_of_other, is_somebody_else,
+    is_unknown_parent,
 };
 use crate::notices::{Notice, NoticeKind, Notices};
+use crate::owners::Owners;
 use crate::person_fields::{PersonFields, is_labelled_id, is_own_key};
 use crate::person_ids::is_person_id;
+use crate::place::Place;
 use crate::rules::{FieldPath, Kind, PersonForm, Rule, Rules};
 use crate::value_classes::ValueClass;
 
@@ -85,68 +87,6 @@ pub(crate) struct Planner<'a> {
     pub(crate) is_error: bool,
     /// The stored people whose ids have appeared outside any record. The enclosing object needs their keys.
     pub(crate) mentioned_people: Vec<usize>,
-}
-
-/// The place of a value in its document.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Place<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) rule: Option<&'a Arc<Rule>>,
-    pub(crate) person: Option<usize>,
-    /// The person who stands beside the value in an enclosing object, as in `{"patient": {…}, "allergies": […]}`.
-    pub(crate) neighbour: Option<usize>,
-    pub(crate) is_fhir: bool,
-    pub(crate) fhir: FhirPlace,
-    /// Whether the value is a whole document, or an item of an array.
-    pub(crate) is_item: bool,
-    /// Whether this member is called `id`, and another one says whose record its object is.
-    pub(crate) is_record_id: bool,
-    /// Whether the value is in a list of people, with only wrappers such as `edges` and `node` in between.
-    pub(crate) is_among_people: bool,
-    /// Whether the value is in a member such as `visits`, with only such wrappers in between.
-    pub(crate) is_among_things: bool,
-    /// Whether the member's name may be a value, as in a map from surnames to counts.
-    pub(crate) may_be_value: bool,
-    /// Whether the value stands beside a member such as `patients`.
-    pub(crate) is_beside_people: bool,
-    /// Whether the value is a map that mostly has the keys of a map such as `patients` beside it.
-    pub(crate) has_keys_of_people: bool,
-    pub(crate) failure: Option<Failure>,
-    /// Whether an enclosing object is certainly the record of its person.
-    pub(crate) has_certain_person: bool,
-    /// Whether the value is in a stored person's record, under a name that people and things can have.
-    pub(crate) may_be_no_person: bool,
-    /// Whether the value is in MongoDB's wrapper `$oid`.
-    pub(crate) is_object_id: bool,
-    /// Whether a link here leads to another page.
-    pub(crate) is_page_link: bool,
-    /// Whether the value stands beside the name or the birthday of its person.
-    pub(crate) is_in_own_record: bool,
-    /// Whether the value is the id or the name of an envelope, and so describes nobody.
-    pub(crate) is_guarded: bool,
-    /// Whether a name here is that of a thing or of another person, outside FHIR.
-    pub(crate) has_other_name: bool,
-    /// Whether a name here is that of a drug, or of a test or the like in a person's own record.
-    pub(crate) names_thing: bool,
-    /// Whether a name here is that of a record which is no person.
-    pub(crate) is_name_of_record: bool,
-    /// Whether a name here is that of a place or a condition.
-    pub(crate) names_place_or_condition: bool,
-    /// Whether the value is in a member whose name a program learns if it is removed.
-    pub(crate) has_named_parent: bool,
-    /// The id of the patient to whom the enclosing FHIR reference leads.
-    pub(crate) referenced_patient: Option<&'a str>,
-}
-
-impl Place<'_> {
-    /// Returns the name of the member, unless that may be a value.
-    pub(crate) fn printable_name(&self) -> &str {
-        if is_identifier(self.name) && (!self.may_be_value || looks_like_field_name(self.name, false)) {
-            self.name
-        } else {
-            "(unnamed)"
-        }
-    }
 }
 
 impl<'a> Planner<'a> {
@@ -423,7 +363,7 @@ impl<'a> Planner<'a> {
         let is_wrapped_person = place.is_among_people && is_wrapper(place.name);
         let (is_failure, is_page_link) = (!place.is_fhir && reports_failure(&members), is_page_link(&members));
         let has_separate_answers = self.has_separate_answers(place);
-        let nested_subject = match place.is_fhir {
+        let mut nested_subject = match place.is_fhir {
             true => None,
             false => self.find_nested_subject(&members, is_wrapped_person || has_subjects(place.name)),
         };
@@ -432,7 +372,7 @@ impl<'a> Planner<'a> {
         let with_rules = with_rules.map(|((name, value), (rule, _))| (&**name, *rule, value));
         let person_fields =
             PersonFields::collect(with_rules, self.keys.version()).with_preferred_key(self.rules, self.keys.version());
-        let earlier_counts = self.people_counts();
+        let earlier_counts = self.counts();
         let mut listed_people = self.add_listed_people(&person_fields);
         listed_people.extend(self.add_possible_relative(&person_fields, place));
         let is_page = || {
@@ -458,7 +398,7 @@ impl<'a> Planner<'a> {
                 .any(|(name, value)| name == "type" && value.as_text().is_some_and(has_things));
         let has_name = person_fields.has_name || person_fields.has_birthday;
         let has_doubtful_id = self.has_doubtful_id(&person_fields, place);
-        let has_person_field = !person_fields.has_only_plain_id();
+        let has_person_field = !person_fields.named_ids.is_empty();
         let may_be_visit = self.may_be_visit(&members, &person_fields, place);
         let owners = match place.is_fhir {
             true => self.find_owners(person_fields, subject_id.is_some() || place.person.is_some(), None),
@@ -470,15 +410,16 @@ impl<'a> Planner<'a> {
         if owners.people.is_empty() {
             owners.people.extend(subject_id.map(|id| self.add_person(id)));
         }
-        let has_only_subject = self.keys.version() == KeyVersion::Two && nested_subject.is_some() && !has_person_field;
-        let is_doubtful =
-            has_doubtful_id || (owners.is_implied || has_only_subject) && self.has_doubtful_member(&members, place);
+        let is_doubtful = has_doubtful_id || owners.is_implied && self.has_doubtful_member(&members, place);
         // Fetching the key would log an access to a person who may have nothing to do with this record.
-        if is_doubtful
-            && self.keys.version() == KeyVersion::Two
-            && !(owners.people.is_empty() && listed_people.is_empty())
-        {
-            return self.remove_doubtful(&members, place, earlier_counts);
+        let is_undecided = self.keys.version() == KeyVersion::Two
+            && self.keys.stores_people()
+            && (has_doubtful_id
+                || !has_person_field && nested_subject.is_some() && self.has_undecided_member(&members, place))
+            && self.has_other_person(owners.people.iter().chain(&listed_people), place);
+        if is_undecided {
+            self.forget_people_after(&earlier_counts);
+            (owners, listed_people, nested_subject) = (Owners::of_envelope(), Vec::new(), None);
         }
         // An erasure must apply even if the member with the person is removed.
         if let Some(subject) = &nested_subject
@@ -622,10 +563,15 @@ impl<'a> Planner<'a> {
                             // A prescription without a dose may have the name of a person.
                             && (has_dose || !place.name.to_ascii_lowercase().starts_with("prescription"))),
                 is_name_of_record: is_own_name && owners.is_thing && place.person.is_none(),
-                names_place_or_condition: match place.is_fhir {
-                    true => leads_to_place && name == "display",
-                    false => has_other_name && names_place_or_condition(&name, place.name),
+                thing_class: match place.is_fhir {
+                    true => (leads_to_place && name == "display").then_some(ValueClass::Place),
+                    false if has_other_name => class_of_thing_name(&name, place.name, self.keys.version()),
+                    false => None,
                 },
+                is_among_wards: !place.is_fhir
+                    && (value.is_array() || value.is_object())
+                    && self.keys.stores_people()
+                    && (place.is_among_wards && is_wrapper(&name) || is_word_for_ward(&name)),
                 has_certain_person: owners.is_certain || place.has_certain_person,
                 may_be_no_person: (owners.is_certain || place.has_certain_person)
                     && self.keys.stores_people()
@@ -706,11 +652,15 @@ impl<'a> Planner<'a> {
                 false => parts.push((self.unknown_member_name(name, field_count), part)),
             }
         }
+        // Its members were planned because a note may repeat their values.
+        if is_undecided {
+            return self.remove_undecided(place, has_doubtful_id, &earlier_counts);
+        }
         self.note_doubts(first_field, &owners);
         self.note_related_people(first_field, owners.people.first().copied().filter(|_| !place.is_fhir));
         self.guard_members(&mut parts, possible_attendees);
         let object = Part::record(owners.people.into_iter().chain(listed_people), Part::Object(parts));
-        if has_doubtful_id && matches!(object, Part::Record(..)) {
+        if has_doubtful_id && matches!(object, Part::Record(..)) && self.keys.version() == KeyVersion::One {
             self.notices
                 .add(NoticeKind::DoubtfulId, &format!("{}.id", place.printable_name()));
         }

@@ -12,7 +12,8 @@ use crate::json::Value;
 use crate::keys::KeyVersion;
 use crate::notices::NoticeKind;
 use crate::person_fields::{PersonFields, is_general_key, is_own_key};
-use crate::planner::{Place, Planner};
+use crate::place::Place;
+use crate::planner::Planner;
 use crate::record_forms::FormVerdict;
 use crate::rules::{Kind, Rule, Rules};
 

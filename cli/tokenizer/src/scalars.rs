@@ -8,11 +8,12 @@ use crate::fhir::identifier_of_patient;
 use crate::field_names::is_foreign_key;
 use crate::json::{Scalar, Value};
 use crate::keys::KeyVersion;
-use crate::name_owners::names_place_or_condition;
+use crate::name_owners::class_of_thing_name;
 use crate::notices::NoticeKind;
 use crate::person_fields::is_named_id;
 use crate::person_ids::{id_in_link, is_null_marker, is_person_id};
-use crate::planner::{Place, Planner};
+use crate::place::Place;
+use crate::planner::Planner;
 use crate::rules::{Kind, Rule};
 
 impl Planner<'_> {
@@ -103,8 +104,11 @@ impl Planner<'_> {
             is_public: place.fhir.is_public(),
             names_thing: place.fhir.names_thing || place.names_thing && kind == Kind::Name,
             is_name_of_record: place.is_name_of_record && kind == Kind::Name,
-            names_place_or_condition: place.names_place_or_condition
-                || kind == Kind::Name && is_about_other && names_place_or_condition(place.name, ""),
+            thing_class: place.thing_class.or_else(|| {
+                (kind == Kind::Name && is_about_other)
+                    .then(|| class_of_thing_name(place.name, "", self.keys.version()))?
+            }),
+            is_undecided: false,
             has_local_code: place.fhir.has_local_code,
             is_object_id: place.is_object_id,
             is_about_other,

@@ -22,6 +22,7 @@ use crate::moved_dates::{MovedDates, ShownDates};
 use crate::name_owners::NamePart;
 use crate::notices::{Notice, NoticeKind, Notices};
 use crate::numbers::digits_of;
+use crate::ordinary_words::without_words_for_places;
 use crate::person_fields::is_named_id;
 use crate::person_ids::{is_person_id, usual_spelling};
 use crate::planner::Planner;
@@ -491,6 +492,13 @@ impl Tokenizer {
                 let value = self
                     .class_of(field, person)
                     .filter(|_| !is_message && !(is_choice && is_word_as_id(field)))
+                    .map(|class| {
+                        if field.is_undecided {
+                            class.for_stranger()
+                        } else {
+                            class
+                        }
+                    })
                     .map(|class| (class, searched_part(field)));
                 // Another patient's procedure can be called like this one's ward.
                 if self.serves_prompts && field.is_display() && field.referenced_patient.is_none() {
@@ -599,11 +607,12 @@ impl Tokenizer {
             // R writes NA for a missing value, but Na is a surname too.
             Kind::Name if value == "NA" && field.rule.name_part != Some(NamePart::Family) => return None,
             Kind::Name if field.names_thing && !field.is_fhir => return None,
-            // A place with a number is more likely an address.
-            Kind::Alias if field.names_place_or_condition && !is_word() && !value.contains(char::is_numeric) => {
-                ValueClass::ThingName
+            Kind::Alias
+                if field.is_display() && field.thing_class.is_some() && without_words_for_places(value).is_empty() =>
+            {
+                return None;
             }
-            Kind::Name if field.names_place_or_condition && field.person.is_some() => ValueClass::ThingName,
+            Kind::Name if let Some(class) = field.thing_class.filter(|_| field.person.is_some()) => class,
             Kind::Name if field.is_about_other && field.person.is_some() => ValueClass::Display,
             // Beside the German `Vorname`, `Name` has the surname.
             Kind::Name

@@ -15,9 +15,15 @@ pub(crate) enum ValueClass {
     Display,
     /// A `Display` such as "Low blood pressure", whose words form no full names.
     Phrase,
+    /// The name of a place, such as "Oak Care Home". It is remembered as a `Term`, and its unusual words as a `Display`.
+    Place,
+    /// A name such as "Heart Failure", whose words on their own are ordinary ones.
+    Term,
+    /// The name of somebody who may have been erased. It gets a token that is nobody's.
+    StrangerName,
+    /// The same for an address or an identifier.
+    StrangerAlias,
     Alias,
-    /// The name of a place or a condition, such as "Oak Care Home". Its words on their own are ordinary ones.
-    ThingName,
     /// A town, a postal code or a line of a FHIR address, which can be an ordinary word, as Normal and Mobile are.
     Town,
     /// An identifier, with the kind of its field and a checksum of that field's name.
@@ -35,7 +41,16 @@ pub(crate) fn name_checksum(field: &str) -> u16 {
 
 impl ValueClass {
     pub(crate) fn is_name(self) -> bool {
-        matches!(self, Self::Name | Self::Display | Self::Phrase)
+        matches!(self, Self::Name | Self::Display | Self::Phrase | Self::StrangerName)
+    }
+
+    /// Returns the class for the same value of somebody who may have been erased.
+    pub(crate) fn for_stranger(self) -> Self {
+        match self {
+            Self::Name | Self::NamePart(_) | Self::Display | Self::Phrase => Self::StrangerName,
+            Self::Alias | Self::Guess(_) | Self::Id(..) => Self::StrangerAlias,
+            class => class,
+        }
     }
 
     /// Returns the class for such a value in a field of this name. There are few, so that a person's values stay few too.

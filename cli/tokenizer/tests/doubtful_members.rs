@@ -3,7 +3,7 @@
 use serde_json::json;
 use symbolon_tokenizer::{KeyVersion, NoticeKind, RecordReader};
 
-use crate::{Run, rules};
+use crate::{Run, blank, rules};
 
 fn run_with(fields: &str, version: KeyVersion) -> Run {
     let mut run = Run::with_keys(rules(fields), true, version);
@@ -37,7 +37,7 @@ fn an_erasure_does_not_remove_a_record_whose_owner_or_ward_has_the_same_id() {
                     assert!(notices.iter().any(|notice| notice.kind == NoticeKind::DoubtfulMember));
                     assert!(has_notice(NoticeKind::DoubtfulId));
                 }
-                KeyVersion::Two => assert!(has_notice(NoticeKind::UndecidedId)),
+                KeyVersion::Two => assert!(has_notice(NoticeKind::UndecidedId), "{member}: {notices:?}"),
             }
 
             // The rules can settle it either way.
@@ -141,6 +141,7 @@ fn only_its_parent_or_its_type_makes_a_named_group_a_ward() {
         (json!([group]), false),
         (json!({"sessions": [group]}), false),
         (json!({"wards": [group]}), true),
+        (json!({"units": {"edges": [{"node": group}]}}), true),
         (json!([ward]), true),
     ] {
         let shown = run.hide(&document.to_string());
@@ -148,5 +149,38 @@ fn only_its_parent_or_its_type_makes_a_named_group_a_ward() {
             shown.contains("dob") && shown.contains("Z63") == is_ward,
             "{document}: {shown}"
         );
+    }
+}
+
+#[test]
+fn a_note_loses_the_values_of_an_undecided_member_to_tokens_that_are_nobodys() {
+    let fields = "id=person; name=name; dob=birthday; label=name; badge=id; handle=alias; note=text";
+    let mut run = run_with(fields, KeyVersion::Two);
+    let spouse = json!({"id": 8, "name": "Zed Quill"});
+    let owner = json!({"id": 3, "label": "Berta Nowak", "badge": "B77123", "handle": "bnowak77", "name": "B N", "spouse": spouse});
+    let note = "Berta Nowak, B77123, bnowak77 and Quill";
+    let shown = run.json(&json!({"id": 7, "name": "Ann Lee", "dob": "1980-05-15", "note": note, "owner": owner}));
+    let note = shown["note"].as_str().unwrap();
+    assert_eq!(blank(note), "_, _, _ and _", "{shown}");
+    assert!(
+        shown["owner"].is_null() && !note.contains(shown["id"].as_str().unwrap()),
+        "{shown}"
+    );
+}
+
+#[test]
+fn a_member_is_not_undecided_if_it_needs_no_other_key_or_has_a_birthday() {
+    let fields = "id=person; last_name=name; dob=birthday; code=keep";
+    for (stores_people, member) in [
+        (true, json!({"id": 7, "last_name": "Lee"})),
+        (true, json!({"id": 8, "last_name": "Lee", "dob": "1950-01-02"})),
+        (false, json!({"id": 8, "last_name": "Lee"})),
+    ] {
+        let mut run = Run::with_keys(rules(fields), stores_people, KeyVersion::Two);
+        run.release("7");
+        run.release("8");
+        let insurance = json!({"id": 55, "code": "PPO", "member": member});
+        let shown = run.json(&json!({"id": 7, "dob": "1980-05-15", "insurance": insurance}));
+        assert_eq!(shown["insurance"]["code"], "PPO", "{member}");
     }
 }

@@ -757,15 +757,15 @@ fn a_nickname_alone_does_not_let_a_note_pass() {
 #[test]
 fn a_question_keeps_the_name_of_a_ward_but_not_of_a_person() {
     let [mut run, _] = both_runs(false);
-    let locations =
-        ["Intensive Care", "Ann Lee"].map(|name| json!({"location": {"reference": "Location/1", "display": name}}));
+    let locations = ["Intensive Care", "Home of Ann Lee"]
+        .map(|name| json!({"location": {"reference": "Location/1", "display": name}}));
     run.json(&about_patient("Encounter", json!({"location": locations})));
     run.json(&json!({"resourceType": "Patient", "id": "12345", "name": [{"family": "Lee", "given": ["Ann"]}]}));
-    let item = json!({"linkId": "1", "type": "boolean", "text": "Was Ann Lee in intensive care?"});
+    let item =
+        json!({"linkId": "1", "type": "boolean", "text": "Was it at the home of Ann Lee, or in intensive care?"});
     let shown = run.json(&json!({"resourceType": "Questionnaire", "status": "active", "item": [item]}));
     assert_eq!(
         blank(shown["item"][0]["text"].as_str().unwrap()),
-        "Was _ in intensive care?"
+        "Was it at the _, or in intensive care?"
     );
-    assert!(!run.prompt("She is in Intensive Care").contains("Care"));
 }

@@ -24,6 +24,7 @@ fn a_kept_id_that_is_unlike_those_of_its_table_is_a_caption() {
         "Jones,,2,100",
         "jones,,2,100",
         "Jones-1001,,2,100",
+        "Abe1001,,2,100",
         "Ann Jones,ICU,2,100",
     ] {
         let mut run = Run::new("id=person keep; ward=keep; count=keep; amount=keep");
@@ -38,7 +39,7 @@ fn a_kept_id_that_is_unlike_those_of_its_table_is_a_caption() {
         "Subject A,ICU,,7\nSubject B,ICU,,7\n",
         "Subject 1,,1,7\nSubject 2,ICU,,7\n",
         "a4f0c9e1,ICU,1,7\nabcdefab,,1,7\n",
-        "1001,ICU,1,7\nMRN-1002,,1,7\nabcd-1003,,1,7\n",
+        "1001,ICU,1,7\nTEMP-1002,,1,7\npt-1003,,1,7\nx@y.org,,1,7\n",
     ] {
         let table = [header, records].concat();
         assert_eq!(

@@ -3,7 +3,7 @@
 use serde_json::json;
 use symbolon_tokenizer::KeyVersion;
 
-use crate::{Run, rules};
+use crate::{Run, blank, rules};
 
 fn run_with_namesakes(stores_people: bool) -> Run {
     let fields = "id=person keep; name=name; dob=birthday; insurance_id=id; status_id=id; visit_id=id; code=keep";
@@ -90,12 +90,9 @@ fn a_word_that_is_the_id_of_a_choice_stays() {
         KeyVersion::Two,
     );
     run.json(&json!([{"id": "never"}, {"patient_id": 7, "id": "annlee", "username": "sunshine"}]));
-    assert_eq!(
-        crate::blank(&run.prompt("never tell annlee or sunshine")),
-        "never tell _ or _"
-    );
+    assert_eq!(blank(&run.prompt("never tell annlee or sunshine")), "never tell _ or _");
     run.json(&json!([{"id": "bobray", "name": "Bob Ray"}, {"id": "kXqPzRtLmWv"}]));
-    assert_eq!(crate::blank(&run.prompt("bobray has kXqPzRtLmWv")), "_ has _");
+    assert_eq!(blank(&run.prompt("bobray has kXqPzRtLmWv")), "_ has _");
 }
 
 #[test]
@@ -110,9 +107,9 @@ fn the_key_of_a_choice_and_a_kept_code_stay() {
 }
 
 #[test]
-fn the_name_of_a_place_or_a_condition_is_replaced_only_as_a_whole() {
+fn the_name_of_a_place_or_a_condition_leaves_its_ordinary_words_in_notes() {
     let fields = "id=person; patient_id=person; name=name; care_home_name=name; dob=birthday; note=text";
-    let note = "Ann needs care at home for her heart, not at Oak Care Home";
+    let note = "Ann needs care at home for her heart, not at Oak Care Home. Oak called.";
     for member in [
         json!({"care_home": {"name": "Oak Care Home"}, "primary_condition": {"name": "Heart Failure"}}),
         json!({"care_home_name": "Oak Care Home"}),
@@ -124,8 +121,8 @@ fn the_name_of_a_place_or_a_condition_is_replaced_only_as_a_whole() {
             .extend(member.as_object().unwrap().clone());
         let shown = Run::with_keys(rules(fields), false, KeyVersion::Two).json(&record);
         assert_eq!(
-            crate::blank(shown["note"].as_str().unwrap()),
-            "_ needs care at home for her heart, not at _"
+            blank(shown["note"].as_str().unwrap()),
+            "_ needs care at home for her heart, not at _. _ called."
         );
     }
     let shown = Run::with_keys(rules(fields), false, KeyVersion::Two).json(&json!({
@@ -133,7 +130,7 @@ fn the_name_of_a_place_or_a_condition_is_replaced_only_as_a_whole() {
         "conditions": [{"patient_id": 7, "name": "Heart Failure", "note": "Ann has a weak heart"}],
     }));
     assert_eq!(
-        crate::blank(shown["conditions"][0]["note"].as_str().unwrap()),
+        blank(shown["conditions"][0]["note"].as_str().unwrap()),
         "_ has a weak heart"
     );
 }

@@ -61,19 +61,42 @@ pub(super) fn is_join_without_key(name: &str, stage: &Value, rules: &Rules) -> b
     !pairs.into_iter().any(is_link)
 }
 
-/// Does the same for the stages in a `script` for MongoDB's shell. Conditions in an inner pipeline are not read, and so are no keys.
+/// Does the same for the stages in a `script` for MongoDB's shell. A stage that cannot be read counts as such a join.
 pub(super) fn has_shell_join_without_key(script: &str, rules: &Rules) -> bool {
-    static STAGE: LazyLock<Regex> = LazyLock::new(|| compile(r#"(?-u)\$(?:lookup|graphLookup)["']?\s*:"#));
-    static MEMBER: LazyLock<Regex> = LazyLock::new(|| {
-        compile(r#"\b(from|localField|foreignField|startWith|connectToField|as)["']?\s*:\s*["']([^"']*)["']"#)
-    });
-    STAGE.split(script).skip(1).any(|stage| {
-        let members = MEMBER.captures_iter(stage).map(|member| {
-            let (_, [name, value]) = member.extract();
-            (name.to_owned(), Value::text(value))
-        });
-        is_join_without_key("$lookup", &Value::Object(members.collect()), rules)
+    const STAGES_MAX: usize = 64;
+    static STAGE: LazyLock<Regex> = LazyLock::new(|| compile(r#"(?-u)\$(?:lookup|graphLookup)["']?\s*:\s*\{"#));
+    STAGE.find_iter(script).enumerate().any(|(position, start)| {
+        position >= STAGES_MAX
+            || parse_shell_object(&script[start.end() - 1..])
+                .is_none_or(|stage| is_join_without_key("$lookup", &stage, rules))
     })
+}
+
+/// Parses the object of JavaScript with which `script` begins. A call such as `ObjectId('…')` becomes a string.
+fn parse_shell_object(script: &str) -> Option<Value> {
+    static PART: LazyLock<Regex> = LazyLock::new(|| {
+        compile(r#"'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|`[^`]*`|//[^\n]*|[{}\[\],:]|[^\s{}\[\],:'"`(]+(?:\([^()]*\))?"#)
+    });
+    let (mut json, mut depth) = (String::new(), 0_usize);
+    for part in PART.find_iter(script).map(|part| part.as_str()) {
+        match part {
+            _ if part == "new" || part.starts_with("//") => {}
+            "{" | "[" | "," | ":" => {
+                depth += usize::from(matches!(part, "{" | "["));
+                json += part;
+            }
+            "}" | "]" => {
+                json.truncate(json.trim_end_matches(',').len());
+                json += part;
+                depth -= 1;
+                if depth == 0 {
+                    return Value::parse(&json).ok();
+                }
+            }
+            text => json += &Value::text(text.trim_matches(['\'', '"', '`'])).to_json(),
+        }
+    }
+    None
 }
 
 fn ends_with_any(name: &str, words: &str) -> bool {
@@ -134,6 +157,23 @@ mod tests {
 
     use super::*;
     use crate::named_people::RowIds;
+
+    #[test]
+    fn a_stage_in_the_notation_of_the_shell_is_read_as_a_whole() {
+        let rules = Rules::parse("[fields]\nid = 'person'\npatient_id = 'person'").unwrap();
+        for stage in [
+            "from: `visits`, pipeline: [{$lookup: {from: 'doctors', as: 'd'}}], localField: 'KEY', foreignField: 'COLUMN',",
+            "pipeline: [{$addFields: {from: 'x', day: new Date('2026-03-01')}}], from: 'visits', // all\n\
+             localField: 'KEY', foreignField: \"COLUMN\"",
+            "from: 'visits', let: {k: '$KEY'}, pipeline: [{$match: {$expr: {$eq: ['$COLUMN', '$$k']}}}, {$limit: 5}]",
+        ] {
+            for (key, column, expected) in [("_id", "patient_id", false), ("ward", "ward", true)] {
+                let stage = stage.replace("KEY", key).replace("COLUMN", column);
+                let script = format!("db.patients.aggregate([{{$lookup: {{{stage}}}}}])");
+                assert_eq!(has_shell_join_without_key(&script, &rules), expected, "{script}");
+            }
+        }
+    }
 
     #[test]
     fn a_lookup_of_visits_or_people_needs_a_key() {

@@ -370,6 +370,10 @@ mod tests {
                 "JOIN stays s ON s.patient_id = p.id JOIN visits v ON v.attending_doctor_id = s.attending_doctor_id",
                 true,
             ),
+            (
+                "JOIN stays s ON s.patient_id = p.id JOIN visits v ON v.care_plan_id = s.care_plan_id",
+                false,
+            ),
             ("CROSS JOIN visits v", true),
             ("JOIN visits v USING (ward)", true),
             ("JOIN visits v ON v.patient_id = p.id OR v.ward = p.ward", true),

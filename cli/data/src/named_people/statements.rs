@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use regex::{Captures, Match, Regex};
 use symbolon_tokenizer::json::Value;
-use symbolon_tokenizer::{Rules, field_words, find_tokens};
+use symbolon_tokenizer::{Rules, field_words, find_tokens, is_integer_stand_in};
 
 use super::filters::is_syntax;
 use super::mutations::written_values;
@@ -321,9 +321,13 @@ pub(crate) fn bound_values<'a>(
     values
 }
 
+/// With its values in place, a statement would be too long to be parsed.
+#[derive(Debug)]
+pub(crate) struct TooLong;
+
 /// Returns an SQL `statement` with the values of its `request` in place of its placeholders, as strings. Of a long one, only
-/// its first token remains. Returns `None` if that changes nothing, or if the result is too long to be parsed.
-pub(crate) fn with_bound_values(statement: &str, request: &Value) -> Option<String> {
+/// its first token remains, unless it may have an integer stand-in. Returns `None` if there is no such value.
+pub(crate) fn with_bound_values(statement: &str, request: &Value) -> Result<Option<String>, TooLong> {
     static PART: LazyLock<Regex> = LazyLock::new(|| compile(r"(?-u)'(?u:[^']*)'|::\w+|[$:@?]\w+|\?|%s|%\(\w+\)s"));
     const BOUND_VALUE_BYTES_MAX: usize = 64;
     let (statement, mut positions) = (without_comments(statement), 0_usize..);
@@ -336,7 +340,7 @@ pub(crate) fn with_bound_values(statement: &str, request: &Value) -> Option<Stri
     for part in PART.find_iter(&statement) {
         let name = part.as_str().trim_start_matches(['$', ':', '@', '?', '%', '(']);
         let value = match part.as_str() {
-            "?" | "%s" => listed.get(positions.next()?),
+            "?" | "%s" => positions.next().and_then(|position| listed.get(position)),
             text if text.starts_with('\'') || text.starts_with("::") => None,
             _ if let Ok(number) = name.parse::<usize>() => listed.get(number.wrapping_sub(1)),
             _ => named.get(name.strip_suffix(")s").unwrap_or(name)).copied(),
@@ -344,17 +348,22 @@ pub(crate) fn with_bound_values(statement: &str, request: &Value) -> Option<Stri
         // Drivers put a single value into an object that states its type.
         if let Some(Value::Scalar(value)) = value.map(|value| value.member("value").unwrap_or(value)) {
             let value = value.as_str();
-            // A long text is no date and no integer, and must not make the statement too long for those checks.
-            let value = match value.len() <= BOUND_VALUE_BYTES_MAX {
+            let has_integer = || {
+                value
+                    .split(|sign: char| !sign.is_ascii_digit())
+                    .any(is_integer_stand_in)
+            };
+            // A long note must not make the statement too long to be checked.
+            let value = match value.len() <= BOUND_VALUE_BYTES_MAX || has_integer() {
                 true => value,
                 false => find_tokens(value).next().map_or("text", |token| &value[token]),
             };
             result.extend([&statement[end..part.start()], "'", &value.replace('\'', "''"), "'"]);
             end = part.end();
-            (result.len() <= STATEMENT_BYTES_MAX).then_some(())?;
+            (result.len() <= STATEMENT_BYTES_MAX).then_some(()).ok_or(TooLong)?;
         }
     }
-    (end > 0).then(|| result + &statement[end..])
+    Ok((end > 0).then(|| result + &statement[end..]))
 }
 
 /// Returns the number of values that the placeholders outside the strings of `statement` take by their position.
@@ -445,7 +454,10 @@ mod tests {
         let request =
             Value::parse(r#"{"params": ["O'Neil", {"type": "text", "value": 2}], "args": {"day": 3}}"#).unwrap();
         let bound = with_bound_values("SELECT ?, '?', %s, $2::day, :day, %(day)s, @other", &request);
-        assert_eq!(bound.unwrap(), "SELECT 'O''Neil', '?', '2', '2'::day, '3', '3', @other");
+        assert_eq!(
+            bound.unwrap().unwrap(),
+            "SELECT 'O''Neil', '?', '2', '2'::day, '3', '3', @other"
+        );
     }
 
     #[test]

@@ -12,7 +12,8 @@ use crate::field_names::precedes_person;
 use crate::json::{Scalar, Value};
 use crate::keys::KeyVersion;
 use crate::notices::NoticeKind;
-use crate::planner::{Place, Planner};
+use crate::place::Place;
+use crate::planner::Planner;
 use crate::rules::{Kind, Rule, normalize};
 use crate::value_classes::ValueClass;
 
