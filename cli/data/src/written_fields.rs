@@ -347,7 +347,8 @@ impl<'a> FieldChecker<'a> {
             self.check_dates(field, value);
         }
         let filled_statement = with_bound_values(statement, request);
-        self.found.has_unparsed_write |= filled_statement.is_err() && !self.restored.is_empty();
+        self.found.has_unparsed_write |= filled_statement.is_err()
+            && (self.personal_stand_in.is_some() || !self.restored.is_empty() && resembles_storing(statement));
         if let Ok(Some(statement)) = filled_statement {
             self.check_stored_dates(&stored_values(&statement, self.tokenizer.rules()).unwrap_or_default());
             self.found.has_unknown_column |= self.personal_stand_in.is_some() && is_call(&statement);

@@ -121,10 +121,8 @@ impl<'a> NoteChecker<'a> {
     pub(crate) fn people_of_record(&self, members: &[(String, Value)]) -> BTreeSet<PersonToken> {
         let mut people = self.people_in_person_fields(members);
         // Another patient can have had the same drug, or be the parent.
-        let may_be_shared = |name: &str| {
-            let words = field_words(name);
-            words.iter().any(|word| word == "parent" || is_shared_by_people(word))
-        };
+        let may_be_shared =
+            |name: &str| matches!(&*field_words(name), [.., noun, _] if noun == "parent" || is_shared_by_people(noun));
         let has_person = !people.is_empty();
         let keys = members
             .iter()

@@ -86,11 +86,19 @@ impl CaptionFilter {
                 .is_none()
         };
         let is_among_numbers = || self.is_usual(IdForm::Number) && lacks_identity();
+        let has_only_sums = || {
+            row.filled_cells()
+                .all(|(text, _)| text == id || !text.contains(char::is_alphabetic))
+        };
         match form {
             IdForm::Number => false,
-            IdForm::Code => has_gap && has_name(id) && is_among_numbers(),
+            IdForm::Code => has_gap && has_name(id) && has_only_sums() && is_among_numbers(),
             IdForm::Word if self.is_usual(form) => false,
-            IdForm::Word => has_gap && (filled_count == 1 || is_among_numbers()),
+            IdForm::Word => {
+                has_gap
+                    && (filled_count == 1
+                        || (id.starts_with(char::is_uppercase) || has_only_sums()) && is_among_numbers())
+            }
             IdForm::Phrase => {
                 has_gap && filled_count <= TOTAL_CELLS_MAX
                     || has_word_for_total(id)

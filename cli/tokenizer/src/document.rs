@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::dates::Shift;
+use crate::doubtful_members::UndecidedMember;
 use crate::envelopes::{Failure, has_things, is_field_of_outcome, is_group_of_people, is_word_for_drugs, is_wrapper};
 use crate::fhir::Mask;
 use crate::field_words::field_words;
@@ -61,6 +62,7 @@ pub struct Document {
     pub(crate) omission: Option<Notice>,
     /// The personal values that are removed, each with its person and the class that its name suggests.
     pub(crate) removed_values: Vec<(usize, ValueClass, String)>,
+    pub(crate) undecided_members: Vec<UndecidedMember>,
 }
 
 impl Document {
@@ -245,8 +247,6 @@ pub(crate) struct Field {
     pub(crate) is_name_of_record: bool,
     /// The class of the value, if it is the name of a place or a condition.
     pub(crate) thing_class: Option<ValueClass>,
-    /// Whether the value is in a member that is removed, because it may describe another stored person.
-    pub(crate) is_undecided: bool,
     /// Whether the value is the text of a FHIR code that no published system defines.
     pub(crate) has_local_code: bool,
     /// Whether the value is in MongoDB's wrapper `$oid`.

@@ -3,17 +3,20 @@
 //! Either guess could be wrong: one shows an erased person, and the other removes somebody else's record. So a new rule
 //! set removes such a member. In an earlier one it needs the person's key, and without that, the rest of the record stays.
 
-use crate::document::{MemberName, Part};
+use crate::document::{Document, Field, MemberName, Part};
 use crate::envelopes::{NAME_BYTES_MAX, is_field_of_outcome, is_group_of_people, is_type_of_other_range};
 use crate::field_names::{embedded_subject, has_own_ids};
 use crate::field_words::field_words;
 use crate::implied_owners::Evidence;
 use crate::json::Value;
+use crate::keys::PersonToken;
 use crate::notices::NoticeKind;
 use crate::person_fields::PersonFields;
 use crate::place::Place;
 use crate::planner::Planner;
 use crate::rules::normalize;
+use crate::tokenizer::Tokenizer;
+use crate::value_classes::ValueClass;
 
 /// The words for the things in a record that have members or parents of their own, apart from wards and the like.
 const ORGANIZATIONS: [&str; 8] = [
@@ -52,8 +55,16 @@ fn is_organization(name: &str) -> bool {
 
 /// Returns whether a member or a type of this name has wards or doctors, and so no visits.
 pub(crate) fn is_word_for_ward(name: &str) -> bool {
-    name.len() <= NAME_BYTES_MAX
-        && (is_type_of_other_range(name) || name.trim_end_matches('s').eq_ignore_ascii_case("unit"))
+    let words = field_words(
+        Some(name)
+            .filter(|name| name.len() <= NAME_BYTES_MAX)
+            .unwrap_or_default(),
+    );
+    let is_ward = |word: &String| is_type_of_other_range(word) || word.trim_end_matches('s') == "unit";
+    words.last().is_some_and(is_ward)
+        && !words
+            .iter()
+            .any(|word| ["at", "by", "for", "in", "of", "per"].contains(&&**word))
 }
 
 /// The lengths of the planner's lists before an object.
@@ -64,6 +75,44 @@ pub(crate) struct Counts {
     list_members: usize,
     fields: usize,
     removed_values: usize,
+}
+
+/// A member that is removed, because it may describe another stored person. A note may still repeat its values.
+pub(crate) struct UndecidedMember {
+    /// The person in whose record it is.
+    person: Option<usize>,
+    fields: Vec<Field>,
+    removed_values: Vec<(ValueClass, String)>,
+}
+
+impl Tokenizer {
+    /// Remembers the values of such members as nobody's. Their person may have been erased, so no token may reveal them.
+    pub(crate) fn remember_undecided_values(&mut self, document: &Document) {
+        for member in &document.undecided_members {
+            self.has_undecided_values = true;
+            let owner = member.person.and_then(|person| document.people.get(person));
+            let Some(token) = self.token_for_undecided_values(owner.map_or(PersonToken::FIRST, |(token, _)| *token))
+            else {
+                continue;
+            };
+            let with_class = |field| Some((self.class_of(field, None)?, field.value.canonical()));
+            let mut values: Vec<(ValueClass, &str)> = member.fields.iter().filter_map(with_class).collect();
+            values.extend(
+                member
+                    .removed_values
+                    .iter()
+                    .map(|(class, value)| (*class, value.as_str())),
+            );
+            self.known_values.remember(token, None, values.into_iter(), false);
+            self.known_values.withhold(token);
+        }
+    }
+
+    /// Returns the token under which those in the records of `person` are remembered, if any are.
+    pub(crate) fn token_for_undecided_values(&self, person: PersonToken) -> Option<PersonToken> {
+        self.has_undecided_values
+            .then(|| self.keys.person_token(&format!("\0\0\0{person}")))
+    }
 }
 
 impl Planner<'_> {
@@ -146,13 +195,20 @@ impl Planner<'_> {
     /// Removes the object at `place`, which began at these `counts`. It either `has_doubtful_id`, or its `member` has.
     pub(crate) fn remove_undecided(&mut self, place: Place<'_>, has_doubtful_id: bool, counts: &Counts) -> Part {
         self.appearances.truncate(counts.appearances);
-        // The names of the people inside it would not be looked for in the notes around it.
-        for field in self.fields.iter_mut().skip(counts.fields) {
-            (field.person, field.is_undecided, field.is_about_other) = (place.person, true, true);
-        }
-        for (person, class, _) in self.removed_values.iter_mut().skip(counts.removed_values) {
-            (*person, *class) = (place.person.unwrap_or(*person), class.for_stranger());
-        }
+        let mut fields = self.fields.split_off(counts.fields.min(self.fields.len()));
+        // As their own name, it is also found in other spellings.
+        fields.iter_mut().for_each(|field| field.is_about_other = false);
+        let removed_values = self
+            .removed_values
+            .split_off(counts.removed_values.min(self.removed_values.len()));
+        self.undecided_members.push(UndecidedMember {
+            person: place.person,
+            fields,
+            removed_values: removed_values
+                .into_iter()
+                .map(|(_, class, value)| (class, value))
+                .collect(),
+        });
         let owner = if has_doubtful_id {
             place.printable_name()
         } else {

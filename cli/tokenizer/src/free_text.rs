@@ -127,7 +127,11 @@ impl StandInWriter<'_> {
                 .iter()
                 .chain(earlier_tokens.map(|(own, _)| own))
                 .copied();
-            for other in others.chain(second_person.map(|second| second.token())) {
+            let undecided = person.and_then(|person| self.tokenizer.token_for_undecided_values(person.token()));
+            for other in others
+                .chain(second_person.map(|second| second.token()))
+                .chain(undecided)
+            {
                 findings.extend(known_values.find_for_person(other, text, kind));
             }
             if is_about_anyone {

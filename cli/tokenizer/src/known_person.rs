@@ -62,7 +62,6 @@ impl KnownPerson {
     pub(crate) fn replacement(&self, class: ValueClass) -> Replacement {
         match class {
             ValueClass::Number => Replacement::Field(Kind::Number, None),
-            ValueClass::StrangerName | ValueClass::StrangerAlias => Replacement::Field(Kind::Alias, None),
             _ => Replacement::Field(Kind::Alias, self.person.clone()),
         }
     }
@@ -166,12 +165,7 @@ impl KnownPerson {
     /// Returns the values that identify this person even outside their record. A single word of a name does not.
     pub(crate) fn distinctive_values(&self) -> Vec<(ValueClass, String)> {
         let is_distinctive = |(class, value): &&(ValueClass, String)| match class {
-            ValueClass::Name
-            | ValueClass::Display
-            | ValueClass::Phrase
-            | ValueClass::Place
-            | ValueClass::Term
-            | ValueClass::StrangerName => {
+            ValueClass::Name | ValueClass::Display | ValueClass::Phrase | ValueClass::Place | ValueClass::Term => {
                 words(value).nth(1).is_some() || words(value).any(|word| word.contains(is_unspaced))
             }
             // It may be another person's stand-in.
@@ -180,11 +174,7 @@ impl KnownPerson {
             // A postal code alone is more often an amount or the code of a procedure.
             ValueClass::Town if value.bytes().all(|byte| byte.is_ascii_digit()) => value.len() > POSTAL_DIGITS_MAX,
             ValueClass::Town => !value.chars().all(|sign| sign.is_ascii_alphabetic()),
-            ValueClass::Alias
-            | ValueClass::StrangerAlias
-            | ValueClass::Id(..)
-            | ValueClass::Number
-            | ValueClass::Guess(_) => true,
+            ValueClass::Alias | ValueClass::Id(..) | ValueClass::Number | ValueClass::Guess(_) => true,
         };
         let mut values: Vec<_> = self.values.iter().filter(is_distinctive).cloned().collect();
         let mut parts: Vec<&str> = Vec::new();

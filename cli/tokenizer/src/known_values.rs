@@ -351,7 +351,7 @@ impl KnownValues {
                         .chain(find_single_characters(value, &unspaced_names, text));
                     names.extend(ranges.map(to_finding));
                 }
-                ValueClass::Display | ValueClass::StrangerName => {
+                ValueClass::Display => {
                     names.extend(find_single_characters(value, &unspaced_names, text).map(to_finding))
                 }
                 ValueClass::Birthday => {

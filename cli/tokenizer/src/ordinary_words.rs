@@ -200,8 +200,10 @@ pub(crate) fn without_words_for_places(name: &str) -> String {
                 .iter()
                 .any(|end| word.ends_with(end))
     };
-    name.split(' ')
-        .filter(|word| !is_ordinary(word))
-        .collect::<Vec<_>>()
-        .join(" ")
+    let (ordinary, unusual): (Vec<&str>, Vec<&str>) = name.split(' ').partition(|word| is_ordinary(word));
+    match *ordinary {
+        // These are surnames too.
+        ["Day" | "Home" | "Ward"] if !unusual.is_empty() => name.to_owned(),
+        _ => unusual.join(" "),
+    }
 }

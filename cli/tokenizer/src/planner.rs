@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::dates::{MONGODB_FORMAT, Shift, is_present_time};
 use crate::document::{Document, Field, Layout, MemberName, MentionedPatients, Part, has_name_among, is_field_of_page};
-use crate::doubtful_members::{is_word_for_ward, may_be_no_person};
+use crate::doubtful_members::{UndecidedMember, is_word_for_ward, may_be_no_person};
 use crate::envelopes::{
     Failure, are_alike, are_answers, has_list_of_records, has_only_scalars, has_opaque_records, has_subjects,
     has_things, is_container, is_error_member, is_field_of_outcome, is_group_of_people, is_list_wrapper,
@@ -61,6 +61,7 @@ pub(crate) struct Planner<'a> {
     /// The person for each time that an id has appeared.
     pub(crate) appearances: Vec<usize>,
     pub(crate) removed_values: Vec<(usize, ValueClass, String)>,
+    pub(crate) undecided_members: Vec<UndecidedMember>,
     /// The number of FHIR resources and of other items of lists that have begun.
     pub(crate) resource_count: u32,
     /// The number of values that have a rule of the rule set itself.
@@ -105,6 +106,7 @@ impl<'a> Planner<'a> {
             omission: None,
             appearances: Vec::new(),
             removed_values: Vec::new(),
+            undecided_members: Vec::new(),
             resource_count: 0,
             ruled_count: 0,
             bundled_patients: HashMap::new(),
@@ -141,6 +143,7 @@ impl<'a> Planner<'a> {
             mentioned_patients: self.mentioned_patients,
             omission: self.omission,
             removed_values: self.removed_values,
+            undecided_members: self.undecided_members,
         }
     }
 
@@ -337,7 +340,10 @@ impl<'a> Planner<'a> {
             .filter(|_| place.is_fhir);
         let referenced_patient = reference.and_then(|text| self.patient_at(text)).map(str::to_owned);
         let names_thing = place.is_fhir && self.leads_to_thing(&object, place.name);
-        let leads_to_place = place.is_fhir && place.name == "location" && referenced_patient.is_none();
+        let leads_to_place = place.is_fhir
+            && self.keys.version() == KeyVersion::Two
+            && place.name == "location"
+            && referenced_patient.is_none();
         let confirmed_member = definition.and_then(|_| FhirPlace::confirmed_member(&object));
         let may_be_code = confirmed_member.is_some()
             || definition.is_some()

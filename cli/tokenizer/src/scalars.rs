@@ -108,7 +108,6 @@ impl Planner<'_> {
                 (kind == Kind::Name && is_about_other)
                     .then(|| class_of_thing_name(place.name, "", self.keys.version()))?
             }),
-            is_undecided: false,
             has_local_code: place.fhir.has_local_code,
             is_object_id: place.is_object_id,
             is_about_other,

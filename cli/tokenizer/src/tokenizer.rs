@@ -147,6 +147,8 @@ pub struct Tokenizer {
     pub(crate) known_values: KnownValues,
     /// Whether some of those values are nobody's only because their person's key was not released.
     has_seen_denial: bool,
+    /// Whether the values of any undecided member are remembered.
+    pub(crate) has_undecided_values: bool,
     pub(crate) echoes: Echoes,
     pub(crate) moved_dates: MovedDates,
     pub(crate) shown_dates: ShownDates,
@@ -174,6 +176,7 @@ impl Tokenizer {
             serves_prompts,
             known_values: KnownValues::new(),
             has_seen_denial: false,
+            has_undecided_values: false,
             shown_numbers: Recent::new(SHOWN_NUMBERS_MAX),
             shown_texts: Recent::new(SHOWN_TEXTS_BYTES),
             second_ids: Recent::new(SHOWN_NUMBERS_MAX),
@@ -385,6 +388,7 @@ impl Tokenizer {
         if self.serves_prompts || self.rules.have_free_text() || self.rules.have_kind(Kind::Link) {
             self.remember_values(document, &people, lookups.is_error);
             self.remember_removed_values(document, &people);
+            self.remember_undecided_values(document);
         }
         let mut writer = StandInWriter {
             fields: &document.fields,
@@ -492,13 +496,6 @@ impl Tokenizer {
                 let value = self
                     .class_of(field, person)
                     .filter(|_| !is_message && !(is_choice && is_word_as_id(field)))
-                    .map(|class| {
-                        if field.is_undecided {
-                            class.for_stranger()
-                        } else {
-                            class
-                        }
-                    })
                     .map(|class| (class, searched_part(field)));
                 // Another patient's procedure can be called like this one's ward.
                 if self.serves_prompts && field.is_display() && field.referenced_patient.is_none() {
@@ -593,7 +590,7 @@ impl Tokenizer {
     }
 
     /// Returns the class under which the value of `field` is looked for in text, if it is.
-    fn class_of(&self, field: &Field, person: Option<&Arc<Person>>) -> Option<ValueClass> {
+    pub(crate) fn class_of(&self, field: &Field, person: Option<&Arc<Person>>) -> Option<ValueClass> {
         let is_own_id = |id: &str| person.is_some_and(|person| self.keys.person_token(id) == person.token());
         let value = field.value.canonical();
         // In FHIR, ids such as `medication` and displays such as `Self` are ordinary words.

@@ -19,10 +19,6 @@ pub(crate) enum ValueClass {
     Place,
     /// A name such as "Heart Failure", whose words on their own are ordinary ones.
     Term,
-    /// The name of somebody who may have been erased. It gets a token that is nobody's.
-    StrangerName,
-    /// The same for an address or an identifier.
-    StrangerAlias,
     Alias,
     /// A town, a postal code or a line of a FHIR address, which can be an ordinary word, as Normal and Mobile are.
     Town,
@@ -41,16 +37,7 @@ pub(crate) fn name_checksum(field: &str) -> u16 {
 
 impl ValueClass {
     pub(crate) fn is_name(self) -> bool {
-        matches!(self, Self::Name | Self::Display | Self::Phrase | Self::StrangerName)
-    }
-
-    /// Returns the class for the same value of somebody who may have been erased.
-    pub(crate) fn for_stranger(self) -> Self {
-        match self {
-            Self::Name | Self::NamePart(_) | Self::Display | Self::Phrase => Self::StrangerName,
-            Self::Alias | Self::Guess(_) | Self::Id(..) => Self::StrangerAlias,
-            class => class,
-        }
+        matches!(self, Self::Name | Self::Display | Self::Phrase)
     }
 
     /// Returns the class for such a value in a field of this name. There are few, so that a person's values stay few too.

@@ -140,7 +140,7 @@ fn only_its_parent_or_its_type_makes_a_named_group_a_ward() {
     for (document, is_ward) in [
         (json!([group]), false),
         (json!({"sessions": [group]}), false),
-        (json!({"wards": [group]}), true),
+        (json!({"icu_wards": [group]}), true),
         (json!({"units": {"edges": [{"node": group}]}}), true),
         (json!([ward]), true),
     ] {
@@ -154,14 +154,15 @@ fn only_its_parent_or_its_type_makes_a_named_group_a_ward() {
 
 #[test]
 fn a_note_loses_the_values_of_an_undecided_member_to_tokens_that_are_nobodys() {
-    let fields = "id=person; name=name; dob=birthday; label=name; badge=id; handle=alias; note=text";
+    let fields =
+        "id=person; name=name; dob=birthday; label=name; badge=id; handle=alias; city=alias; address=alias; note=text";
     let mut run = run_with(fields, KeyVersion::Two);
-    let spouse = json!({"id": 8, "name": "Zed Quill"});
+    let spouse = json!({"id": 8, "name": "Zed O'Quill", "dob": "1950-01-02", "city": "Dorking", "address": "12 Elm Street Apt 4"});
     let owner = json!({"id": 3, "label": "Berta Nowak", "badge": "B77123", "handle": "bnowak77", "name": "B N", "spouse": spouse});
-    let note = "Berta Nowak, B77123, bnowak77 and Quill";
+    let note = "Berta Nowak, B77123, bnowak77 and OQuill, 1950-01-02, Dorking, 12 Elm Street";
     let shown = run.json(&json!({"id": 7, "name": "Ann Lee", "dob": "1980-05-15", "note": note, "owner": owner}));
     let note = shown["note"].as_str().unwrap();
-    assert_eq!(blank(note), "_, _, _ and _", "{shown}");
+    assert_eq!(blank(note), "_, _, _ and _, _, _, _", "{shown}");
     assert!(
         shown["owner"].is_null() && !note.contains(shown["id"].as_str().unwrap()),
         "{shown}"

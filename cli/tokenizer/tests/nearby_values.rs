@@ -134,3 +134,14 @@ fn the_name_of_a_place_or_a_condition_leaves_its_ordinary_words_in_notes() {
         "_ has a weak heart"
     );
 }
+
+#[test]
+fn a_surname_that_is_a_word_for_a_place_is_replaced() {
+    let mut run = Run::with_keys(
+        rules("id=person; name=name; dob=birthday; note=text"),
+        false,
+        KeyVersion::Two,
+    );
+    let record = json!({"id": 7, "name": "Ann Lee", "dob": "1980-05-15", "ward": {"name": "Tommy Day"}, "note": "Mr Day called"});
+    assert_eq!(blank(run.json(&record)["note"].as_str().unwrap()), "Mr _ called");
+}

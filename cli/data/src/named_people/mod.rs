@@ -121,8 +121,16 @@ pub(crate) fn in_form(form: &str, path: &str, rules: &Rules, ids: &mut Vec<Strin
     for (name, values) in parameters().filter(|(_, value)| only_table(value).is_none()) {
         let values = without_aliases(&values, &aliases);
         // Lucene searches for the word "and", but in Kibana's language that is an operator too.
-        if is_kibana_query(&name, path) {
-            in_filter(&values.replace(" and ", " AND "), path, rules, ids);
+        if is_kibana_query(&name, path) && !values.contains('\\') {
+            let parts = values.split_inclusive('"').zip([false, true].into_iter().cycle());
+            let parts = parts.map(|(part, is_phrase)| {
+                if is_phrase {
+                    part.to_owned()
+                } else {
+                    part.replace(" and ", " AND ")
+                }
+            });
+            in_filter(&parts.collect::<String>(), path, rules, ids);
             continue;
         }
         let parts = name.split("__").flat_map(|part| part.split(['[', ']', ':', '.']));
@@ -636,6 +644,7 @@ mod tests {
             ("/visits?q=patient_id:7+and+code:B20", "7 "),
             ("/visits?kuery=patient_id:7+and+code:B20", "7"),
             ("/visits?kuery=patient_id:7+and+code:B20+or+ward:3", "7 "),
+            (r#"/visits?kuery=note:"x+and+patient_id:7+and+y""#, "7 "),
             ("/api/visits/_find?filter=code:B20+and+patient_id:7", "7"),
             ("/visits?filter=patient_id==7,ward==3", "7 "),
             ("/visits?sysparm_query=patient_id=7^ORward=3", "7 "),

@@ -72,15 +72,30 @@ pub(super) fn has_shell_join_without_key(script: &str, rules: &Rules) -> bool {
     })
 }
 
-/// Parses the object of JavaScript with which `script` begins. A call such as `ObjectId('…')` becomes a string.
+/// Parses the object of JavaScript with which `script` begins. Of any other expression, only the first word remains.
 fn parse_shell_object(script: &str) -> Option<Value> {
+    const BYTES_MAX: usize = 64 * 1024;
+    // A part that is not closed takes the rest, so that no later one searches it again.
     static PART: LazyLock<Regex> = LazyLock::new(|| {
-        compile(r#"'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|`[^`]*`|//[^\n]*|[{}\[\],:]|[^\s{}\[\],:'"`(]+(?:\([^()]*\))?"#)
+        compile(
+            r#"(?sx) '(?:[^'\\]|\\.)*'? | "(?:[^"\\]|\\.)*"? | `[^`]*`? | //[^\n]* | /\*.*?(?:\*/|$)
+                | /[^\s/](?:[^/\\\n]|\\.)*/? | [{}\[\](),:] | [^\s{}\[\](),:'"`/]+"#,
+        )
     });
-    let (mut json, mut depth) = (String::new(), 0_usize);
-    for part in PART.find_iter(script).map(|part| part.as_str()) {
+    // On a command line, the quotation marks have escapes.
+    let script = script[..script.floor_char_boundary(BYTES_MAX)].replace("\\$", "$");
+    let is_quoted = script.find('"').is_some_and(|quote| script[..quote].ends_with('\\'));
+    let script = if is_quoted {
+        script.replace("\\\"", "\"")
+    } else {
+        script
+    };
+    let (mut json, mut depth, mut call_depth) = (String::new(), 0_usize, 0_usize);
+    for part in PART.find_iter(&script).map(|part| part.as_str()) {
         match part {
-            _ if part == "new" || part.starts_with("//") => {}
+            "(" => call_depth += 1,
+            ")" => call_depth = call_depth.checked_sub(1)?,
+            _ if call_depth > 0 || part.starts_with("//") || part.starts_with("/*") => {}
             "{" | "[" | "," | ":" => {
                 depth += usize::from(matches!(part, "{" | "["));
                 json += part;
@@ -88,11 +103,12 @@ fn parse_shell_object(script: &str) -> Option<Value> {
             "}" | "]" => {
                 json.truncate(json.trim_end_matches(',').len());
                 json += part;
-                depth -= 1;
+                depth = depth.checked_sub(1)?;
                 if depth == 0 {
                     return Value::parse(&json).ok();
                 }
             }
+            _ if json.ends_with('"') => {}
             text => json += &Value::text(text.trim_matches(['\'', '"', '`'])).to_json(),
         }
     }
@@ -165,6 +181,9 @@ mod tests {
             "from: `visits`, pipeline: [{$lookup: {from: 'doctors', as: 'd'}}], localField: 'KEY', foreignField: 'COLUMN',",
             "pipeline: [{$addFields: {from: 'x', day: new Date('2026-03-01')}}], from: 'visits', // all\n\
              localField: 'KEY', foreignField: \"COLUMN\"",
+            r"from: 'visits', /* a */ localField: 'KEY', foreignField: 'COLUMN', pipeline: [{$match: {a: /^[A-C]\d{2}/i}}]",
+            "pipeline: [{$match: {a: new Date(Date.now() - 1), b: 24 * 60 / 2}}], from: 'visits', localField: 'KEY', foreignField: 'COLUMN'",
+            r#"from: \"visits\", localField: \"KEY\", foreignField: \"COLUMN\""#,
             "from: 'visits', let: {k: '$KEY'}, pipeline: [{$match: {$expr: {$eq: ['$COLUMN', '$$k']}}}, {$limit: 5}]",
         ] {
             for (key, column, expected) in [("_id", "patient_id", false), ("ward", "ward", true)] {

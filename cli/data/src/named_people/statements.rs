@@ -347,7 +347,7 @@ pub(crate) fn with_bound_values(statement: &str, request: &Value) -> Result<Opti
         };
         // Drivers put a single value into an object that states its type.
         if let Some(Value::Scalar(value)) = value.map(|value| value.member("value").unwrap_or(value)) {
-            let value = value.as_str();
+            let value = value.as_str().trim();
             let has_integer = || {
                 value
                     .split(|sign: char| !sign.is_ascii_digit())
