@@ -120,14 +120,17 @@ async fn the_page_about_tokens_works_as_printed() {
     world.expect_output(8, "symbolon token add reports --for 30m --replace", "repeat --aws arn:");
     fs::create_dir(world.path(".aws")).unwrap();
     fs::write(world.path(".aws/config"), "[default]\nregion=eu-west-1\nrole_arn=old\n").unwrap();
-    let line = "AWS_ACCESS_KEY_ID=old symbolon --identity bot run --token reports -- sh -c 'env; cat $AWS_CONFIG_FILE'";
+    let line = "AWS_ACCESS_KEY_ID=old AMAZON_ACCESS_KEY_ID=old AMAZON_SECRET_ACCESS_KEY=old AMAZON_SESSION_TOKEN=old \
+                symbolon --identity bot run --token reports -- sh -c 'env; cat $AWS_CONFIG_FILE'";
     let environment = world.expect_exit(0, line);
     assert!(
         environment.contains("AWS_ROLE_SESSION_NAME=billing-bot\n") && environment.contains("region=eu-west-1"),
         "{environment}"
     );
     assert!(
-        environment.contains("does not get AWS_ACCESS_KEY_ID") && !environment.contains("=old"),
+        environment.contains("does not get")
+            && environment.contains("AWS_ACCESS_KEY_ID")
+            && !environment.contains("=old"),
         "{environment}"
     );
     // A hidden file is not copied.

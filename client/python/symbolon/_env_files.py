@@ -13,6 +13,7 @@ from pydantic_settings import DotEnvSettingsSource
 
 from ._native import is_written_by_contributors
 from ._requests import is_reference
+from .errors import UsageError
 
 
 class Reference(str):
@@ -32,7 +33,11 @@ def read_templates(source: DotEnvSettingsSource, chosen: Mapping[str, str]) -> d
 
     `chosen` has the values that earlier sources have given to fields, by the names of their variables.
     """
-    files = [_assignments(path, source.env_file_encoding) for path in _paths(source)]
+    paths = _paths(source)
+    if not all(path.is_file() for path in paths):
+        _check_expanded_paths(source, chosen)
+        return {}
+    files = [_assignments(path, source.env_file_encoding) for path in paths]
     environment = {name: [_piece(name, value)] for name, value in os.environ.items()}
     overrides = {name: pieces for name, pieces in environment.items() if any(pieces) or not source.env_ignore_empty}
     for name, value in chosen.items():
@@ -55,6 +60,22 @@ def read_templates(source: DotEnvSettingsSource, chosen: Mapping[str, str]) -> d
     return {name: pieces for name, pieces in templates.items() if _needs_template(pieces)}
 
 
+def _check_expanded_paths(source: DotEnvSettingsSource, chosen: Mapping[str, str]) -> None:
+    """Fails if a path may have been built from a value that the program does not get. A pipe cannot be read again."""
+    overrides = {source._apply_case_sensitive(name): value for name, value in os.environ.items()} | dict(chosen)
+    variables = {name: value for name, value in source.env_vars.items() if isinstance(value, str) and value}
+    references = {name: value for name, value in variables.items() if is_reference(value) and name not in chosen}
+    for name, value in variables.items():
+        if (overrides.get(name) or value) == value:
+            continue
+        for key, reference in references.items():
+            if key != name and value in reference.removeprefix("symbolon:"):
+                raise UsageError(
+                    f"the path in {key} may have been built from the file's {name}, which is overridden",
+                    f"remove {name} from the .env file, or use a regular file instead of a pipe",
+                )
+
+
 def _piece(name: str, value: str) -> str:
     if "symbolon:" in value and is_written_by_contributors(name):
         return _Prose(value)
@@ -66,7 +87,7 @@ def _needs_template(pieces: Template) -> bool:
 
 
 def _paths(source: DotEnvSettingsSource) -> list[Path]:
-    """Returns the files that `source` has read, or none if one is a pipe, which cannot be read again."""
+    """Returns the files that `source` has read."""
     paths: list[Path] = []
 
     def record(file_path: Path) -> dict[str, str]:
@@ -77,7 +98,7 @@ def _paths(source: DotEnvSettingsSource) -> list[Path]:
     searcher = copy.copy(source)
     vars(searcher)["_read_env_file"] = record
     searcher._read_env_files()
-    return paths if all(path.is_file() for path in paths) else []
+    return paths
 
 
 def _assignments(path: Path, encoding: str | None) -> list[tuple[str, str]]:

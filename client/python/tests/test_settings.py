@@ -213,6 +213,23 @@ class References(unittest.TestCase):
         os.environ.update(stage="py", KEY="symbolon:prod/stripe/key")
         self.assertRaisesRegex(symbolon.UsageError, "path in KEY", Shop)
 
+    def test_a_path_from_a_pipe_does_not_follow_an_overridden_value(self):
+        pipe = WORK / "stage.env"
+        os.mkfifo(pipe)
+        self.addCleanup(pipe.unlink)
+
+        class Shop(Settings, folder="py/none", env_file=pipe, extra="ignore"):
+            key: str
+
+        def load():
+            with ThreadPoolExecutor() as threads:
+                threads.submit(pipe.write_text, "STAGE=prod\nKEY=symbolon:${STAGE}/stripe/key")
+                return Shop()
+
+        self.assertEqual(load().key, KEY)
+        os.environ["STAGE"] = "py"
+        self.assertRaisesRegex(symbolon.UsageError, "path in key", load)
+
     def test_a_file_makes_no_reference_of_a_commit_title(self):
         os.environ["CI_COMMIT_TITLE"] = title = "symbolon:prod/stripe/key"
         self.file.write_text("LABEL=for ${CI_COMMIT_TITLE}")
