@@ -241,7 +241,16 @@ fn a_consent_ends_with_each_thing_that_it_rests_on() {
         };
         assert_applied(&cluster.fixture.world.submit_as_operators(Payload::Limit(limit)));
     };
-    let changes: [&dyn Fn(&mut Delegation); 6] = [
+    let changes: [&dyn Fn(&mut Delegation); 7] = [
+        &|cluster| {
+            let world = &mut cluster.fixture.world;
+            let successor = world.unregistered_author();
+            let rekey = v1::RekeyPrincipal {
+                id: cluster.lead.id.bytes().to_vec().into(),
+                keys: world.registration(&successor, "lead").keys,
+            };
+            assert_applied(&world.submit_as_operators(Payload::Rekey(rekey)));
+        },
         &|cluster| suspend(cluster, ""),
         &|cluster| suspend(cluster, "tokens"),
         &|cluster| {

@@ -321,6 +321,24 @@ pub(crate) fn apply(
 
 /// Withdraws all consents and approvals for exactly this `path`, and returns whether there were any. Refusals stay.
 pub(crate) fn withdraw_all(records: &mut dyn Records, path: &str) -> Result<bool, Fault> {
+    withdraw_everywhere(records, |_| true, |item| !item.folder && item.path == path)
+}
+
+/// Withdraws all consents and approvals of an `approver` whose key was replaced, because a thief may have signed them.
+/// Refusals stay.
+pub(crate) fn withdraw_after_rekey(records: &mut (impl Records + ?Sized), approver: PrincipalId) -> Result<(), Fault> {
+    if query::feature_level(records)? >= levels::KEY_BOUND_APPROVALS {
+        withdraw_everywhere(records, |approval| *approval.approver == *approver.bytes(), |_| true)?;
+    }
+    Ok(())
+}
+
+/// Removes the items that `should_remove` selects from the approvals that `applies_to` selects, whoever holds them.
+fn withdraw_everywhere(
+    records: &mut (impl Records + ?Sized),
+    applies_to: impl Fn(&v1::Approval) -> bool,
+    should_remove: impl Fn(&v1::Approved) -> bool,
+) -> Result<bool, Fault> {
     const PAGE_SIZE: usize = 1_000;
     let mut has_withdrawn = false;
     let mut after = Bytes::new();
@@ -335,8 +353,8 @@ pub(crate) fn withdraw_all(records: &mut dyn Records, path: &str) -> Result<bool
             let mut grants = previous.clone();
             remove_approved_items(
                 &mut grants,
-                |approval| !approval.refused,
-                |item| !item.folder && item.path == path,
+                |approval| !approval.refused && applies_to(approval),
+                &should_remove,
             );
             if grants != previous {
                 let id = PrincipalId::parse(&holder.id).map_err(|_| Fault::Corrupt { kind: keys::PRINCIPAL })?;

@@ -105,6 +105,7 @@ pub(crate) fn replace_operators(
         }
         if counterpart.is_none_or(|other| other.key != operator.key) {
             retire_keys(records, operator.id, &[key(operator)])?;
+            crate::approvals::withdraw_after_rekey(records, operator.id)?;
         }
     }
     Ok(())
@@ -415,7 +416,11 @@ fn replace_keys(
 ) -> Result<(), ApplyError> {
     add_keys(records, id, new_keys, &record.keys)?;
     let removed_keys = record.keys.iter().filter(|key| !new_keys.contains(key));
-    retire_keys(records, id, &removed_keys.cloned().collect::<Vec<_>>())?;
+    let removed_keys: Vec<Bytes> = removed_keys.cloned().collect();
+    retire_keys(records, id, &removed_keys)?;
+    if !removed_keys.is_empty() && record.kind == PrincipalKind::Person as u32 {
+        crate::approvals::withdraw_after_rekey(records, id)?;
+    }
     record.keys = new_keys.to_vec();
     // The invitation is no longer needed once operators or the machine itself have chosen the keys.
     record.invited_until_ms = 0;

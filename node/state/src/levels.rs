@@ -111,6 +111,12 @@ pub const REPAIRED_NAMES: u32 = 17;
 /// logs, so all nodes must begin at the same entry.
 pub const DETAILED_AUDIT: u32 = 18;
 
+/// The feature level from which replacing a person's key withdraws their approvals and consents.
+pub const KEY_BOUND_APPROVALS: u32 = 19;
+
+/// The feature level from which certificates have the third profile.
+pub const THIRD_X509_PROFILE: u32 = 19;
+
 /// The feature level of a simulated future build, for tests of rolling upgrades. From this level on, a secret without
 /// its own limit keeps only its newest [`NEXT_VERSIONS_KEPT`] versions, and each write destroys the version that falls
 /// outside them.

@@ -75,7 +75,7 @@ impl From<v1::request::Kind> for v1::Request {
 /// it, so that honest nodes apply the log identically during a rolling upgrade.
 ///
 /// `docs/operations/upgrade.md` lists what each level adds.
-pub const FEATURE_LEVEL: u32 = 18;
+pub const FEATURE_LEVEL: u32 = 19;
 
 /// The feature level from which operators can block the ids and keys that another cluster has revoked.
 pub const BLOCKED_IDS_LEVEL: u32 = 17;

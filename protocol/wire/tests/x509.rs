@@ -111,16 +111,27 @@ fn each_revocation_gives_a_later_list_that_is_valid_already() {
 }
 
 #[test]
+fn the_third_profile_changes_only_the_name_of_a_host_that_is_not_certified() {
+    assert_eq!(documents(Profile::Third), documents(Profile::Second));
+    for (hosts, is_same) in [(&["db.acme.example"][..], true), (&[], false)] {
+        let [second, third] =
+            [Profile::Second, Profile::Third].map(|profile| unsigned_certificate(profile, "db.acme.example", hosts));
+        assert_eq!(second == third, is_same);
+    }
+}
+
+#[test]
 fn a_holder_that_is_named_like_a_host_has_no_name_that_passes_for_it() {
     let long_path = format!("agent/{}", "x".repeat(59));
     for (path, hosts, expected_common_name) in [
-        ("db.acme.example", &[][..], Some("db.acme.example")),
-        ("db.acme.example", &["10.0.0.6"], Some("db.acme.example")),
+        ("db.acme.example", &[][..], None),
+        ("db.acme.example", &["10.0.0.6"], None),
+        ("agent/db.acme.example", &[], Some("agent/db.acme.example")),
         ("10.0.0.5", &[], None),
         ("167772165", &[], None),
         (&long_path, &[], None),
     ] {
-        let der = assemble(&unsigned_certificate(Profile::Second, path, hosts), &[]);
+        let der = assemble(&unsigned_certificate(Profile::Third, path, hosts), &[]);
         let (_, certificate) = parse_x509_certificate(&der).unwrap();
         let names = &certificate
             .subject_alternative_name()

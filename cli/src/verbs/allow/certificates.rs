@@ -108,10 +108,16 @@ pub(super) async fn resolve(allow: &Allow, client: &Client, subject: &Subject) -
         return Err(usage(message).next(next));
     }
     let path = name.strip_prefix(&format!("spiffe://{trust_domain}/"));
-    if let Some(path) = path.filter(|path| x509::common_name(path).is_none()) {
+    let lacks_name = |path: &&str| x509::common_name(path).is_none() || x509::names_other_host(path, &allow.hosts);
+    if let Some(path) = path.filter(lacks_name) {
         say(&format!(
-            "warning: its certificates have no CN, because {path} exceeds 64 characters or looks like an address. \
+            "warning: its certificates have no CN, because {path} exceeds 64 characters or looks like an address or a host. \
              PostgreSQL and MariaDB need one to identify a client"
+        ));
+    } else if let Some(path) = path.filter(|path| !path.contains('/') && !allow.hosts.iter().any(|host| host == path)) {
+        say(&format!(
+            "warning: OpenLDAP's client would accept its certificates for a host that is called {path}. \
+             If you have one, register it under a name such as agent/{path}"
         ));
     }
     for warning in ca.chain_warnings(&allow.hosts, client.now_ms()) {

@@ -189,12 +189,11 @@ fn decide_crl_for(
 }
 
 fn profile(context: &DecisionContext<'_>) -> Result<Profile, Fault> {
-    Ok(
-        match query::feature_level(context.view)? >= levels::SECOND_X509_PROFILE {
-            true => Profile::Second,
-            false => Profile::First,
-        },
-    )
+    Ok(match query::feature_level(context.view)? {
+        levels::THIRD_X509_PROFILE.. => Profile::Third,
+        levels::SECOND_X509_PROFILE.. => Profile::Second,
+        _ => Profile::First,
+    })
 }
 
 /// Evaluates the policies for each path of a certificate. If any is denied, returns all refusals, so that approvers

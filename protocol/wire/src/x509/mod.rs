@@ -62,6 +62,8 @@ pub enum Profile {
     First,
     /// Each revocation gives the list a later date, and certificates have a subject key identifier.
     Second,
+    /// A holder that is named like a host has that common name only in a certificate for that host.
+    Third,
 }
 
 /// One key of the CA, as the issuer of certificates and revocation lists.
@@ -160,11 +162,13 @@ impl<'a> Issuer<'a> {
             self.authority_key_extension(),
             extension(SUBJECT_ALT_NAME, &alternative_names(&uri, &proposal.hosts)),
         ];
-        if profile == Profile::Second {
+        if profile != Profile::First {
             let identifier: Vec<u8> = sha256(&proposal.public_key).into_iter().take(20).collect();
             extensions.push(extension(SUBJECT_KEY_ID, &octet_string(&identifier)));
         }
-        let subject = distinguished_name(trust_domain, common_name(subject_path));
+        let name = common_name(subject_path);
+        let name = name.filter(|name| profile != Profile::Third || !names_other_host(name, &proposal.hosts));
+        let subject = distinguished_name(trust_domain, name);
         let period = (proposal.start_s, proposal.end_s);
         self.certificate_body(serial, period, &subject, &proposal.public_key, &extensions)
     }
@@ -177,13 +181,15 @@ impl<'a> Issuer<'a> {
         let issued_s = match profile {
             Profile::First => start_s,
             // Log time can be far ahead, and verifiers reject a list from the future.
-            Profile::Second => last_change_s(revocations).clamp(start_s, now_s.saturating_add(BACKDATE_S / 2)),
+            Profile::Second | Profile::Third => {
+                last_change_s(revocations).clamp(start_s, now_s.saturating_add(BACKDATE_S / 2))
+            }
         };
         let entry = |revocation: &Revocation| {
             let time_s = match profile {
                 Profile::First => revocation.time_s,
                 // An entry must not be later than its list, and Java ignores one that is ahead of its clock.
-                Profile::Second => revocation.time_s.min(issued_s).saturating_sub(BACKDATE_S),
+                Profile::Second | Profile::Third => revocation.time_s.min(issued_s).saturating_sub(BACKDATE_S),
             };
             sequence(&[&integer(&revocation.serial), &time(time_s)])
         };
@@ -278,6 +284,15 @@ pub fn common_name(subject_path: &str) -> Option<&str> {
     let could_be_address =
         subject_path.starts_with(|first: char| first.is_ascii_digit()) && !subject_path.contains('/');
     (subject_path.len() <= COMMON_NAME_BYTES_MAX && !could_be_address).then_some(subject_path)
+}
+
+/// Returns whether a holder's path is like `db.acme.example`, but not among its `hosts`. OpenLDAP's client compares a host
+/// with the common name, even if the certificate has DNS names.
+#[must_use]
+pub fn names_other_host(subject_path: &str, hosts: &[String]) -> bool {
+    subject_path.contains('.')
+        && !subject_path.contains('/')
+        && !hosts.iter().any(|host| host.eq_ignore_ascii_case(subject_path))
 }
 
 fn alternative_names(uri: &str, hosts: &[String]) -> Vec<u8> {
