@@ -132,3 +132,13 @@ async fn a_damaged_revocation_list_is_fetched_again() {
         &format!("{cert}; : >server/ca.crl; {cert}; openssl crl -noout -in server/ca.crl"),
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_names_a_server_whose_registration_has_expired() {
+    let world = World::with_ca().await;
+    world.expect_exit(0, "symbolon agent change billing-bot --expires 5s");
+    world
+        .wait_for_output("symbolon access billing-bot --action issue", "expired")
+        .await;
+    world.expect_output(0, "symbolon status || true", "has no valid certificate for db");
+}

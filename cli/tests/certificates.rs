@@ -179,6 +179,22 @@ async fn mistakes_with_certificates_are_explained_and_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_programs_key_is_masked_and_the_serial_of_a_report_can_be_revoked() {
+    let world = World::with_ca().await;
+    world.expect_exit(0, "symbolon allow billing-bot --cert --expires 1d");
+    let line = "symbolon --identity bot run --cert -- sh -c 'cd $SYMBOLON_CERT_DIR; cat tls.key tls.crt'";
+    let output = world.expect_exit(0, line);
+    assert!(output.contains("-----BEGIN PRIVATE KEY-----\n***\n***\n"), "{output}");
+    // The key's last line is public, and can be a part of the certificate.
+    assert_eq!(output.matches("***").count(), 2, "{output}");
+    world.expect_exit(0, &format!("{line} >run.pem; ! openssl pkey -in run.pem -noout"));
+    world.expect_exit(
+        0,
+        "symbolon cert revoke $(openssl x509 -in run.pem -noout -serial | sed s/serial=/0x/)",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_running_program_has_a_valid_certificate_only_while_it_is_permitted() {
     let world = World::with_ca().await;
     let mut program = world.start_certificate_holder(|command| command);

@@ -81,7 +81,22 @@ impl Directory {
             );
             return Err(Error::new(Code::Exists, message).next("move it away, or choose another directory"));
         }
+        // Giving them the key instead would let the directory's owner choose who gets it.
+        if let Some(user_id) = directory.other_maintainer().filter(|_| key_owner.is_none()) {
+            let message = format!(
+                "{} belongs to the user {user_id}, who would lose its key",
+                path.display()
+            );
+            return Err(local(message).next("run this as that user, or pass --owner with their name, or with root"));
+        }
         Ok(directory)
+    }
+
+    /// Returns the user who owns both the directory and its current version, if this process is root and they are not.
+    fn other_maintainer(&self) -> Option<u32> {
+        let user_id = self.handle.metadata().ok()?.uid();
+        let version = self.open_version(&self.current_version().ok()?).ok()?;
+        (Uid::effective().is_root() && user_id != 0 && version.metadata().ok()?.uid() == user_id).then_some(user_id)
     }
 
     /// Returns the directory's path.
@@ -215,6 +230,11 @@ impl Directory {
             self.write_file(&directory, name, content)?;
         }
         directory.set_permissions(Permissions::from_mode(0o755))?;
+        // A user who maintains the directory too must be able to delete this version.
+        let user_id = self.handle.metadata()?.uid();
+        if self.key_owner.is_some_and(|owner| owner.user_id == user_id) {
+            fchown(&directory, Some(user_id), None)?;
+        }
         directory.sync_all()
     }
 
@@ -357,6 +377,23 @@ mod tests {
         symlink("real", root.path().join("tls")).unwrap();
         write_all(&Directory::open(&root.path().join("tls/"), None).unwrap(), "first").unwrap();
         assert!(root.path().join("real/tls.key").exists());
+    }
+
+    #[test]
+    fn root_must_name_an_owner_in_a_directory_that_another_user_maintains() {
+        if !Uid::effective().is_root() {
+            return eprintln!("skipped: only root can give a file away");
+        }
+        let root = tempfile::tempdir().unwrap();
+        let (user_id, group_id) = (65534, 65534);
+        std::os::unix::fs::chown(root.path(), Some(user_id), None).unwrap();
+        for (owner, expected) in [(None, 0), (None, 0), (Some(KeyOwner { user_id, group_id }), user_id)] {
+            write_all(&Directory::open(root.path(), owner).unwrap(), "key").unwrap();
+            for name in [KEY_FILE, CURRENT_LINK] {
+                assert_eq!(fs::metadata(root.path().join(name)).unwrap().uid(), expected, "{name}");
+            }
+        }
+        assert!(Directory::open(root.path(), None).is_err_and(|error| error.message.contains("65534")));
     }
 
     #[test]

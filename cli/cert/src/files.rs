@@ -124,6 +124,8 @@ pub struct Snapshot {
     pub subject: String,
     /// The private key, as PKCS #8.
     pub key: SecretBytes,
+    /// The same as it is in its file.
+    pub key_pem: SecretBytes,
     /// The certificate, followed by its chain if the CA has one.
     pub chain: Vec<Vec<u8>>,
     /// The CA's root certificates.
@@ -256,6 +258,7 @@ impl Files {
         Ok(Some(Snapshot {
             subject: credential.description.subject.clone(),
             key: credential.key_der()?,
+            key_pem: credential.key_pem()?,
             chain: pem_blocks(&self.chain_pem(credential)),
             roots: pem_blocks(&self.trust.roots_pem),
             crls: pem_blocks(&self.trust.crls_pem),

@@ -14,11 +14,12 @@ use crate::CaSettings;
 /// The number of hexadecimal digits with which a user may abbreviate a serial number.
 const SERIAL_DIGITS_MIN: usize = 8;
 
-/// Parses a serial number or its beginning, also as OpenSSL prints it: in upper case, or with colons.
+/// Parses a serial number or its beginning, also as OpenSSL prints it: in upper case, with colons, or after `0x`.
 pub(crate) fn parse_serial(text: &str) -> Result<String, String> {
     let digits = text
         .trim()
         .trim_start_matches("serial=")
+        .trim_start_matches("0x")
         .replace(':', "")
         .to_ascii_lowercase();
     let is_valid =

@@ -45,6 +45,8 @@ pub enum DenialReason {
     InvalidIdentity,
     /// This `forbid` policy applied, given as its line in the audit entry.
     Forbidden(String),
+    /// A policy permitted the request, but it lacked something else.
+    UnmetCondition,
     /// No policy permitted the request.
     NoPolicy,
     /// No policy permitted the request, or the principal was suspended. Audit entries do not tell these apart, and the
@@ -60,6 +62,9 @@ impl DenialReason {
             Self::Expired => "Its registration had expired.".to_owned(),
             Self::InvalidIdentity => "Its identity was unknown, expired, suspended, removed or replaced.".to_owned(),
             Self::Forbidden(line) => format!("A policy forbids it: {}.", line.trim_start_matches("forbid ")),
+            Self::UnmetCondition => {
+                "A policy permits it, but something else is missing, such as a person's consent.".to_owned()
+            }
             Self::NoPolicy => "No policy permits it.".to_owned(),
             Self::NoPolicyOrSuspended => "No policy permitted it, or it was suspended.".to_owned(),
         }
@@ -227,6 +232,11 @@ impl Snapshot {
         }
         match request.policies.iter().find(|line| line.starts_with("forbid ")) {
             Some(line) => DenialReason::Forbidden(line.replace("  ", " ")),
+            None if request.time_ms >= self.history_since_ms()
+                && request.policies.iter().any(|line| line.starts_with("permit ")) =>
+            {
+                DenialReason::UnmetCondition
+            }
             None if request.time_ms >= self.history_since_ms() => DenialReason::NoPolicy,
             None => DenialReason::NoPolicyOrSuspended,
         }

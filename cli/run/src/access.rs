@@ -140,7 +140,11 @@ impl Access {
                 .passwords()
                 .chain(identity.as_ref().map(|text| text.as_encoded_bytes()));
             let secrets = masking::values_to_mask(&grants.values, passwords, &self.guard);
-            Masks::new(secrets, self.tokens.masked())
+            let key = grants
+                .certificate
+                .as_ref()
+                .map(|certificate| certificate.masked.clone());
+            Masks::new(secrets, self.tokens.masked().into_iter().chain(key))
         });
         let (values, login) = (std::mem::take(&mut grants.values), std::mem::take(&mut grants.login));
         let lease_variables = grants.leases.variables();

@@ -1,12 +1,14 @@
 //! `run --cert`: keeps a certificate and its key in private files while the command runs, and points the command to
 //! them.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use clap::ValueEnum;
 use futures::future::pending;
 use symbolon_cert::directory::{CERTIFICATE_FILE, CRLS_FILE, Directory, KEY_FILE, ROOTS_FILE};
@@ -16,12 +18,14 @@ use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, Rights};
+use symbolon_proxy::mask::MaskedValues;
 use symbolon_proxy::mutual_tls::{ClusterCertificate, MutualTls};
 use symbolon_wire::rights::RENEWAL_MARK;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Mutex, watch};
 
 use crate::Run;
+use crate::child::masks::ReplaceableValues;
 use crate::child::print_or_defer;
 use crate::files::TempFiles;
 use crate::restart::CERTIFICATE;
@@ -43,6 +47,10 @@ pub(super) struct Certificate {
     current: watch::Sender<Option<Arc<Snapshot>>>,
     /// The proxy's TLS settings, if the run has a proxy.
     proxy: Option<Arc<MutualTls>>,
+    /// One certificate for each of the latest keys, which the command may still have.
+    recent_keys: VecDeque<Arc<Snapshot>>,
+    /// The private lines of those keys, to mask in the command's output.
+    pub(super) masked: ReplaceableValues,
 }
 
 impl Certificate {
@@ -67,11 +75,13 @@ impl Certificate {
         let attempt =
             async || while_waiting("requesting a certificate", renewer.lock().await.update(&run.purpose)).await;
         run.waiting.until_approved(client, attempt).await?;
-        let certificate = Self {
+        let mut certificate = Self {
             renewer: renewer.into_inner(),
             mode,
             current: watch::Sender::new(None),
             proxy,
+            recent_keys: VecDeque::new(),
+            masked: Arc::new(ArcSwap::from_pointee(MaskedValues::new([]).0)),
         };
         certificate.publish()?;
         Ok(Some(certificate))
@@ -84,12 +94,15 @@ impl Certificate {
 
     /// Passes the certificate to the proxy and the Workload API. The proxy gets the revocation lists even while the nodes
     /// deny the certificate.
-    fn publish(&self) -> Result<(), Error> {
+    fn publish(&mut self) -> Result<(), Error> {
         fn public_parts(snapshot: &Snapshot) -> [&Vec<Vec<u8>>; 3] {
             [&snapshot.chain, &snapshot.roots, &snapshot.crls]
         }
         let snapshot = self.renewer.snapshot()?.map(Arc::new);
         if self.current.borrow().as_deref().map(public_parts) != snapshot.as_deref().map(public_parts) {
+            if let Some(snapshot) = &snapshot {
+                self.mask_key(snapshot);
+            }
             self.current.send_replace(snapshot.clone());
         }
         let Some(proxy) = &self.proxy else { return Ok(()) };
@@ -99,6 +112,19 @@ impl Certificate {
         });
         let result = proxy.set(&self.renewer.trust(), certificate);
         result.map_err(|error| local(format!("the proxy cannot use the certificate: {error}")))
+    }
+
+    fn mask_key(&mut self, snapshot: &Arc<Snapshot>) {
+        const KEYS_MAX: usize = 32;
+        /// The rest of the file has only the public key, which the certificate has too.
+        const PRIVATE_LINES: usize = 2;
+        self.recent_keys
+            .retain(|other| other.key.expose() != snapshot.key.expose());
+        self.recent_keys.push_front(Arc::clone(snapshot));
+        self.recent_keys.truncate(KEYS_MAX);
+        let files = self.recent_keys.iter().map(|snapshot| snapshot.key_pem.expose());
+        let lines = files.flat_map(|file| file.split(|byte| *byte == b'\n').skip(1).take(PRIVATE_LINES));
+        self.masked.store(Arc::new(MaskedValues::new(lines).0));
     }
 
     /// Returns the directory with the certificate's files.

@@ -55,11 +55,18 @@ impl<'a> Permits<'a> {
 
     /// Returns each principal that is permitted `path`, with its permit.
     fn for_path(&self, path: &str) -> Vec<(&'a v1::Principal, Rule)> {
+        let mut permits = self.including_expired(path);
+        permits.retain(|(principal, _)| blocking_state(principal, path, self.snapshot.now_ms).is_none());
+        permits
+    }
+
+    /// Does the same for those whose registration has expired too.
+    fn including_expired(&self, path: &str) -> Vec<(&'a v1::Principal, Rule)> {
         let now_ms = self.snapshot.now_ms;
         let resource = Resource::Secret { tenant: TENANT, path };
         let principals = self.snapshot.principals.value().into_iter().flat_map(|all| all.iter());
         let mut permits = Vec::new();
-        for principal in principals.filter(|principal| blocking_state(principal, path, now_ms).is_none()) {
+        for principal in principals.filter(|principal| blocking_state(principal, path, now_ms) != Some("suspended")) {
             // Nodes deny a request for which a policy cannot be evaluated.
             let mut rules = applicable_rules(self.set, principal, Action::Issue, Some(resource)).unwrap_or_default();
             rules.retain(|rule| !rule.is_expired(now_ms) && !self.is_for_namesake(rule, principal));
@@ -93,7 +100,7 @@ impl<'a> Permits<'a> {
         let mut missing = BTreeSet::new();
         for host in &hosts {
             let path = host_path(host);
-            let permits = self.for_path(&path).into_iter();
+            let permits = self.including_expired(&path).into_iter();
             let exact = permits.filter(|(_, rule)| rule.resource == format!("Secret::{path:?}"));
             missing.extend(exact.map(|(holder, _)| (host, &holder.name)));
         }
@@ -107,7 +114,7 @@ impl<'a> Permits<'a> {
             let item = Item::new(Kind::Certificate)
                 .principal(holder)
                 .report(format!(" has no valid certificate for {host}"))
-                .text("; check that symbolon cert runs there, or remove the policy if the server is gone");
+                .text("; check that symbolon cert runs there and that its registration has not expired, or remove the policy if the server is gone");
             item.command(Command::new("cert list"))
         };
         missing.into_iter().map(to_item).collect()

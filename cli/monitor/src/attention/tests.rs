@@ -194,6 +194,20 @@ fn denials_during_a_suspension_are_not_blamed_on_policies_afterwards() {
 }
 
 #[test]
+fn a_denial_despite_a_permit_is_not_blamed_on_policies() {
+    let request = LoggedRequest {
+        policies: vec!["permit  bot.cedar:1".to_owned()],
+        ..denials(1).remove(0)
+    };
+    assert!(
+        with_requests(&[])
+            .denial_reason(&request)
+            .describe()
+            .contains("consent")
+    );
+}
+
+#[test]
 fn an_alert_shows_for_15_minutes_and_says_if_only_one_log_has_it() {
     let alert = LoggedRequest {
         policies: vec!["alert: break glass".to_owned()],

@@ -1,5 +1,5 @@
-//! The values that are masked in a command's output: its secrets, which stay the same, and its tokens, which are renewed
-//! while it runs.
+//! The values that are masked in a command's output: its secrets, which stay the same, and its tokens and its
+//! certificate's key, which are renewed while it runs.
 
 use std::sync::Arc;
 
@@ -14,68 +14,88 @@ pub(crate) type ReplaceableValues = Arc<ArcSwap<MaskedValues>>;
 #[derive(Clone)]
 pub(crate) struct Masks {
     secrets: Arc<MaskedValues>,
-    tokens: Option<ReplaceableValues>,
+    renewed: Vec<ReplaceableValues>,
 }
 
 impl Masks {
-    pub(crate) fn new(secrets: MaskedValues, tokens: Option<ReplaceableValues>) -> Self {
+    pub(crate) fn new(secrets: MaskedValues, renewed: impl IntoIterator<Item = ReplaceableValues>) -> Self {
         Self {
             secrets: Arc::new(secrets),
-            tokens,
+            renewed: renewed.into_iter().collect(),
         }
     }
 
     /// Returns a new filter. Each output stream needs its own.
     pub(super) fn filter(&self) -> MaskFilter {
-        let token_filter = |tokens: &ReplaceableValues| (Arc::clone(tokens), tokens.load_full().stream(Mask::Short));
+        let to_pass = |values: &ReplaceableValues| Pass {
+            values: Arc::clone(values),
+            stream: values.load_full().stream(Mask::Short),
+            output: Zeroizing::default(),
+        };
         MaskFilter {
             secrets: self.secrets.stream(Mask::Short),
-            tokens: self.tokens.as_ref().map(token_filter),
-            without_tokens: Zeroizing::default(),
+            passes: self.renewed.iter().map(to_pass).collect(),
         }
     }
 }
 
-/// Masks first the tokens in one stream, and then the secrets. A renewal therefore never interrupts the search for a
-/// secret. The methods are those of [`Stream`].
+/// Masks first the renewed values in one stream, and then the secrets. A renewal therefore never interrupts the search for
+/// a secret. The methods are those of [`Stream`].
 pub(super) struct MaskFilter {
     secrets: Stream,
-    tokens: Option<(ReplaceableValues, Stream)>,
-    /// The output of the first pass, which is the input of the second.
-    without_tokens: Zeroizing<Vec<u8>>,
+    passes: Vec<Pass>,
+}
+
+/// The search for one set of renewed values.
+struct Pass {
+    values: ReplaceableValues,
+    stream: Stream,
+    /// The input of the next pass.
+    output: Zeroizing<Vec<u8>>,
+}
+
+impl Pass {
+    fn push(&mut self, input: &[u8]) {
+        self.output.clear();
+        self.stream.switch_to(&self.values.load(), &mut self.output);
+        self.stream.push(input, &mut self.output);
+    }
 }
 
 impl MaskFilter {
     pub(super) fn push(&mut self, input: &[u8], out: &mut Vec<u8>) {
-        let Some((tokens, stream)) = &mut self.tokens else {
-            return self.secrets.push(input, out);
-        };
-        self.without_tokens.clear();
-        stream.switch_to(&tokens.load(), &mut self.without_tokens);
-        stream.push(input, &mut self.without_tokens);
-        self.secrets.push(&self.without_tokens, out);
+        let mut input = input;
+        for pass in &mut self.passes {
+            pass.push(input);
+            input = &pass.output;
+        }
+        self.secrets.push(input, out);
     }
 
     pub(super) fn pause(&mut self, out: &mut Vec<u8>) {
-        if let Some((_, stream)) = &mut self.tokens {
-            self.without_tokens.clear();
-            stream.pause(&mut self.without_tokens);
-            self.secrets.push(&self.without_tokens, out);
+        let mut input: &[u8] = &[];
+        for pass in &mut self.passes {
+            pass.push(input);
+            pass.stream.pause(&mut pass.output);
+            input = &pass.output;
         }
+        self.secrets.push(input, out);
         self.secrets.pause(out);
     }
 
     pub(super) fn finish(mut self, out: &mut Vec<u8>) {
-        if let Some((_, stream)) = self.tokens {
-            self.without_tokens.clear();
-            stream.finish(&mut self.without_tokens);
-            self.secrets.push(&self.without_tokens, out);
+        let mut input = Zeroizing::<Vec<u8>>::default();
+        for mut pass in self.passes {
+            pass.push(&input);
+            pass.stream.finish(&mut pass.output);
+            input = pass.output;
         }
+        self.secrets.push(&input, out);
         self.secrets.finish(out);
     }
 
     pub(super) fn has_masked(&self) -> bool {
-        self.secrets.has_masked() || self.tokens.as_ref().is_some_and(|(_, stream)| stream.has_masked())
+        self.secrets.has_masked() || self.passes.iter().any(|pass| pass.stream.has_masked())
     }
 }
 
