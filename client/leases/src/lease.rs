@@ -44,6 +44,7 @@ pub struct Lease {
     password: Password,
     warnings: Vec<String>,
     ca_file: Option<CaFile>,
+    outlasts_gateways: bool,
 }
 
 impl Lease {
@@ -67,6 +68,7 @@ impl Lease {
             password: Password::random(),
             warnings: Vec::new(),
             ca_file: None,
+            outlasts_gateways: true,
         };
 
         let mut pauses = RETRY_DELAYS_MS.into_iter().map(Duration::from_millis);
@@ -135,6 +137,12 @@ impl Lease {
         self.ca_file = self.role.verification.clone().map(|written| CaFile { path, written });
     }
 
+    /// Makes [`Self::keep_renewed`] return after the TTL even if no gateway answers. By default it waits for one, because
+    /// open sessions still work, and a restarted program would get no lease.
+    pub fn end_with_ttl(&mut self) {
+        self.outlasts_gateways = false;
+    }
+
     async fn update_ca_file(&mut self) -> Result<(), Error> {
         let Some((file, verification)) = self.ca_file.as_mut().zip(self.role.verification.as_mut()) else {
             return Ok(());
@@ -156,6 +164,10 @@ impl Lease {
             checks.set_pause(with_jitter(check_interval).min(delay.saturating_sub(last_attempt.age())));
             let has_new_voucher = match checks.next(self.refresh_voucher()).await {
                 Outcome::Renewed(()) => true,
+                // A new permit would replace one that needs an approval.
+                Outcome::Denied(denial) if lacks_permit(&denial) => {
+                    return denial.next("get a new lease; if that needs an approval, it asks for one");
+                }
                 Outcome::Denied(denial) => return denial,
                 // The gateway decides how long the previous voucher counts.
                 Outcome::Failed(_) | Outcome::Lapsed(_) => false,
@@ -176,10 +188,14 @@ impl Lease {
             }
             let result = self.renew().await;
             let role = self.role();
+            let is_final = |error: &Error| match error.code {
+                Code::NoGateway => !self.outlasts_gateways,
+                // A gateway rejects an old voucher before it looks at the account, which it has locked by now.
+                _ => !has_new_voucher,
+            };
             match &result {
                 Err(error) if error.code == Code::LeaseOver => return error.clone(),
-                // A gateway rejects an old voucher before it looks at the account, which it has locked by now.
-                Err(error) if !has_new_voucher && error.code != Code::NoGateway && last_renewal.age() > ttl => {
+                Err(error) if is_final(error) && last_renewal.age() > ttl => {
                     let expiry = Error::new(Code::LeaseOver, "the lease could not be renewed within its TTL");
                     return expiry.because(error_line(error)).next("get a new one");
                 }
@@ -269,12 +285,21 @@ async fn read_role_with_voucher(client: &Client, lease_id: &LeaseId, purpose: &s
             Code::NotFound => Error::new(Code::NotFound, format!("there is no role {role}")).next(format!(
                 "symbolon lease roles; an operator can create one with: symbolon lease add {role} --like ACCOUNT"
             )),
-            Code::Denied => error.next(format!(
+            _ if lacks_permit(&error) => error.next(format!(
                 "an operator can grant access: symbolon allow WHO --read {path} --expires 90d"
             )),
             _ => error,
         })?;
     Ok((parse_record(&path, &opened)?, voucher))
+}
+
+/// Returns whether `error` is a denial whose advice, if it has any, is to permit the access. A suspension has its own.
+fn lacks_permit(error: &Error) -> bool {
+    error.code == Code::Denied
+        && error
+            .next
+            .as_ref()
+            .is_none_or(|next| next.starts_with("an operator can"))
 }
 
 /// Shortens a duration by a random amount, so that programs that started together drift apart.

@@ -52,14 +52,37 @@ const OPTIONS = {
   wait: SECONDS,
 } as const;
 
-/** Returns `options` if it has only the `allowed` members. A misspelled `ttl` must not make a secret permanent. */
+/**
+ * Returns a plain copy of `options`, which must have only the `allowed` members. A misspelled `ttl` must not make a secret
+ * permanent, and neither must one that is inherited or a getter.
+ */
 export function checkOptions<T extends object>(options: T, allowed: (keyof T & keyof typeof OPTIONS)[]): T {
   if (typeof options !== "object" || options === null) throw wrongType("options", options, "an object");
-  for (const [name, value] of Object.entries(options)) {
-    const known = allowed.find((option) => option === name);
-    if (!known) throw new UsageError("one of the options is unknown", `use only ${allowed.join(", ")}`);
-    const [expected, isValid] = OPTIONS[known];
-    if (value !== undefined && !isValid(value)) throw wrongType(name, value, expected);
+  if (Symbol.iterator in options || "then" in options || options instanceof Date) {
+    throw new UsageError("options cannot be a list, a date or a promise", `use an object with ${allowed.join(", ")}`);
   }
-  return options;
+  if (Object.keys(options).some((name) => !allowed.some((option) => option === name))) {
+    throw new UsageError("one of the options is unknown", `use only ${allowed.join(", ")}`);
+  }
+  const copy: Record<string, unknown> = {};
+  for (const name of allowed) {
+    const [[expected, isValid], value] = [OPTIONS[name], options[name]];
+    if (value === undefined || (name in Object.prototype && !hasOption(options, name))) continue;
+    if (!isValid(value)) throw wrongType(name, value, expected);
+    copy[name] = value;
+  }
+  return copy as T;
+}
+
+/** Returns whether `options` has or inherits `name`, other than from the prototype that all objects share. */
+function hasOption(options: object, name: string): boolean {
+  const parent: object | null = Object.getPrototypeOf(options);
+  return Object.hasOwn(options, name) || (parent !== null && parent !== Object.prototype && hasOption(parent, name));
+}
+
+/** Returns the variables as strings. A program that has replaced `process.env` can have other values in it. */
+export function environment(): Record<string, string> {
+  const variables = Object.entries<unknown>(process.env);
+  const isPrimitive = ([, value]: [string, unknown]) => ["string", "number", "boolean"].includes(typeof value);
+  return Object.fromEntries(variables.filter(isPrimitive).map(([name, value]) => [name, String(value)]));
 }

@@ -19,8 +19,8 @@ class Dispatcher {
 
   constructor() {
     this.#socket.on("data", () => this.#deliver()).unref();
-    // `process.exit` skips the native module's own cleanup.
-    process.once("exit", () => {
+    // `process.exit` skips the native module's own cleanup. A listener that calls it also skips the later listeners.
+    process.prependOnceListener("exit", () => {
       this.scope.close();
       this.scope.takeNotices().forEach((notice) => console.warn(`symbolon: ${notice}`));
     });

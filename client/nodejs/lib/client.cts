@@ -1,6 +1,6 @@
 /** The calls that programs make. */
 
-import { checkOptions, text, texts, toBytes, wrongType } from "./arguments.cjs";
+import { checkOptions, environment, text, texts, toBytes, wrongType } from "./arguments.cjs";
 import { dispatcher, type Outcome } from "./calls.cjs";
 import { UsageError } from "./errors.cjs";
 import { checked, type Session, type Value } from "./native.cjs";
@@ -103,8 +103,8 @@ export class Client {
 
   /** Reads the settings, but does not connect yet. */
   constructor(options: ClientOptions = {}) {
-    checkOptions(options, ["context", "endpoint", "identity", "timeout", "cache", "offline"]);
-    const config = JSON.stringify({ ...options, environment: process.env });
+    options = checkOptions(options, ["context", "endpoint", "identity", "timeout", "cache", "offline"]);
+    const config = JSON.stringify({ ...options, environment: environment() });
     this.#session = checked(() => dispatcher().scope.openSession(config));
     this.#hasCache = Boolean(options.cache?.length);
   }
@@ -112,7 +112,8 @@ export class Client {
   /** Reads a secret, or with `PATH#PART` one part of it. */
   async get(path: string, options: GetOptions = {}): Promise<Secret> {
     text("path", path);
-    const { purpose = "", version, fresh, signal } = checkOptions(options, [...ACCESS, "fresh", "version"]);
+    options = checkOptions(options, [...ACCESS, "fresh", "version"]);
+    const { purpose = "", version, fresh, signal } = options;
     const mayBeCached = this.#hasCache && version === undefined && !fresh && !signal?.aborted;
     const entry = mayBeCached ? this.#session.getCached(path, purpose) : null;
     return entry ? new Secret(path, ...entry) : (await this.#read([path], options))[0]!;
@@ -128,7 +129,7 @@ export class Client {
 
   /** Writes a new version, and returns its number. */
   async put(path: string, value: string | Uint8Array | Secret, options: PutOptions = {}): Promise<number> {
-    checkOptions(options, [...ACCESS, "cas", "ttl"]);
+    options = checkOptions(options, [...ACCESS, "cas", "ttl"]);
     return (await this.#call<number>("put", path, options, toBytes(value)))[0];
   }
 
@@ -158,7 +159,7 @@ export class Client {
 
   /** Returns a secret's versions, oldest first. It reads no value. */
   async history(path: string, options: CallOptions = {}): Promise<Version[]> {
-    checkOptions(options, ["signal"]);
+    options = checkOptions(options, ["signal"]);
     const [{ versions }] = await this.#call<{ versions: VersionFields[] }>("metadata", path, options);
     return versions.map(({ created_ms, expires_ms, ...fields }) => ({
       ...fields,
@@ -195,7 +196,7 @@ export class Client {
 
   /** Gets a JWT that identifies this program to an audience. */
   async token(audience: string, options: AccessOptions = {}): Promise<Token> {
-    checkOptions(options, [...ACCESS]);
+    options = checkOptions(options, [...ACCESS]);
     const [claims, [jwt]] = await this.#call<{ subject: string; expires: number }>("token", audience, options);
     return new Token(audience, claims, jwt!);
   }
@@ -229,7 +230,7 @@ export class Client {
   }
 
   async #setResolved(operation: string, file: string, options: LoadEnvFileOptions): Promise<string[]> {
-    const fields = { ...options, environment: process.env };
+    const fields = { ...options, environment: environment() };
     const [names, values] = await this.#call<string[]>(operation, file, fields);
     return setVariables(names.map((name, position) => [name, new Secret(name, undefined, values[position]!)]));
   }

@@ -124,14 +124,11 @@ export class Lease implements AsyncDisposable {
     return description ? fromDescription(JSON.parse(description)) : this.#end;
   }
 
-  /** Locks the account, and closes its sessions. */
+  /** Locks the account, and closes its sessions. If that fails, another call or the exit tries again. */
   async end(): Promise<void> {
-    try {
-      await dispatcher().call(this.#session, { operation: "end_lease", resource: this.#id });
-    } finally {
-      this.#end = this.ended;
-      dispatcher().scope.cancel(this.#id);
-    }
+    await dispatcher().call(this.#session, { operation: "end_lease", resource: this.#id });
+    this.#end = this.ended;
+    dispatcher().scope.cancel(this.#id);
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -1,10 +1,27 @@
 /** Values that cannot be printed by accident. */
 
+import { createHmac, randomBytes } from "node:crypto";
 import { TextDecoder } from "node:util";
 
 import { UsageError } from "./errors.cjs";
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+const FINGERPRINT = Symbol("fingerprint");
+const fingerprintKey = randomBytes(32);
+
+/** The property by which assertions such as `deepStrictEqual` tell two values apart. It means nothing outside this thread. */
+const FINGERPRINT_PROPERTY = {
+  enumerable: true,
+  get(this: Secret): string | undefined {
+    try {
+      return createHmac("sha256", fingerprintKey).update(this.exposeBytes()).digest("base64url");
+    } catch {
+      // A copy that a logger has made has this property, but no value.
+      return undefined;
+    }
+  },
+};
 
 /** A value, or the holder of one. */
 export type SecretSource = string | Uint8Array | { expose(): Uint8Array };
@@ -24,6 +41,7 @@ export class Secret {
     this.path = path;
     this.version = version;
     this.#value = typeof value === "string" || ArrayBuffer.isView(value) ? { expose: () => Buffer.from(value) } : value;
+    Object.defineProperty(this, FINGERPRINT, FINGERPRINT_PROPERTY);
   }
 
   /** Returns the value as text. */
@@ -53,17 +71,22 @@ export class Secret {
 
   /** Throws, because a placeholder that is sent in place of a key would fail far from its cause. */
   toString(): never {
-    throw new UsageError(`${this.toJSON()} cannot become part of a string`, "call expose() to get its value");
+    throw new UsageError(`<${labelOf(this)}> cannot become part of a string`, "call expose() to get its value");
   }
 
+  /** A program that receives this label, and then signs with it, must not get a key that others can guess. */
   toJSON(): string {
-    return `<Secret ${this.path}${this.version === undefined ? "" : ` v${this.version}`}>`;
+    return `<${labelOf(this)} #${randomBytes(16).toString("base64url")}>`;
   }
 
   /** @internal */
   [Symbol.for("nodejs.util.inspect.custom")](): string {
-    return this.toJSON();
+    return `<${labelOf(this)}>`;
   }
+}
+
+function labelOf({ path, version }: Secret): string {
+  return `Secret ${path}${version === undefined ? "" : ` v${version}`}`;
 }
 
 /** A JWT. */

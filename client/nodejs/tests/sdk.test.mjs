@@ -72,7 +72,11 @@ test("secrets are written, read, listed and deleted", async () => {
 
 test("nothing shows a value", async () => {
   const key = await symbolon.get("prod/stripe/key");
-  assert.equal(format(key, JSON.stringify(key)), '<Secret prod/stripe/key v1> "<Secret prod/stripe/key v1>"');
+  assert.equal(format(key), "<Secret prod/stripe/key v1>");
+  assert.match(JSON.stringify(key), /^"<Secret prod\/stripe\/key v1 #[\w-]{22}>"$/);
+  assert.notEqual(JSON.stringify(key), JSON.stringify(key));
+  assert.deepEqual(key, new symbolon.Secret("prod/stripe/key", 1, KEY));
+  assert.notDeepEqual(key, new symbolon.Secret("prod/stripe/key", 1, "other"));
   assert.ok(!inspect([key, structuredClone(key)], { showHidden: true, customInspect: false }).includes(KEY));
   assert.throws(() => `Bearer ${key}`, /expose\(\)/);
   assert.throws(() => "Bearer " + key, /expose\(\)/);
@@ -89,6 +93,8 @@ test("each mistake has its error and a next step", async () => {
     [symbolon.UsageError, "not negative", () => symbolon.get("prod/db", { version: -1 })],
     [symbolon.UsageError, "seconds", () => symbolon.put("js/a", KEY, { ttl: NaN })],
     [symbolon.UsageError, "cas, ttl", () => symbolon.put("js/a", KEY, { tll: 60 })],
+    [symbolon.UsageError, "versions", () => symbolon.undelete("js/a", [])],
+    [symbolon.UsageError, "identity", () => new symbolon.Client(Promise.resolve({ identity: "bot" }))],
     [symbolon.UsageError, "Uint8Array", () => symbolon.put("js/a", { KEY })],
     [symbolon.UsageError, "keep only its key", () => symbolon.put("js/a", KEY.repeat(100_000))],
     [symbolon.UsageError, "exposeBytes", () => binary.expose()],
@@ -101,6 +107,23 @@ test("each mistake has its error and a next step", async () => {
   }
   const env = { HOME: "/nonexistent" };
   await assert.rejects(runProgram('await symbolon.get("prod/db")', { env }), /ConfigurationError: no cluster/);
+});
+
+test("options may be getters, and variables numbers", async () => {
+  class Settings {
+    get identity() {
+      return `${WORK}/example`;
+    }
+    get cas() {
+      return 0;
+    }
+  }
+  assert.match((await new symbolon.Client(new Settings()).token("crm")).subject, /agent\/example/);
+  await assert.rejects(symbolon.put("prod/db", "other", new Settings()), symbolon.Conflict);
+  const { stdout } = await runProgram(`
+    process.env = { ...process.env, PORT: 3000, A: "symbolon:prod/db", DRONE_PULL_REQUEST_TITLE: "symbolon:prod/db" };
+    console.log(...await symbolon.resolveEnv())`);
+  assert.equal(stdout, "A\n");
 });
 
 test("a worker logs in as a pod with its own environment", async () => {
@@ -158,7 +181,8 @@ const OPEN_CALLS = `
 test("an exit with open calls ends the lease", async () => {
   let revokedCount = 0;
   for (let round = 0; round < ROUNDS; round++) {
-    const idle = 'await symbolon.watch("js/exits/"); console.log((await symbolon.lease("main/orders")).user)';
+    const idle = `process.on("exit", (code) => process.exit(code));
+      await symbolon.watch("js/exits/"); console.log((await symbolon.lease("main/orders")).user)`;
     const { stdout, stderr } = await runProgram(round % 2 ? idle : `${OPEN_CALLS} console.log(user); process.exit(0)`);
     // On a busy machine, a revocation may take longer than an exit waits. The program then says so.
     if (stderr.includes("was not revoked at exit")) continue;

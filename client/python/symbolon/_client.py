@@ -8,6 +8,7 @@ from typing import Any, Concatenate, Self, cast
 
 from . import _native, _requests
 from ._calls import Call, run
+from ._frames import hides_variables
 from ._requests import Duration
 from ._resources import Lease, Watch
 from ._values import Metadata, Secret, Token, Version
@@ -18,6 +19,7 @@ class ClientBase:
 
     _own_session: _native.Session | None = None
 
+    @hides_variables
     def __init__(
         self,
         *,
@@ -71,7 +73,7 @@ def on_default_client[C: ClientBase, **P, T](kind: type[C], method: Callable[Con
     async def call_async(*arguments: P.args, **options: P.kwargs) -> Any:
         return await call(*arguments, **options)
 
-    function: Any = call_async if inspect.iscoroutinefunction(method) else call
+    function: Any = hides_variables(call_async if inspect.iscoroutinefunction(method) else call)
     function.__name__ = function.__qualname__ = method.__name__
     function.__module__ = kind.__module__.removesuffix("._client")
     function.__doc__ = method.__doc__
@@ -119,6 +121,7 @@ class Client(ClientBase):
         """
         return run(self._session, _requests.get_many(paths, purpose, wait, fresh, skip_missing))
 
+    @hides_variables
     def put(
         self,
         path: str,
@@ -164,6 +167,7 @@ class Client(ClientBase):
         """Returns the path of each secret in a folder, by the name of its environment variable."""
         return run(self._session, _requests.variables(folder))
 
+    @hides_variables
     def load_env(
         self, folder: str, *, override: bool = True, purpose: str = "", wait: Duration | None = None
     ) -> builtins.list[str]:
@@ -173,6 +177,7 @@ class Client(ClientBase):
         secrets = self.get_many(paths.values(), purpose=purpose, wait=wait, skip_missing=True)
         return _requests.set_folder_variables(paths, secrets)
 
+    @hides_variables
     def load_env_file(
         self,
         file: str | os.PathLike[str] = ".env",
@@ -185,6 +190,7 @@ class Client(ClientBase):
         call = _requests.read_env_file(file, override, purpose, wait)
         return _requests.set_variables(run(self._session, call))
 
+    @hides_variables
     def resolve_env(self, *, purpose: str = "", wait: Duration | None = None) -> builtins.list[str]:
         """Replaces each `symbolon:PATH` in `os.environ` with that secret, and returns the names of those variables."""
         return _requests.set_variables(run(self._session, _requests.resolve(os.environ, purpose, wait)))

@@ -3,7 +3,9 @@
 No running thread may refer to this module's names, or they would never be destroyed.
 """
 
+import atexit
 import os
+import sys
 
 from ._calls import scope
 
@@ -20,3 +22,5 @@ class _LeaseEnder:
 
 
 _lease_ender = _LeaseEnder()
+# Python destroys only the modules that it lists, and a test may have removed this one from that list.
+atexit.register(sys.modules.setdefault, f"{__name__}_{id(scope)}", sys.modules[__name__])

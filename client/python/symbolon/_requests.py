@@ -67,11 +67,11 @@ def _inherited_fakes() -> dict[str, str]:
     """Returns the count of the parent's fakes. A child of multiprocessing's fork server has an older environment."""
     module = sys.modules.get("multiprocessing.process")
     count = module.current_process()._config.get(FAKE_COUNT_VARIABLE) if module else None
-    return {FAKE_COUNT_VARIABLE: str(count)} if count else {}
+    return {FAKE_COUNT_VARIABLE: str(count)} if count is not None else {}
 
 
 def is_under_fake() -> bool:
-    return bool(os.environ.get(FAKE_COUNT_VARIABLE) or _inherited_fakes())
+    return (_inherited_fakes() or os.environ).get(FAKE_COUNT_VARIABLE, "") not in ("", "0")
 
 
 def _time(milliseconds: int) -> datetime:

@@ -3,6 +3,7 @@
 import json
 import logging
 import os
+import threading
 import weakref
 from typing import Any
 from urllib.parse import urlencode
@@ -20,6 +21,7 @@ class _WatchBase:
         self._id = watch_id
         self._process = os.getpid()
         self._last_index = 0
+        self._lock = threading.Lock()
         self._finalizer = weakref.finalize(self, scope.cancel, watch_id)
         # Closing the watch at exit would wake its thread while the interpreter shuts down.
         self._finalizer.atexit = False
@@ -34,10 +36,14 @@ class _WatchBase:
         return Call({"operation": "next_change", "resource": self._id, "after": self._last_index}, self._receive)
 
     def _receive(self, fields: dict[str, Any] | None, _: list[_native.Value]) -> Change | None:
-        if fields is None:
-            return None
-        self._last_index = fields["index"]
-        return Change(**fields)
+        return None if fields is None else Change(**fields)
+
+    def _claim(self, change: Change) -> bool:
+        """Returns whether `change` is for this caller, and not one that another thread or task has already got."""
+        with self._lock:
+            is_new = change.index > self._last_index
+            self._last_index = max(self._last_index, change.index)
+            return is_new
 
 
 class Watch(_WatchBase):
@@ -47,10 +53,10 @@ class Watch(_WatchBase):
         return self
 
     def __next__(self) -> Change:
-        change = run(self._session, self._next_change())
-        if change is None:
-            raise StopIteration
-        return change
+        while change := run(self._session, self._next_change()):
+            if self._claim(change):
+                return change
+        raise StopIteration
 
     def __enter__(self) -> Watch:
         return self
@@ -66,10 +72,10 @@ class AsyncWatch(_WatchBase):
         return self
 
     async def __anext__(self) -> Change:
-        change = await run_async(self._session, self._next_change())
-        if change is None:
-            raise StopAsyncIteration
-        return change
+        while change := await run_async(self._session, self._next_change()):
+            if self._claim(change):
+                return change
+        raise StopAsyncIteration
 
     async def __aenter__(self) -> AsyncWatch:
         return self
@@ -116,7 +122,7 @@ class _LeaseBase:
         return Call({"operation": "end_lease", "resource": self._id}, lambda *_: None)
 
     def _forget(self) -> None:
-        """Frees a lease whose revocation has finished. The exit waits for one that was interrupted."""
+        """Frees a lease that was revoked. The exit completes a revocation that has failed or was interrupted."""
         self._end = self.ended
         scope.cancel(self._id)
 
@@ -132,11 +138,7 @@ class Lease(_LeaseBase):
 
     def end(self) -> None:
         """Locks the account, and closes its sessions. In a forked child, this does nothing."""
-        try:
-            run(self._session, self._revocation())
-        except SymbolonError:
-            self._forget()
-            raise
+        run(self._session, self._revocation())
         self._forget()
 
     def __enter__(self) -> Lease:
@@ -154,11 +156,7 @@ class AsyncLease(_LeaseBase):
 
     async def end(self) -> None:
         """Locks the account, and closes its sessions. In a forked child, this does nothing."""
-        try:
-            await run_async(self._session, self._revocation())
-        except SymbolonError:
-            self._forget()
-            raise
+        await run_async(self._session, self._revocation())
         self._forget()
 
     async def __aenter__(self) -> AsyncLease:

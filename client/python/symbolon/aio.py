@@ -8,6 +8,7 @@ from typing import Any
 from . import _native, _requests
 from ._calls import Call, run_async
 from ._client import ClientBase, on_default_client
+from ._frames import hides_variables
 from ._requests import Duration
 from ._resources import AsyncLease as Lease
 from ._resources import AsyncWatch as Watch
@@ -103,6 +104,7 @@ class Client(ClientBase):
         """
         return await run_async(self._session, _requests.get_many(paths, purpose, wait, fresh, skip_missing))
 
+    @hides_variables
     async def put(
         self,
         path: str,
@@ -148,6 +150,7 @@ class Client(ClientBase):
         """Returns the path of each secret in a folder, by the name of its environment variable."""
         return await run_async(self._session, _requests.variables(folder))
 
+    @hides_variables
     async def load_env(
         self, folder: str, *, override: bool = True, purpose: str = "", wait: Duration | None = None
     ) -> builtins.list[str]:
@@ -157,6 +160,7 @@ class Client(ClientBase):
         secrets = await self.get_many(paths.values(), purpose=purpose, wait=wait, skip_missing=True)
         return _requests.set_folder_variables(paths, secrets)
 
+    @hides_variables
     async def load_env_file(
         self,
         file: str | os.PathLike[str] = ".env",
@@ -169,6 +173,7 @@ class Client(ClientBase):
         call = _requests.read_env_file(file, override, purpose, wait)
         return _requests.set_variables(await run_async(self._session, call))
 
+    @hides_variables
     async def resolve_env(self, *, purpose: str = "", wait: Duration | None = None) -> builtins.list[str]:
         """Replaces each `symbolon:PATH` in `os.environ` with that secret, and returns the names of those variables."""
         return _requests.set_variables(await run_async(self._session, _requests.resolve(os.environ, purpose, wait)))

@@ -1,12 +1,13 @@
 """Fills pydantic settings from the secrets in a folder. It needs the package pydantic-settings."""
 
+import functools
 import logging
 import os
 import re
 import sys
 from collections.abc import Iterable
 from enum import Enum
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from pydantic.fields import FieldInfo
 from pydantic_settings import (
@@ -23,6 +24,7 @@ from . import _requests
 from ._calls import run
 from ._client import _default_session
 from ._env_files import Reference, Template, read_templates
+from ._frames import hides_variables
 from ._native import is_written_by_contributors
 
 # The function is in another module in each version of pydantic-settings, but always known to this one.
@@ -176,6 +178,7 @@ class Source(EnvSettingsSource):
     def _load_env_vars(self) -> dict[str, str | None]:
         return {}
 
+    @hides_variables
     def __call__(self) -> dict[str, Any]:
         names = _missing_names(self, self.current_state)
         if not names:
@@ -270,6 +273,13 @@ class Settings(BaseSettings):
     model_config = SettingsConfigDict(hide_input_in_errors=True)
     _symbolon_folder: ClassVar[str | None] = None
     _symbolon_client: ClassVar[symbolon.Client | None] = None
+
+    if not TYPE_CHECKING:
+
+        @hides_variables
+        @functools.wraps(BaseSettings.__init__)
+        def __init__(self, /, *arguments: Any, **options: Any) -> None:
+            super().__init__(*arguments, **options)
 
     def __init_subclass__(
         cls, folder: str | None = None, client: symbolon.Client | None = None, **options: Any

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._calls import checked, scope
+from ._frames import hides_variables
 from ._requests import FAKE_COUNT_VARIABLE, text, value_bytes
 from ._values import Secret
 from .errors import Denied, SymbolonError, UsageError
@@ -58,6 +59,7 @@ class FakeCluster:
     def __exit__(self, *_: object) -> None:
         self.uninstall()
 
+    @hides_variables
     def put(self, path: str, value: str | bytes | Secret) -> int:
         """Writes a new version as somebody else would, and returns its number."""
         return int(self._control("put", value_bytes(value), path=text("path", path)))
@@ -85,7 +87,7 @@ class FakeCluster:
         """Counts the installed fakes in the environment, so that child processes refuse the real cluster."""
         # Each new process of multiprocessing gets a copy of this dictionary.
         inherited = vars(multiprocessing.current_process())["_config"]
-        count = max(int(os.environ.pop(FAKE_COUNT_VARIABLE, None) or 0), inherited.get(FAKE_COUNT_VARIABLE, 0))
+        count = inherited.get(FAKE_COUNT_VARIABLE, int(os.environ.pop(FAKE_COUNT_VARIABLE, None) or 0))
         count = inherited[FAKE_COUNT_VARIABLE] = max(count + is_installed - self._is_installed, 0)
         self._is_installed = is_installed
         if count > 0:

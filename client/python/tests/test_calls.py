@@ -67,6 +67,38 @@ class Calls(unittest.TestCase):
         for use in [lambda: f"Bearer {key}", lambda: "Bearer " + key, lambda: pickle.dumps(key)]:
             self.assertRaisesRegex(symbolon.UsageError, r"expose\(\)", use)
 
+    def test_no_frame_of_an_error_holds_a_value(self):
+        symbolon.put("py/frames/key", KEY)
+        symbolon.put("py/frames/store", b"a\0b")
+        identity = (WORK / "example").read_text()
+
+        class Shop(Settings, folder="py/frames"):
+            key: list[str]
+
+        for mistake in [
+            lambda: symbolon.load_env("py/frames"),
+            lambda: symbolon.put("py/frames/key", KEY, cas=0),
+            lambda: asyncio.run(symbolon.aio.put("py/frames/key", KEY, cas=0)),
+            lambda: symbolon.Client(identity=identity, endpoint="mistyped"),
+            Shop,
+        ]:
+            try:
+                mistake()
+            except (symbolon.SymbolonError, ValueError) as error:
+                frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+            variables = repr([dict(frame.f_locals) for frame in frames if frame.f_code.co_filename != __file__])
+            self.assertTrue(KEY not in variables and identity.splitlines()[-2] not in variables, variables)
+
+    def test_two_readers_of_a_watch_get_different_changes(self):
+        async def main():
+            async with symbolon.aio.watch("py/readers/") as changes:
+                readers = asyncio.gather(anext(changes), anext(changes))
+                for name in "ab":
+                    await symbolon.aio.put(f"py/readers/{name}", "1")
+                return sorted(change.path for change in await readers)
+
+        self.assertEqual(asyncio.run(main()), ["py/readers/a", "py/readers/b"])
+
     def test_each_mistake_has_its_error_and_a_next_step(self):
         symbolon.put("py/binary", b"\xff" + KEY.encode())
         binary, stranger = symbolon.get("py/binary"), symbolon.Client(identity=WORK / new_agent("--read other/"))

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import signal
 import ssl
 import unittest
 
@@ -44,6 +45,14 @@ class Leases(unittest.TestCase):
         user, *rest = finish(program).split()
         self.assertEqual((rest, can_log_in(user)), (["100", "644"], False))
 
+    def test_the_exit_ends_a_lease_although_a_test_has_removed_the_modules(self):
+        program = start("""
+            import sys
+            for name in [name for name in sys.modules if name.startswith("symbolon")]:
+                del sys.modules[name]
+            print(symbolon.lease("main/orders").user)""")
+        self.assertFalse(can_log_in(finish(program).strip()))
+
     def test_asyncpg_connects_under_sqlalchemy(self):
         async def main():
             async with symbolon.aio.lease("main/orders") as db:
@@ -64,3 +73,18 @@ class Leases(unittest.TestCase):
             # The program makes no call meanwhile.
             eventually(lambda: "has ended" in str(logs.output))
         self.assertIn("suspended", str(db.ended))
+        self.assertNotIn("symbolon allow", db.ended.next)
+
+    @unittest.skipUnless(os.environ.get("STOP_NODES"), "it pauses the gateway, which other tests need")
+    def test_without_the_gateway_a_lease_ends_with_its_ttl_and_a_second_end_revokes(self):
+        shell("SSL_CERT_FILE=ca.pem symbolon lease add main/short --like shop --for 30s --yes")
+        db, short = symbolon.lease("main/orders"), symbolon.lease("main/short")
+        gateway = int(os.environ["GATEWAY_PROCESS"])
+        os.kill(gateway, signal.SIGSTOP)
+        try:
+            self.assertRaises(symbolon.Unavailable, db.end)
+            eventually(lambda: short.ended, 180)
+        finally:
+            os.kill(gateway, signal.SIGCONT)
+        db.end()
+        self.assertFalse(can_log_in(db.user))

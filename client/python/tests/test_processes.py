@@ -144,6 +144,21 @@ psycopg.connect(db.url().expose()).close()
         program.send_signal(signal.SIGCONT)
         self.assertEqual(finish(program), f"{KEY} 3\n")
 
+    @unittest.skipUnless(os.environ.get("LONG"), "it waits for most of a minute")
+    def test_a_long_pause_is_no_outage(self):
+        program = start("""
+            client = symbolon.Client(cache=["prod"], offline=600)
+            print(client.get("prod/db").version)
+            input()
+            client.get("prod/db")""")
+        program.stdout.readline()
+        program.send_signal(signal.SIGSTOP)
+        time.sleep(45)
+        program.send_signal(signal.SIGCONT)
+        time.sleep(3)
+        program.stdin.write("\n")
+        self.assertEqual(finish(program), "")
+
     @unittest.skipUnless(os.environ.get("LONG"), "it waits for more than a minute")
     def test_an_idle_client_closes_its_connections(self):
         program = start("print(symbolon.get('prod/db')); input(); symbolon.get('prod/db')")

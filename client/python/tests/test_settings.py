@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import symbolon
+from pydantic_settings import BaseSettings
 from support import KEY, WORK, new_agent, shell
 from symbolon.pydantic import Settings
 
@@ -212,6 +213,16 @@ class References(unittest.TestCase):
         self.assertEqual(keys, ["staging", "staging", KEY])
         os.environ.update(stage="py", KEY="symbolon:prod/stripe/key")
         self.assertRaisesRegex(symbolon.UsageError, "path in KEY", Shop)
+
+    def test_a_later_base_class_keeps_its_constructor(self):
+        class Common(BaseSettings):
+            def __init__(self, **options):
+                super().__init__(key="from the base", **options)
+
+        class Shop(Settings, Common, folder="prod/stripe"):
+            key: str
+
+        self.assertEqual(Shop().key, "from the base")
 
     def test_a_path_from_a_pipe_does_not_follow_an_overridden_value(self):
         pipe = WORK / "stage.env"

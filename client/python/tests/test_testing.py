@@ -155,6 +155,16 @@ class OtherProcesses(unittest.TestCase):
             symbolon.get("prod/stripe/key")""")
         self.assertIn("an address must begin", finish(program, code=1))
 
+    def test_a_fork_server_that_was_started_under_a_fake_refuses_nothing_afterwards(self):
+        source = """
+            import multiprocessing, symbolon.testing
+            context = multiprocessing.get_context("forkserver")
+            with symbolon.testing.FakeCluster(), context.Pool(1) as pool:
+                pool.apply(int)
+            with context.Pool(1) as pool:
+                print(pool.apply(eval, ["__import__('symbolon').list()"]))"""
+        self.assertIn("prod/", finish(start(source)))
+
     def test_a_child_of_an_older_fork_server_refuses_it_too(self):
         source = """
             import multiprocessing, symbolon.testing

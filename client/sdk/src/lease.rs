@@ -48,6 +48,8 @@ struct Ending {
     reason: Option<Error>,
     /// The result of the revocation, once that has finished.
     revocation: Option<Result<(), Error>>,
+    /// The number of attempts at it that have finished.
+    attempt_count: u64,
 }
 
 impl Lease {
@@ -85,6 +87,7 @@ impl Lease {
             stop,
             ending,
         };
+        account.end_with_ttl();
         if let Some(path) = lease.ca_file() {
             account.maintain_ca_file(path.to_owned());
         }
@@ -121,6 +124,7 @@ impl Lease {
             report.send_replace(Ending {
                 reason: Some(reason),
                 revocation: Some(Ok(())),
+                attempt_count: 1,
             });
         });
         Self {
@@ -146,11 +150,15 @@ impl Lease {
         self.ending.borrow().reason.clone()
     }
 
-    /// Locks the account and closes its sessions. If that fails, the account expires after its TTL.
+    /// Locks the account and closes its sessions. If that fails, another call tries again, and otherwise the account
+    /// expires after its TTL.
     pub async fn end(&self) -> Result<(), Error> {
-        self.stop.send_replace(());
         let mut ending = self.ending.clone();
-        let finished = ending.wait_for(|ending| ending.revocation.is_some()).await;
+        let earlier_count = ending.borrow().attempt_count;
+        self.stop.send_replace(());
+        let finished = ending
+            .wait_for(|ending| matches!(ending.revocation, Some(Ok(()))) || ending.attempt_count > earlier_count)
+            .await;
         let revocation = finished.ok().and_then(|ending| ending.revocation.clone());
         revocation.unwrap_or_else(|| Err(local("the runtime stopped before the lease was revoked")))
     }
@@ -178,7 +186,8 @@ fn ended_by_program() -> Error {
     Error::new(Code::LeaseOver, "the program has ended the lease").next("get a new one")
 }
 
-/// Renews `account` until it cannot continue or `stopped` says so, and then revokes it.
+/// Renews `account` until it cannot continue or `stopped` says so, and then revokes it. If that fails, each further
+/// message tries again.
 async fn maintain(
     mut account: symbolon_leases::lease::Lease,
     rights: Rights,
@@ -195,14 +204,24 @@ async fn maintain(
         _ = stopped.changed() => ended_by_program(),
     };
     report.send_modify(|ending| ending.reason = Some(reason));
-    let revocation = match account.revoke().await {
-        Err(error) if error.code != Code::LeaseOver => Err(explain(error).because(format!(
-            "the account {} stays usable until its TTL ends",
-            account.user()
-        ))),
-        _ => Ok(()),
-    };
-    report.send_modify(|ending| ending.revocation = Some(revocation));
+    loop {
+        let revocation = match account.revoke().await {
+            Err(error) if error.code != Code::LeaseOver => Err(explain(error).because(format!(
+                "the account {} can stay usable until its TTL has ended and a gateway answers",
+                account.user()
+            ))),
+            _ => Ok(()),
+        };
+        let is_revoked = revocation.is_ok();
+        // This attempt answers the calls that have come during it.
+        stopped.mark_unchanged();
+        report.send_modify(|ending| {
+            (ending.revocation, ending.attempt_count) = (Some(revocation), ending.attempt_count + 1)
+        });
+        if is_revoked || stopped.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Returns a lease's `url` with another scheme, such as SQLAlchemy's `postgresql+asyncpg`. A driver that knows none of

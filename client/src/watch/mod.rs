@@ -163,11 +163,11 @@ impl Watch {
     /// [`Code::Overloaded`] if too many watches wait. [`Code::NoQuorum`] or [`Code::NotFresh`] if t nodes have not
     /// agreed on anything for [`WATCH_STALLED_AFTER`]; another call continues the watch.
     pub async fn next(&mut self) -> Result<Change, Error> {
-        if self.last_waited_at.elapsed() > 5 * WAKE_INTERVAL {
-            // No node was asked while no caller waited.
-            self.advanced_at = Instant::now();
-        }
         loop {
+            if self.last_waited_at.elapsed() > 5 * WAKE_INTERVAL {
+                // No node was asked while no caller waited, or while the process was frozen.
+                self.advanced_at = Instant::now();
+            }
             self.last_waited_at = Instant::now();
             self.follow_roster();
             self.check_no_gap()?;

@@ -243,22 +243,16 @@ fn continues_path(letter: char) -> bool {
 /// able to request a secret that way, or to stop the program.
 #[must_use]
 pub fn is_written_by_contributors(name: &str) -> bool {
-    let prefixes = [
-        "CI_COMMIT_",
-        "CI_MERGE_REQUEST_",
-        "GERRIT_CHANGE_",
-        "GIT_AUTHOR_",
-        "GIT_COMMITTER_",
-        "ghprb",
-    ];
-    let names = [
-        "BUILDKITE_MESSAGE",
-        "BUILD_SOURCEVERSIONMESSAGE",
-        "CHANGE_TITLE",
-        "PR_BODY",
-        "PR_TITLE",
-    ];
-    prefixes.iter().any(|prefix| name.starts_with(prefix)) || names.contains(&name) || name.ends_with("COMMIT_MESSAGE")
+    const PREFIXES: &str = "APPVEYOR_PULL_REQUEST_ APPVEYOR_REPO_COMMIT_ BUILDKITE_BUILD_AUTHOR BUILDKITE_BUILD_CREATOR \
+        BUILD_REQUESTEDFOR BUILD_SOURCEVERSION CHANGE_AUTHOR CIRRUS_CHANGE_ CIRRUS_PR_ CI_COMMIT_ CI_EXTERNAL_PULL_REQUEST_ \
+        CI_MERGE_REQUEST_ CI_PREV_COMMIT_ DRONE_COMMIT_ GERRIT_CHANGE_ GERRIT_EVENT_ GERRIT_PATCHSET_ GERRIT_TOPIC GIT_AUTHOR_ \
+        GIT_CLONE_COMMIT_ GIT_COMMITTER_ VERCEL_GIT_COMMIT_ ghprb gitlabMergeRequest gitlabTriggerPhrase gitlabUserName";
+    const ENDINGS: &str = "COMMIT_AUTHOR COMMIT_MESSAGE PR_BODY PR_TITLE PULL_REQUEST_BODY PULL_REQUEST_TITLE";
+    const NAMES: &str = "BITRISE_GIT_MESSAGE BUILDKITE_MESSAGE CHANGE_TITLE GITLAB_USER_NAME RAILWAY_GIT_AUTHOR \
+        SEMAPHORE_GIT_PR_NAME";
+    PREFIXES.split(' ').any(|prefix| name.starts_with(prefix))
+        || ENDINGS.split(' ').any(|ending| name.ends_with(ending))
+        || NAMES.split(' ').any(|other| other == name)
 }
 
 fn unresolvable(name: &str) -> Error {
