@@ -81,7 +81,7 @@ impl Directory {
             );
             return Err(Error::new(Code::Exists, message).next("move it away, or choose another directory"));
         }
-        // Giving them the key instead would let the directory's owner choose who gets it.
+        // Root must name the key's owner. If that were inferred from the directory, its owner could choose who gets the key.
         if let Some(user_id) = directory.other_maintainer().filter(|_| key_owner.is_none()) {
             let message = format!(
                 "{} belongs to the user {user_id}, who would lose its key",

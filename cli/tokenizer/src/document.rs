@@ -169,7 +169,7 @@ impl Document {
     }
 
     /// Keeps the names of the records from being looked for in texts, if the `subject` of their request ends with a word
-    /// such as `medications`. After one such as `conditions`, only their ordinary words are not.
+    /// such as `medications`. For a word such as `conditions`, the names are looked for, but their ordinary words are not.
     pub fn note_subject(&mut self, subject: &str) {
         let words = field_words(subject);
         let has_any = |others: [&str; 3]| words.iter().any(|word| others.contains(&&**word));

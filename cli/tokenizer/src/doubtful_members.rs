@@ -196,7 +196,7 @@ impl Planner<'_> {
     pub(crate) fn remove_undecided(&mut self, place: Place<'_>, has_doubtful_id: bool, counts: &Counts) -> Part {
         self.appearances.truncate(counts.appearances);
         let mut fields = self.fields.split_off(counts.fields.min(self.fields.len()));
-        // As their own name, it is also found in other spellings.
+        // Only a person's own name is also looked for in other spellings, so treat these names as such.
         fields.iter_mut().for_each(|field| field.is_about_other = false);
         let removed_values = self
             .removed_values

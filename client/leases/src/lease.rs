@@ -137,7 +137,7 @@ impl Lease {
         self.ca_file = self.role.verification.clone().map(|written| CaFile { path, written });
     }
 
-    /// Makes [`Self::keep_renewed`] return after the TTL even if no gateway answers. By default it waits for one, because
+    /// Makes [`Self::keep_renewed`] return after the TTL even if no gateway answers. By default it keeps waiting, because
     /// open sessions still work, and a restarted program would get no lease.
     pub fn end_with_ttl(&mut self) {
         self.outlasts_gateways = false;
@@ -164,9 +164,9 @@ impl Lease {
             checks.set_pause(with_jitter(check_interval).min(delay.saturating_sub(last_attempt.age())));
             let has_new_voucher = match checks.next(self.refresh_voucher()).await {
                 Outcome::Renewed(()) => true,
-                // A new permit would replace one that needs an approval.
+                // Advising `symbolon allow` here could remove the need for an approval that has just ended.
                 Outcome::Denied(denial) if lacks_permit(&denial) => {
-                    return denial.next("get a new lease; if that needs an approval, it asks for one");
+                    return denial.next("get a new lease, which also requests any approval that it needs");
                 }
                 Outcome::Denied(denial) => return denial,
                 // The gateway decides how long the previous voucher counts.

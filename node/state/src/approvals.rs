@@ -333,7 +333,7 @@ pub(crate) fn withdraw_after_rekey(records: &mut (impl Records + ?Sized), approv
     Ok(())
 }
 
-/// Removes the items that `should_remove` selects from the approvals that `applies_to` selects, whoever holds them.
+/// Removes the items that `should_remove` selects from the approvals that `applies_to` selects, for all holders.
 fn withdraw_everywhere(
     records: &mut (impl Records + ?Sized),
     applies_to: impl Fn(&v1::Approval) -> bool,

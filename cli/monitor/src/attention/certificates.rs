@@ -60,7 +60,7 @@ impl<'a> Permits<'a> {
         permits
     }
 
-    /// Does the same for those whose registration has expired too.
+    /// Like [`Self::for_path`], but includes the principals whose registration has expired.
     fn including_expired(&self, path: &str) -> Vec<(&'a v1::Principal, Rule)> {
         let now_ms = self.snapshot.now_ms;
         let resource = Resource::Secret { tenant: TENANT, path };

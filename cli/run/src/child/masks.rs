@@ -46,7 +46,7 @@ pub(super) struct MaskFilter {
     passes: Vec<Pass>,
 }
 
-/// The search for one set of renewed values.
+/// Masks one set of renewed values.
 struct Pass {
     values: ReplaceableValues,
     stream: Stream,
