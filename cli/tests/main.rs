@@ -60,6 +60,7 @@ mod spiffe;
 mod stopped_while_waiting;
 mod tokenization;
 mod tokenized_apis;
+mod tokenized_dates;
 mod tokenized_files;
 mod tokenized_tools;
 mod tokenized_writes;

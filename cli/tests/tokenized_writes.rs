@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use crate::on_a_cluster::World;
 use crate::tokenized_apis::{Agent, Api, after};
 
-const JSON_HEAD: &str = "200 OK\r\ncontent-type: application/json";
+pub(crate) const JSON_HEAD: &str = "200 OK\r\ncontent-type: application/json";
 
 /// Lets the rule set pass every write, and starts an API and an agent behind it.
-fn start_writer(world: &World) -> (Api, Agent) {
+pub(crate) fn start_writer(world: &World) -> (Api, Agent) {
     world.expect_exit(
         0,
         r#"symbolon get data/research/rules --reveal | sed 's|^allow = .*|allow = ["POST /**", "PATCH /**"]|' |
@@ -581,86 +581,6 @@ async fn a_name_goes_only_into_a_note_that_is_known_to_be_its_persons() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shown_date_and_the_integer_of_another_run_are_not_stored() {
-    let world = World::with_rule_set(
-        "--key prod/clinic --rule 'doctor_id=id integer' --rule code=keep --rule dob=birthday --rule id=person \
-         --rule admitted=date",
-    )
-    .await;
-    let (api, agent) = start_writer(&world);
-    api.respond(
-        JSON_HEAD,
-        br#"{"id":77,"dob":"1980-05-15","doctor_id":8,"admitted":"2026-03-01T09:30:00Z"}"#,
-    );
-    let shown = agent.curl("$clinic/patients/77");
-    let patient: Value = serde_json::from_str(&shown[shown.find('{').unwrap()..=shown.rfind('}').unwrap()]).unwrap();
-    let birthday = patient["dob"].as_str().unwrap();
-    let admission = patient["admitted"].as_str().unwrap();
-    let stale_id = 428_191_000_124_101_u64;
-    let id = patient["id"].to_string().replace('"', "'");
-    for (body, expected) in [
-        (
-            json!({"id": patient["id"], "dob": birthday}),
-            ["403", "repeats the date"],
-        ),
-        (
-            json!({"sql": format!("UPDATE patients SET dob = '{birthday}' WHERE id = {id}")}),
-            ["403", "repeats the date"],
-        ),
-        (
-            json!({"id": patient["id"], "admitted": admission.replace('Z', "+00:00")}),
-            ["403", "repeats the date"],
-        ),
-        (
-            json!({"sql": "UPDATE patients SET dob = ? WHERE id = ?", "params": [birthday, 77]}),
-            ["403", "repeats the date"],
-        ),
-        (
-            json!({"id": patient["id"], "admitted": admission.replace("09:30", "14:00")}),
-            ["200", "OK"],
-        ),
-        (json!({"patient_id": 78, "admitted": admission}), ["200", "OK"]),
-        (
-            json!({"sql": "INSERT INTO visits VALUES ($1, $2::date)", "params": [77, admission], "patient_id": 77}),
-            ["403", "repeats the date"],
-        ),
-        (
-            json!({"id": patient["id"], "dob": format!("{birthday}+01:00")}),
-            ["403", "repeats the date"],
-        ),
-        (
-            json!({"sql": "WITH p AS (SELECT * FROM patients WHERE id = :id AND admitted >= :admitted) SELECT * FROM p", "params": {"id": 77, "admitted": admission}}),
-            ["200", "OK"],
-        ),
-        (
-            json!({"pipeline": [{"$match": {"patient_id": 77, "admitted": {"$gte": admission}}}]}),
-            ["200", "OK"],
-        ),
-        (
-            json!({"sql": "SELECT set_dob(id, :dob) FROM patients WHERE id = :id", "params": {"id": 77, "dob": birthday}}),
-            ["403", "repeats the date"],
-        ),
-        (json!({"dob": birthday}), ["200", "OK"]),
-        (
-            json!({"code": "E11", "referrer": stale_id}),
-            ["403", "has not given out"],
-        ),
-        (json!({"doctor_id": stale_id}), ["403", "has not given out"]),
-        (
-            json!({"sql": format!("DELETE FROM visits WHERE doctor_id <> {stale_id}")}),
-            ["403", "has not given out"],
-        ),
-        (
-            json!({"dob": "1990-01-02", "doctor_id": patient["doctor_id"], "code": stale_id}),
-            ["200", "OK"],
-        ),
-    ] {
-        fs::write(world.path("body.json"), body.to_string()).unwrap();
-        agent.expect("--json @body.json $clinic/patients", expected);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_name_reaches_no_procedure_and_no_patched_field_of_an_unknown_person() {
     let world = World::with_rule_set(
         "--key prod/clinic --rule covid-19-result=keep --rule status=keep --rule patient_id=person",
@@ -722,25 +642,6 @@ async fn a_name_reaches_no_procedure_and_no_patched_field_of_an_unknown_person()
     let query = json!({"sql": "SELECT strftime(?, dob) FROM patients WHERE name = ?", "params": ["%Y", name]});
     fs::write(world.path("body.json"), query.to_string()).unwrap();
     agent.expect("--json @body.json $clinic/query", ["200", "OK"]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_fhir_resource_is_not_written_back_with_its_moved_dates() {
-    let world = World::with_rule_set("--key prod/clinic").await;
-    world.expect_exit(0, "symbolon data add research --replace --like fhir --yes");
-    let (api, agent) = start_writer(&world);
-    api.respond(
-        JSON_HEAD,
-        br#"{"resourceType":"Condition","id":"c1","subject":{"reference":"Patient/p1"},"onsetDateTime":"2026-03-01"}"#,
-    );
-    let shown = agent.curl("$clinic/Condition");
-    let mut condition: Value =
-        serde_json::from_str(&shown[shown.find('{').unwrap()..=shown.rfind('}').unwrap()]).unwrap();
-    fs::write(world.path("body.json"), condition.to_string()).unwrap();
-    agent.expect("--json @body.json $clinic/Condition", ["403", "repeats the date"]);
-    condition["onsetDateTime"] = json!("2026-03-01");
-    fs::write(world.path("body.json"), condition.to_string()).unwrap();
-    agent.expect("--json @body.json $clinic/Condition", ["200", "OK"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -408,6 +408,7 @@ fn announce_changes(existing: &Rules, rules: &Rules) {
         ("allow", existing.allow != rules.allow),
         ("plain", existing.plain != rules.plain),
         ("writes", existing.writes != rules.writes),
+        ("new_dates", existing.new_dates != rules.new_dates),
         ("keep_positions", existing.keeps_positions != rules.keeps_positions),
         (
             "person_record",

@@ -30,6 +30,7 @@ mod stale_integers;
 mod update_expressions;
 mod write_conditions;
 mod write_scripts;
+mod written_dates;
 mod written_fields;
 mod written_notes;
 

@@ -86,7 +86,7 @@ impl Session {
 
     /// Fails if a write would store the stand-in of a date for the person in whose record it was shown.
     fn check_shown_dates(&self, origin: &Origin) -> Result<(), Error> {
-        let (tokenizer, dates) = (self.tokenizer.lock(), &origin.unsafe_fields.shown_dates);
+        let (tokenizer, dates) = (self.tokenizer.lock(), &origin.unsafe_fields.dates.repeated);
         if dates.is_empty() || tokenizer.keys().version() == KeyVersion::One {
             return Ok(());
         }
@@ -171,6 +171,19 @@ impl Session {
                      note; leave it out, or add the person's id, as in patient_id"
                 }
             }));
+        }
+        if let Some(field) = &origin.unsafe_fields.dates.unlisted_field
+            && tokenizer.keys().version() == KeyVersion::Two
+        {
+            let (place, entry) = match &*printable(field) {
+                "" => ("a field that it does not name".to_owned(), "*".to_owned()),
+                field => (format!("'{field}'"), field.to_owned()),
+            };
+            return Err(usage(format!(
+                "this request could store a date in {place}, and one that comes from a shifted date would be false; leave it out, \
+                 or if such dates are real, the user can add new_dates = [\"{entry}\"] at the top of the rules of {}",
+                self.rule_set()
+            )));
         }
         let is_checked = tokenizer.keys().version() == KeyVersion::Two && tokenizer.rules().have_person_numbers();
         let is_unknown =

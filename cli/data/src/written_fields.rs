@@ -1,6 +1,6 @@
 //! Finds the fields of a request that must not be stored as they are.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use symbolon_tokenizer::field_names::is_word_for_person;
 use symbolon_tokenizer::json::Value;
@@ -17,6 +17,7 @@ use crate::named_people::{
 use crate::update_expressions::updated_attributes;
 use crate::write_conditions::{has_conditions, may_be_abbreviation, reach_of_mutation, widens_selection};
 use crate::write_scripts::{defines_variables, is_write_command, is_write_script, names_in};
+use crate::written_dates::WrittenDates;
 use crate::written_notes::{NoteChecker, RecordOwners, WrittenNotes};
 
 /// The fields that have what a search looks for.
@@ -51,8 +52,7 @@ pub(crate) struct UnsafeFields {
     pub(crate) notes: WrittenNotes,
     /// A field that repeats a passage of a note in which a date was moved.
     pub(crate) with_moved_date: Option<String>,
-    /// The shifted dates that the write repeats, each with a field that it is written to.
-    pub(crate) shown_dates: BTreeMap<String, String>,
+    pub(crate) dates: WrittenDates,
 }
 
 /// Searches the parts of a request, as the program has written them.
@@ -69,6 +69,8 @@ pub(crate) struct FieldChecker<'a> {
     is_in_stored_document: bool,
     /// Whether the current value is for a placeholder of a statement, which says where it goes.
     is_parameter: bool,
+    /// Whether the current value is a `value` beside the name of its field, under which it has been checked.
+    has_named_target: bool,
     /// Whether the current value only selects records.
     is_in_condition: bool,
     /// Whether the current value is in a part of the request that stores nothing, such as the parameters of a query.
@@ -97,6 +99,7 @@ impl<'a> FieldChecker<'a> {
             personal_stand_in: restored.iter().find(is_personal).map(RestoredValue::stand_in),
             is_in_stored_document: false,
             is_parameter: false,
+            has_named_target: false,
             is_in_condition: false,
             is_in_read: false,
             has_checked_all_names: false,
@@ -285,7 +288,9 @@ impl<'a> FieldChecker<'a> {
                     });
                     // A plan can have `criteria` in prose.
                     self.is_in_condition |= has_conditions(name) && (name == "where" || value.as_text().is_none());
+                    self.has_named_target = name == "value" && !targets.is_empty() && matches!(value, Value::Scalar(_));
                     self.check_member(inner_field, value, is_embedded);
+                    self.has_named_target = false;
                     (self.is_parameter, self.is_in_condition) = outer_place;
                 }
                 self.is_in_read = was_in_read;
@@ -343,7 +348,7 @@ impl<'a> FieldChecker<'a> {
         if self.is_in_stored_document {
             return;
         }
-        for (field, value) in bound_values(statement, request, |field| self.tokenizer.may_have_date_in(field)) {
+        for (field, value) in bound_values(statement, request, |field| !has_conditions(field)) {
             self.check_dates(field, value);
         }
         let filled_statement = with_bound_values(statement, request);
@@ -540,7 +545,7 @@ impl<'a> FieldChecker<'a> {
 
     /// Notes a `text` that `field` must not store.
     fn check_kept(&mut self, field: &str, text: &str) {
-        self.check_date(Some(field), text);
+        self.check_date(Some(field), text, self.is_parameter || self.has_named_target);
         if self.restored.is_empty() {
             return;
         }
@@ -555,42 +560,44 @@ impl<'a> FieldChecker<'a> {
         }
     }
 
-    /// Notes a `text` that was shown in place of a date, if it goes to a `field` of dates or to an unknown one. A query can
-    /// call a function that stores it, but has no use for a false birthday.
-    fn check_date(&mut self, field: Option<&str>, text: &str) {
-        let (name, date) = (field.unwrap_or_default(), text.trim().trim_matches(['\'', '"']));
-        let may_be_date = date.len() <= NAME_BYTES_MAX && date.contains(char::is_numeric);
-        // Any other field can have a year or a Unix time by chance.
-        let is_stored_date = || match self.tokenizer.rules().have_rule_for(name) {
-            true => self.tokenizer.may_have_date_in(name),
-            false => date.parse::<i64>().is_err() && field.is_none_or(|name| self.tokenizer.may_have_date_in(name)),
-        };
-        if may_be_date
-            && !self.is_search
-            && !self.is_in_condition
-            && (!self.is_in_read || self.tokenizer.has_birthday_in(name))
-            && is_stored_date()
-            && self.tokenizer.people_with_moved_date(name, date).is_some()
-        {
-            self.found.shown_dates.insert(date.to_owned(), name.to_owned());
+    /// Notes a `text` that may be a false date. If it `has_other_field`, a statement or a neighbour says which field gets it.
+    fn check_date(&mut self, field: Option<&str>, text: &str, has_other_field: bool) {
+        if self.is_search || self.is_in_condition {
+            return;
+        }
+        let name = field.unwrap_or_default();
+        // A query can call a function that stores a date, but has no use for a false birthday.
+        if !self.is_in_read || self.tokenizer.has_birthday_in(name) {
+            self.found.dates.note_repeated(self.tokenizer, field, text);
+        }
+        if !self.is_in_read && !has_other_field {
+            self.found.dates.note_unlisted(self.tokenizer, name, text);
         }
     }
 
     fn check_stored_dates(&mut self, values: &[StoredValue]) {
         for value in values {
-            value
-                .literals
-                .iter()
-                .for_each(|literal| self.check_date(value.column.as_deref(), literal));
+            for literal in &value.literals {
+                self.check_date(value.column.as_deref(), literal, false);
+            }
         }
     }
 
-    /// Checks the dates in a `value` that a driver may have put into a list, or into an object that states its type.
+    /// Checks the dates in a `value` that is bound to `field`. It can be a list, an object that states its type, or a record.
     fn check_dates(&mut self, field: &str, value: &Value) {
         match value {
-            Value::Scalar(text) => self.check_date(Some(field), text.as_str()),
+            Value::Scalar(text) => self.check_date(Some(field), text.as_str(), false),
             Value::Array(items) => items.iter().for_each(|item| self.check_dates(field, item)),
-            Value::Object(members) => members.iter().for_each(|(_, value)| self.check_dates(field, value)),
+            Value::Object(members) => {
+                for (name, value) in members.iter().filter(|(name, _)| !has_conditions(name)) {
+                    let is_wrapper = self.tokenizer.rules().have_rule_for(field)
+                        || name == "value"
+                        || name.starts_with('$')
+                        || TYPE_WRAPPERS.contains(&name.as_str())
+                        || ASSIGNING_OPERATORS.contains(&name.as_str());
+                    self.check_dates(if is_wrapper { field } else { name }, value);
+                }
+            }
             Value::Null | Value::Unreadable => {}
         }
     }

@@ -276,11 +276,16 @@ pub(crate) fn date_and_time(text: &str) -> Option<(Date, &str)> {
 
 /// Returns whether `text` is within a few minutes of this machine's time. Without an offset, it counts as UTC.
 pub(crate) fn is_present_time(text: &str) -> bool {
-    const TOLERANCE_SECONDS: i64 = 5 * 60;
     let seconds = date_and_time(text).and_then(|(date, time)| {
         Some(date.midnight().assume_utc().unix_timestamp() + 60 * i64::from(minutes_in_utc(time)?))
     });
-    seconds.is_some_and(|seconds| (seconds - OffsetDateTime::now_utc().unix_timestamp()).abs() <= TOLERANCE_SECONDS)
+    seconds.is_some_and(is_present_unix_time)
+}
+
+/// Does the same for the `seconds` since 1970.
+pub(crate) fn is_present_unix_time(seconds: i64) -> bool {
+    const TOLERANCE_SECONDS: u64 = 5 * 60;
+    seconds.abs_diff(OffsetDateTime::now_utc().unix_timestamp()) <= TOLERANCE_SECONDS
 }
 
 /// Parses `text`, and returns its format, its date and its time of day. If the year ends the stated `format`, it may have

@@ -18,6 +18,8 @@ struct RulesFile {
     #[serde(default)]
     writes: Vec<String>,
     #[serde(default)]
+    new_dates: Vec<String>,
+    #[serde(default)]
     finder: bool,
     #[serde(default)]
     keep_positions: bool,
@@ -54,6 +56,7 @@ impl Rules {
             allow: file.allow,
             plain: file.plain,
             writes: file.writes,
+            new_dates: file.new_dates,
             needs_finder: file.finder,
             keeps_positions: file.keep_positions,
             is_fhir: file.standard.is_some(),
@@ -127,8 +130,10 @@ impl Rules {
         if self.keeps_positions {
             text.insert_str(0, "keep_positions = true\n");
         }
-        if !self.writes.is_empty() {
-            text.insert_str(0, &format!("writes = {}\n", toml::Value::from(self.writes.clone())));
+        for (setting, names) in [("new_dates", &self.new_dates), ("writes", &self.writes)] {
+            if !names.is_empty() {
+                text.insert_str(0, &format!("{setting} = {}\n", toml::Value::from(names.clone())));
+            }
         }
         let namesakes: Vec<Rule> = self
             .kept_namesakes

@@ -1,6 +1,7 @@
 //! The rules that say what becomes of each field.
 
 mod file;
+mod new_dates;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -198,6 +199,8 @@ pub struct Rules {
     pub plain: Vec<String>,
     /// The patterns of MCP tools that may get stand-ins although they say that they write.
     pub writes: Vec<String>,
+    /// The fields in which a write may store a date other than the present time.
+    pub new_dates: Vec<String>,
     /// Whether the rules may be used only with a program that finds names in text.
     pub needs_finder: bool,
     /// Whether a record that a response's list loses leaves an empty object, so that the page keeps its length.

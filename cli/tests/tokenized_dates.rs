@@ -1,0 +1,174 @@
+//! Tests that writes through `run --proxy` store no shifted date, against real nodes.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::on_a_cluster::World;
+use crate::tokenized_writes::{JSON_HEAD, start_writer};
+
+fn list_new_dates(world: &World, fields: &str) {
+    world.expect_exit(
+        0,
+        &format!(
+            "symbolon get data/research/rules --reveal | sed '1i new_dates = {fields}' | symbolon put data/research/rules -"
+        ),
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_date_is_stored_only_in_a_listed_field() {
+    let world =
+        World::with_rule_set("--key prod/clinic --rule patient_id=person --rule admitted=date --rule start=date").await;
+    list_new_dates(&world, r#"["start"]"#);
+    let (api, agent) = start_writer(&world);
+    api.respond(JSON_HEAD, b"{}");
+    let mutation = "mutation ($visit: Visit) { add(input: $visit) { id } }";
+    for body in [
+        json!({"patient_id": 7, "FIELD": "2026-03-15"}),
+        json!({"visit": {"FIELD": {"$date": "2026-03-15T09:30:00Z"}}}),
+        json!([{"op": "replace", "path": "/FIELD", "value": "2026-03-15"}]),
+        json!({"field": "FIELD", "value": "15.03.2026"}),
+        json!({"sql": "UPDATE visits SET FIELD = DATE '2026-03-01' + 14 WHERE admitted > '2026-01-01'"}),
+        json!({"sql": "UPDATE visits SET FIELD = ? WHERE admitted > ?", "params": ["2026-03-15", "2026-01-01"]}),
+        json!({"sql": "INSERT INTO visits (FIELD) VALUES (:day)", "params": {"day": "2026-03-15"}}),
+        json!({"query": "mutation { add(FIELD: \"2026-03-15\") { id } }"}),
+        json!({"query": mutation, "variables": {"visit": {"FIELD": "2026-03-15"}}}),
+    ] {
+        for (field, expected) in [
+            ("admitted", ["403", "new_dates = ["]),
+            ("follow_up", ["403", "new_dates = ["]),
+            ("start", ["200", "OK"]),
+        ] {
+            fs::write(world.path("body.json"), body.to_string().replace("FIELD", field)).unwrap();
+            let response = agent.curl("--json @body.json $clinic/visits");
+            assert!(
+                expected.iter().all(|part| response.contains(part)),
+                "{body} {field}: {response}"
+            );
+        }
+    }
+    for (path, body, status) in [
+        (
+            "visits",
+            json!({"sql": "INSERT INTO visits VALUES (7, '2026-03-15')"}),
+            "403",
+        ),
+        (
+            "visits",
+            json!({"sql": "UPDATE visits SET admitted = admitted + 7"}),
+            "200",
+        ),
+        (
+            "visits",
+            json!({"sql": "SELECT 1 FROM visits WHERE admitted > ?", "params": ["2026-03-15"]}),
+            "200",
+        ),
+        ("visits", json!({"filter": {"admitted": "2026-03-15"}}), "200"),
+        ("visits/search", json!({"admitted": "2026-03-15"}), "200"),
+    ] {
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        agent.expect(&format!("--json @body.json $clinic/{path}"), ["HTTP", status]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shown_date_and_the_integer_of_another_run_are_not_stored() {
+    let world = World::with_rule_set(
+        "--key prod/clinic --rule 'doctor_id=id integer' --rule code=keep --rule dob=birthday --rule id=person \
+         --rule admitted=date",
+    )
+    .await;
+    list_new_dates(&world, r#"["*"]"#);
+    let (api, agent) = start_writer(&world);
+    api.respond(
+        JSON_HEAD,
+        br#"{"id":77,"dob":"1980-05-15","doctor_id":8,"admitted":"2026-03-01T09:30:00Z"}"#,
+    );
+    let shown = agent.curl("$clinic/patients/77");
+    let patient: Value = serde_json::from_str(&shown[shown.find('{').unwrap()..=shown.rfind('}').unwrap()]).unwrap();
+    let birthday = patient["dob"].as_str().unwrap();
+    let admission = patient["admitted"].as_str().unwrap();
+    let stale_id = 428_191_000_124_101_u64;
+    let id = patient["id"].to_string().replace('"', "'");
+    for (body, expected) in [
+        (
+            json!({"id": patient["id"], "dob": birthday}),
+            ["403", "repeats the date"],
+        ),
+        (
+            json!({"sql": format!("UPDATE patients SET dob = '{birthday}' WHERE id = {id}")}),
+            ["403", "repeats the date"],
+        ),
+        (
+            json!({"id": patient["id"], "admitted": admission.replace('Z', "+00:00")}),
+            ["403", "repeats the date"],
+        ),
+        (
+            json!({"sql": "UPDATE patients SET dob = ? WHERE id = ?", "params": [birthday, 77]}),
+            ["403", "repeats the date"],
+        ),
+        (
+            json!({"id": patient["id"], "admitted": admission.replace("09:30", "14:00")}),
+            ["200", "OK"],
+        ),
+        (json!({"patient_id": 78, "admitted": admission}), ["200", "OK"]),
+        (
+            json!({"sql": "INSERT INTO visits VALUES ($1, $2::date)", "params": [77, admission], "patient_id": 77}),
+            ["403", "repeats the date"],
+        ),
+        (
+            json!({"id": patient["id"], "dob": format!("{birthday}+01:00")}),
+            ["403", "repeats the date"],
+        ),
+        (
+            json!({"sql": "WITH p AS (SELECT * FROM patients WHERE id = :id AND admitted >= :admitted) SELECT * FROM p", "params": {"id": 77, "admitted": admission}}),
+            ["200", "OK"],
+        ),
+        (
+            json!({"pipeline": [{"$match": {"patient_id": 77, "admitted": {"$gte": admission}}}]}),
+            ["200", "OK"],
+        ),
+        (
+            json!({"sql": "SELECT set_dob(id, :dob) FROM patients WHERE id = :id", "params": {"id": 77, "dob": birthday}}),
+            ["403", "repeats the date"],
+        ),
+        (json!({"dob": birthday}), ["200", "OK"]),
+        (
+            json!({"code": "E11", "referrer": stale_id}),
+            ["403", "has not given out"],
+        ),
+        (json!({"doctor_id": stale_id}), ["403", "has not given out"]),
+        (
+            json!({"sql": format!("DELETE FROM visits WHERE doctor_id <> {stale_id}")}),
+            ["403", "has not given out"],
+        ),
+        (
+            json!({"dob": "1990-01-02", "doctor_id": patient["doctor_id"], "code": stale_id}),
+            ["200", "OK"],
+        ),
+    ] {
+        fs::write(world.path("body.json"), body.to_string()).unwrap();
+        agent.expect("--json @body.json $clinic/patients", expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fhir_resource_is_not_written_back_with_its_moved_dates() {
+    let world = World::with_rule_set("--key prod/clinic").await;
+    world.expect_exit(0, "symbolon data add research --replace --like fhir --yes");
+    list_new_dates(&world, r#"["onsetDateTime"]"#);
+    let (api, agent) = start_writer(&world);
+    api.respond(
+        JSON_HEAD,
+        br#"{"resourceType":"Condition","id":"c1","subject":{"reference":"Patient/p1"},"onsetDateTime":"2026-03-01"}"#,
+    );
+    let shown = agent.curl("$clinic/Condition");
+    let mut condition: Value =
+        serde_json::from_str(&shown[shown.find('{').unwrap()..=shown.rfind('}').unwrap()]).unwrap();
+    fs::write(world.path("body.json"), condition.to_string()).unwrap();
+    agent.expect("--json @body.json $clinic/Condition", ["403", "repeats the date"]);
+    condition["onsetDateTime"] = json!("2026-03-01");
+    fs::write(world.path("body.json"), condition.to_string()).unwrap();
+    agent.expect("--json @body.json $clinic/Condition", ["200", "OK"]);
+}
