@@ -47,6 +47,8 @@ impl IdForm {
 pub(crate) struct CaptionFilter {
     /// For each form, the number of records whose kept id has had it.
     counts: [usize; IdForm::COUNT],
+    /// The latest id that was a number.
+    last_number: String,
 }
 
 impl CaptionFilter {
@@ -64,6 +66,9 @@ impl CaptionFilter {
         };
         let form = IdForm::of(id);
         let is_caption = self.is_unlike_record(&row, id, form);
+        if form == IdForm::Number {
+            id.clone_into(&mut self.last_number);
+        }
         if let Some(count) = self.counts.get_mut(form as usize).filter(|_| !is_caption) {
             *count += 1;
         }
@@ -75,6 +80,14 @@ impl CaptionFilter {
         self.counts
             .get(form as usize)
             .is_some_and(|count| 2 * count > self.counts.iter().sum())
+    }
+
+    /// Returns whether `id` is the id above it with a word, as in the total of that person's rows.
+    fn extends_last_number(&self, id: &str) -> bool {
+        id.split_once(&self.last_number).is_some_and(|(before, after)| {
+            let has_word = |text: &str| text.matches(char::is_alphabetic).count() > 1;
+            ![before, after].concat().contains(char::is_numeric) && (has_word(before) || has_word(after))
+        })
     }
 
     /// Returns whether a row whose `id` has this `form` lacks too much to be a record.
@@ -92,13 +105,11 @@ impl CaptionFilter {
         };
         match form {
             IdForm::Number => false,
-            IdForm::Code => has_gap && has_name(id) && has_only_sums() && is_among_numbers(),
-            IdForm::Word if self.is_usual(form) => false,
-            IdForm::Word => {
-                has_gap
-                    && (filled_count == 1
-                        || (id.starts_with(char::is_uppercase) || has_only_sums()) && is_among_numbers())
+            IdForm::Code => {
+                (self.extends_last_number(id) || has_gap && has_name(id) && has_only_sums()) && is_among_numbers()
             }
+            IdForm::Word if self.is_usual(form) => false,
+            IdForm::Word => has_gap && filled_count == 1 || !is_hexadecimal(id) && is_among_numbers(),
             IdForm::Phrase => {
                 has_gap && filled_count <= TOTAL_CELLS_MAX
                     || has_word_for_total(id)
@@ -116,6 +127,12 @@ fn has_name(id: &str) -> bool {
             && word.chars().skip(1).all(char::is_lowercase)
     };
     !id.contains('@') && id.split(|sign: char| !sign.is_alphabetic()).any(is_name)
+}
+
+/// Returns whether an id could be a hash that has no digit by chance.
+fn is_hexadecimal(id: &str) -> bool {
+    const DIGITS_MIN: usize = 8;
+    id.len() >= DIGITS_MIN && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn has_word_for_total(text: &str) -> bool {

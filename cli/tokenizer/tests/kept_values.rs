@@ -25,6 +25,9 @@ fn a_kept_id_that_is_unlike_those_of_its_table_is_a_caption() {
         "jones,,2,100",
         "Jones-1001,,2,100",
         "Abe1001,,2,100",
+        "JONES-1001,,2,100",
+        "1001/McKay,all,2,100",
+        "jones,all,2,100",
         "Ann Jones,ICU,2,100",
     ] {
         let mut run = Run::new("id=person keep; ward=keep; count=keep; amount=keep");
@@ -52,7 +55,7 @@ fn a_kept_id_that_is_unlike_those_of_its_table_is_a_caption() {
 #[test]
 fn one_unusual_id_does_not_let_later_captions_pass() {
     for (records, caption) in [
-        ("1001,ICU,1,7\nJones,ICU,2,100\n", "SMITH ,,,"),
+        ("1001,ICU,1,7\nabcdefab,ICU,2,100\n", "SMITH ,,,"),
         ("Subject 1,ICU,1,7\n", "Total for Ann Jones (2 visits),,2,14"),
         ("Subject A,ICU,1,7\n", "\"JONES,ANN\",,,"),
     ] {

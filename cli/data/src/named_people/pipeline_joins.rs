@@ -108,11 +108,22 @@ fn parse_shell_object(script: &str) -> Option<Value> {
                     return Value::parse(&json).ok();
                 }
             }
+            // The script computes the name of the collection.
+            text if depth == 1 && has_computed_collection(&json, text) => return None,
             _ if json.ends_with('"') => {}
             text => json += &Value::text(text.trim_matches(['\'', '"', '`'])).to_json(),
         }
     }
     None
+}
+
+/// Returns whether `part`, which follows `json`, makes the member `from` anything but one plain string.
+fn has_computed_collection(json: &str, part: &str) -> bool {
+    let is_string = part.starts_with(['\'', '"', '`']) && !part.contains("${");
+    let last_member = json.rsplit([',', '{']).next().unwrap_or_default();
+    last_member
+        .strip_prefix("\"from\":")
+        .is_some_and(|value| !value.is_empty() || !is_string)
 }
 
 fn ends_with_any(name: &str, words: &str) -> bool {
@@ -191,6 +202,20 @@ mod tests {
                 let script = format!("db.patients.aggregate([{{$lookup: {{{stage}}}}}])");
                 assert_eq!(has_shell_join_without_key(&script, &rules), expected, "{script}");
             }
+        }
+    }
+
+    #[test]
+    fn a_collection_that_the_script_computes_may_have_anybodys_visits() {
+        let rules = Rules::parse("[fields]\nid = 'person'").unwrap();
+        for (from, expected) in [
+            ("name", true),
+            ("`${name}`", true),
+            ("'vis' + name", true),
+            ("'wards'", false),
+        ] {
+            let script = format!("{{$lookup: {{from: {from}, localField: 'ward', foreignField: 'ward'}}}}");
+            assert_eq!(has_shell_join_without_key(&script, &rules), expected, "{from}");
         }
     }
 
