@@ -282,7 +282,7 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
         (
             "302 X\r\nlocation: /patient/Smith",
             "see Smith",
-            ["302", "location: /patient/TKN-"],
+            ["302", "/clinic/patient/TKN-"],
         ),
         (
             "200 OK\r\ncontent-type: text/csv; name=Smith; charset=utf-8",

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use http::{Method, Request, Response, header};
+use http::{HeaderValue, Method, Request, Response, header};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
@@ -187,7 +187,15 @@ async fn handle_base_url(
         .service
         .primary_target()
         .ok_or_else(|| Refusal::UnknownService(name.to_owned()))?;
-    let path = format!("/{}", parts.next().unwrap_or_default());
+    let (path, base_path) = (
+        format!("/{}", parts.next().unwrap_or_default()),
+        format!("/{token}/{name}"),
+    );
+    // Some programs append the path of a redirect to the base URL themselves.
+    let path = path
+        .strip_prefix(&base_path)
+        .filter(|rest| rest.starts_with('/'))
+        .unwrap_or(&path);
     *request.uri_mut() = path
         .parse()
         .map_err(|_| Refusal::Ambiguous("its path cannot be forwarded"))?;
@@ -196,7 +204,19 @@ async fn handle_base_url(
         target,
         request,
     };
-    forward(shared, forward_request).await
+    let mut response = forward(shared, forward_request).await?;
+    prefix_redirect(&mut response, &base_path);
+    Ok(response)
+}
+
+/// Puts the path of the base URL before a redirect to a path, which a client would otherwise look for at the proxy's root.
+fn prefix_redirect(response: &mut Response<ResponseBody>, base_path: &str) {
+    let location = response.headers().get(header::LOCATION).map(HeaderValue::as_bytes);
+    let path = location
+        .filter(|path| response.status().is_redirection() && path.starts_with(b"/") && !path.starts_with(b"//"));
+    if let Some(Ok(location)) = path.map(|path| HeaderValue::from_bytes(&[base_path.as_bytes(), path].concat())) {
+        response.headers_mut().insert(header::LOCATION, location);
+    }
 }
 
 /// Handles `CONNECT host:port`.
